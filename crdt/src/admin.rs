@@ -163,7 +163,7 @@ impl<'a> Planner<'a> {
         invites.retain(|id| base.invite(*id).is_some_and(|state| !state.is_closed()));
         // The issuer's own revocation goes last, because any statement after it would be void.
         revoked.sort_by_key(|(key, _)| *key == self.issuer);
-        let tips = base.citing(self.issuer, invites.iter().copied());
+        let tips = base.tips_covering(self.issuer, invites.iter().copied());
         let draft = |accepted| {
             let mut drafts = Drafts::new(self.charter.space(), self.issuer, tips.clone(), self.time);
             let frontier = drafts.frontier(accepted);
@@ -206,10 +206,10 @@ impl<'a> Planner<'a> {
     /// can still discard accepted work with a rival succession or a fork.
     fn retired_keys(&self, removal: &Removal) -> BTreeSet<AuthorKey> {
         // Revoking a predecessor of the issuer would void the rest of the plan.
-        let own = self.charter.lineage(self.issuer);
+        let issuer_lineage = self.charter.lineage(self.issuer);
         let members = removal.members.iter().filter(|_| removal.scope.is_none());
         let keys = members.flat_map(|key| self.charter.original_keys(*key));
-        keys.filter(|key| !own.contains(key) && !removal.members.contains(key)).collect()
+        keys.filter(|key| !issuer_lineage.contains(key) && !removal.members.contains(key)).collect()
     }
 
     /// Checks that the removal takes full effect in `after`, the charter with the plan applied, and leaves an admin.

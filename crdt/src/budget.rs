@@ -97,7 +97,7 @@ struct Account {
     joins: Bucket,
     statements: Bucket,
     record: offence::Record,
-    touched: Moment,
+    last_used: Moment,
 }
 
 /// Rate limiter and penalty tracker for peers and authors.
@@ -163,8 +163,8 @@ impl Budget {
     /// used, so that offenders are tracked longest.
     fn account(&mut self, now: Moment, peer: AuthorKey) -> &mut Account {
         if self.accounts.len() >= PEERS_MEASURED_MAX && !self.accounts.contains_key(&peer) {
-            let notable = |account: &Account| (account.record.standing(now).score, account.touched);
-            let least = self.accounts.iter().min_by_key(|(_, account)| notable(account));
+            let eviction_rank = |account: &Account| (account.record.standing(now).score, account.last_used);
+            let least = self.accounts.iter().min_by_key(|(_, account)| eviction_rank(account));
             if let Some(least) = least.map(|(peer, _)| *peer) {
                 self.accounts.remove(&least);
             }
@@ -179,9 +179,9 @@ impl Budget {
             joins: Bucket::full(now, JOINS),
             statements: Bucket::full(now, STATEMENTS),
             record: offence::Record::default(),
-            touched: now,
+            last_used: now,
         });
-        account.touched = now;
+        account.last_used = now;
         account
     }
 }

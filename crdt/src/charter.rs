@@ -125,7 +125,7 @@ pub struct Charter {
     frontiers: BTreeMap<usize, Vec<usize>>,
     /// Number of statements that each issuer has added beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
-    needed: capacity::Needed,
+    needed: capacity::ReservedIds,
     invites: BTreeMap<StatementId, InviteState>,
     offline_keys: BTreeSet<(AuthorKey, StatementId)>,
     /// Number of statements that count towards the bound on joins.
@@ -144,7 +144,7 @@ impl Charter {
             graph: Graph::default(),
             frontiers: BTreeMap::new(),
             reserve_used: BTreeMap::new(),
-            needed: capacity::Needed::default(),
+            needed: capacity::ReservedIds::default(),
             invites: BTreeMap::new(),
             offline_keys: BTreeSet::new(),
             joins: 0,
@@ -173,7 +173,7 @@ impl Charter {
         let id = statement.id();
         // Do this even if the removal is already waiting: its issuer may have become an admin since it arrived.
         self.reserve_past(&statement);
-        if self.graph.holds(id) {
+        if self.graph.is_known(id) {
             return Ok(Inserted::Known);
         }
         let missing = self.graph.missing(&statement.tips);
@@ -215,7 +215,7 @@ impl Charter {
         time: WallTime,
         body: StatementBody,
     ) -> Result<VerifiedStatement, IssueError> {
-        let tips = self.citing(issuer.key(), body.invite());
+        let tips = self.tips_covering(issuer.key(), body.invite());
         let statement = Statement::sign(issuer, self.space, tips, time, body).verify()?;
         self.authorise(&statement)?;
         Ok(statement)
@@ -226,7 +226,7 @@ impl Charter {
     /// # Errors
     /// [`VoidReason`] if the statement would be void.
     pub fn draft(&self, issuer: AuthorKey, time: WallTime, body: StatementBody) -> Result<Draft, VoidReason> {
-        let mut drafts = Drafts::new(self.space, issuer, self.citing(issuer, body.invite()), time);
+        let mut drafts = Drafts::new(self.space, issuer, self.tips_covering(issuer, body.invite()), time);
         drafts.push(body);
         let draft = drafts.finish().remove(0);
         self.authorise(&draft.0.clone().for_trial())?;
@@ -257,7 +257,7 @@ impl Charter {
     /// Like [`Self::tips`], but the result always includes the rights of `author`. If there are too many tips to cite,
     /// it prefers each issuer's newest.
     pub fn tips_for(&self, author: AuthorKey) -> Vec<StatementId> {
-        self.citing(author, None)
+        self.tips_covering(author, None)
     }
 
     /// Returns the current rights of `author`, omitting those that other rights imply.
@@ -383,7 +383,7 @@ impl Charter {
 
     /// Returns tips whose closure includes the rights of `author` and the given invites. If there are too many tips to
     /// cite, only one statement per right gets priority, because any member can witness the same join repeatedly.
-    pub(crate) fn citing(
+    pub(crate) fn tips_covering(
         &self,
         author: AuthorKey,
         invites: impl IntoIterator<Item = StatementId>,
@@ -425,7 +425,7 @@ impl Charter {
         self.index_frontier(position);
         invite::apply(self, position);
         if self.revision() != revision {
-            invite::review(self);
+            invite::update_closed(self);
         }
     }
 }

@@ -279,7 +279,7 @@ impl ConnectPolicy {
         let moment = now.monotonic;
         match direction {
             // The address belongs to another node, possibly this one.
-            Direction::Outbound(target @ DialTarget::Peer(aimed)) if *aimed != peer => {
+            Direction::Outbound(target @ DialTarget::Peer(expected)) if *expected != peer => {
                 self.on_dial_failed(moment, rng, target);
             }
             Direction::Outbound(target) => {
@@ -297,7 +297,7 @@ impl ConnectPolicy {
         let (connected, wanted) = (&self.connected, &self.wanted);
         let keep = |peer: &AuthorKey| connected.contains_key(peer) || wanted.contains(*peer);
         let failures = self.known.on_contact(now, peer, keep);
-        let alone = self.connected.len() < DEGREE_TARGET / 2;
+        let had_few_peers = self.connected.len() < DEGREE_TARGET / 2;
         let wanted = self.wanted.contains(peer);
         self.connected.entry(peer).or_insert(Connection {
             since: moment,
@@ -309,7 +309,7 @@ impl ConnectPolicy {
         if !outbound {
             self.known.on_inbound(moment, peer);
         }
-        if alone && failures > 0 {
+        if had_few_peers && failures > 0 {
             // Connectivity has returned after an outage, so other peers are probably reachable too.
             self.known.reset_soon(moment, rng, RECOVERY_SPREAD);
             for seed in self.seeds.values_mut() {
@@ -347,7 +347,7 @@ impl ConnectPolicy {
             if pruned {
                 retry.pause_for(now, PRUNE_AGE_MIN);
             } else {
-                retry.lose(now, rng, stable);
+                retry.on_connection_lost(now, rng, stable);
             }
         }
         self.wake(now);

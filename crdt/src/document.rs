@@ -58,7 +58,7 @@ mod write;
 use automerge::Automerge;
 
 pub use crate::chunk::{DELETION_MESSAGE, is_deletion};
-use crate::history::{Frontier, Held};
+use crate::history::{Frontier, HistoryTotals};
 use crate::id::ChangeHash;
 use crate::store::tables::FrontierRecord;
 
@@ -134,7 +134,7 @@ impl Document {
         self.index.held().changes as usize
     }
 
-    pub(crate) fn held(&self) -> &Held {
+    pub(crate) fn held(&self) -> &HistoryTotals {
         self.index.held()
     }
 

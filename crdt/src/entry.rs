@@ -132,7 +132,7 @@ impl Version {
     }
 
     /// Milliseconds by which the signed time is ahead of `now`; negative if it is in the past.
-    fn lead_ms(&self, now: WallTime) -> i64 {
+    fn ms_ahead_of(&self, now: WallTime) -> i64 {
         self.time.0.saturating_sub(now.0)
     }
 }

@@ -29,7 +29,7 @@ mod stream;
 pub(crate) use document_history::Summary;
 pub use document_history::{DocumentHistory, Misfit};
 pub(crate) use growth::Growth;
-pub(crate) use held::{Counted, Held};
+pub(crate) use held::{ChangeCounts, HistoryTotals};
 pub use items::{Item, ItemKey, Items, item_fingerprint};
 pub use load::{Pending, StoredChange, changes_up_to, chunks_up_to, frontier, load_verified, stored_delta};
 pub(crate) use recent::{Loaded, Start};

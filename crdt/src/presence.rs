@@ -84,8 +84,8 @@ pub struct Presence {
     deadlines: Deadlines,
     health: Health,
     /// Members whose stored record must be written or deleted promptly: after a state change other than between alive
-    /// and suspect, a first or relayed heartbeat, or a removal. Other updates only set `fresh` on the member's record.
-    news: BTreeSet<AuthorKey>,
+    /// and suspect, a first or relayed heartbeat, or a removal. Other updates only set `modified` on the member's record.
+    dirty: BTreeSet<AuthorKey>,
 }
 
 impl Presence {
@@ -104,7 +104,7 @@ impl Presence {
             last_loss: None,
             deadlines: Deadlines::default(),
             health: Health::default(),
-            news: BTreeSet::new(),
+            dirty: BTreeSet::new(),
         }
     }
 
@@ -113,7 +113,7 @@ impl Presence {
         let mut members: BTreeSet<AuthorKey> = members.into_iter().collect();
         self.belongs = members.remove(&self.own);
         let gone = self.members.keys().filter(|author| !members.contains(author));
-        self.news.extend(gone);
+        self.dirty.extend(gone);
         self.members.retain(|author, _| members.contains(author));
         self.deadlines.keep_only(&members);
         self.schedule.retain_reports(|author| members.contains(author));
@@ -152,12 +152,12 @@ impl Presence {
         let Some(sighting) = self.members.get_mut(&author) else {
             return Vec::new();
         };
-        if beacon.space != self.space || !sighting.is_news(beacon.counter) {
+        if beacon.space != self.space || !sighting.is_new_heartbeat(beacon.counter) {
             return Vec::new();
         }
         let (leaving, lost) = (beacon.leaving, beacon.lost.clone());
         if sighting.beacon.is_none() {
-            self.news.insert(author);
+            self.dirty.insert(author);
         }
         sighting.store_heartbeat(beacon, now.into());
         sighting.former_neighbour = false;
@@ -165,11 +165,11 @@ impl Presence {
         let connected = self.connected.contains(&author);
         // Update the sender's own state first, then apply its reports about other members.
         let own = if leaving {
-            self.enter(author, now, State::Left, Reason::Farewell)
+            self.set_state(author, now, State::Left, Reason::Farewell)
         } else if connected {
-            self.enter(author, now, State::Alive, Reason::Connected)
+            self.set_state(author, now, State::Alive, Reason::Connected)
         } else {
-            self.enter(author, now, State::Alive, Reason::Heard)
+            self.set_state(author, now, State::Alive, Reason::Heard)
         };
         let mut changes: Vec<StateChange> = own.into_iter().collect();
         for lost in lost {
@@ -195,7 +195,7 @@ impl Presence {
         if sighting.state == State::Left {
             return None;
         }
-        self.enter(author, now, State::Alive, Reason::Connected)
+        self.set_state(author, now, State::Alive, Reason::Connected)
     }
 
     /// Records that `author` listed this space in a `Hello`, on a connection of age `connected`. Only a node that has
@@ -209,7 +209,7 @@ impl Presence {
     ) -> Option<StateChange> {
         let seen = self.member(author)?;
         let is_back = seen.state == State::Left && connected < seen.since.age(now);
-        if is_back { self.enter(author, now, State::Alive, Reason::Connected) } else { None }
+        if is_back { self.set_state(author, now, State::Alive, Reason::Connected) } else { None }
     }
 
     /// Records that the last connection to `author` closed. An alive member becomes suspect, and an early heartbeat
@@ -233,7 +233,7 @@ impl Presence {
                 now + between(rng, Duration::ZERO, REPORT_JITTER),
             );
         }
-        self.enter(author, now, State::Suspect, Reason::ConnectionLost)
+        self.set_state(author, now, State::Suspect, Reason::ConnectionLost)
     }
 
     /// Applies expired timeouts: alive members become suspect, and suspects become away. If this node was paused, it
@@ -261,8 +261,8 @@ impl Presence {
                     self.deadlines.ensure_scheduled(author, sighting);
                     None
                 }
-                State::Alive => self.enter(author, now, State::Suspect, Reason::Silent),
-                State::Suspect => self.enter(author, now, State::Away, reason),
+                State::Alive => self.set_state(author, now, State::Suspect, Reason::Silent),
+                State::Suspect => self.set_state(author, now, State::Away, reason),
                 State::Away | State::Left => None,
             });
         }
@@ -326,12 +326,12 @@ impl Presence {
     /// Each member gets at most one correction per minimum heartbeat interval.
     pub fn correction(&mut self, now: Moment, beacon: &VerifiedBeacon) -> Option<&VerifiedBeacon> {
         let sighting = self.members.get_mut(&beacon.author)?;
-        let is_recent = sighting.corrected.is_some_and(|at| now.since(at) < BEACON_PERIOD_MIN);
+        let is_recent = sighting.last_correction.is_some_and(|at| now.since(at) < BEACON_PERIOD_MIN);
         let held = sighting.beacon.as_ref()?;
         if is_recent || held.counter <= beacon.counter.saturating_add(REORDERING_MAX) {
             return None;
         }
-        sighting.corrected = Some(now);
+        sighting.last_correction = Some(now);
         Some(held)
     }
 
@@ -395,7 +395,7 @@ impl Presence {
         facts: Facts,
         leaving: bool,
     ) -> VerifiedBeacon {
-        let counter = self.schedule.count();
+        let counter = self.schedule.next_counter();
         let lost = self.schedule.take_reports(now.monotonic);
         let beacon = Beacon {
             space: self.space,
@@ -437,11 +437,17 @@ impl Presence {
         if !unrefuted || self.connected.contains(&lost.author) {
             return None;
         }
-        self.enter(lost.author, now, State::Suspect, Reason::ReportedLost(reporter))
+        self.set_state(lost.author, now, State::Suspect, Reason::ReportedLost(reporter))
     }
 
     /// Sets a member's state and deadline. Returns a change only if the state differs.
-    fn enter(&mut self, author: AuthorKey, now: Moment, to: State, reason: Reason) -> Option<StateChange> {
+    fn set_state(
+        &mut self,
+        author: AuthorKey,
+        now: Moment,
+        to: State,
+        reason: Reason,
+    ) -> Option<StateChange> {
         let connected = self.connected.contains(&author);
         let sighting = self.members.get_mut(&author)?;
         sighting.deadline = match to {
@@ -457,19 +463,19 @@ impl Presence {
         if from == to {
             return None;
         }
-        sighting.fresh = true;
+        sighting.modified = true;
         sighting.since = now.into();
         sighting.timeout_restarted = false;
         sighting.unanswered_since = None;
         sighting.second_hand &= matches!(to, State::Alive | State::Left);
         if to == State::Alive && was_seen && from != State::Left {
-            sighting.recoveries.clear(now);
+            sighting.recoveries.record(now);
         }
         // A returning member may have missed or forgotten this node's last heartbeat.
-        self.schedule.news |= matches!((from, to), (State::Away | State::Left, State::Alive));
+        self.schedule.member_returned |= matches!((from, to), (State::Away | State::Left, State::Alive));
         let change = StateChange { author, from, to, reason };
         if !change.is_doubt() {
-            self.news.insert(author);
+            self.dirty.insert(author);
         }
         Some(change)
     }

@@ -181,7 +181,7 @@ impl<S: Store> Replica<S> {
     }
 
     fn handle(&mut self, now: Now, inputs: Vec<Event>) -> Result<Vec<Effect>, StoreError> {
-        self.run(now, |core, step| {
+        self.run_transaction(now, |core, step| {
             core.acknowledge_requests(step);
             core.poll_members(step);
             let mut written = Ok(());
@@ -201,13 +201,13 @@ impl<S: Store> Replica<S> {
     /// # Errors
     /// [`StoreError`] as for [`Replica::advance`].
     pub fn leave(&mut self, now: Now) -> Result<Vec<Effect>, StoreError> {
-        self.run(now, |core, step| {
+        self.run_transaction(now, |core, step| {
             core.leave(step);
             Ok(())
         })
     }
 
-    fn run(
+    fn run_transaction(
         &mut self,
         now: Now,
         work: impl FnOnce(&mut Core, &mut Step<'_>) -> Result<(), Refusal>,
@@ -269,7 +269,7 @@ impl<S: Store> Replica<S> {
                 self.core
                     .anti_entropy
                     .reload(source_peers.into_iter().chain(self.core.documents.orphans().peers()));
-                Ok(self.fail(now, effects, &error))
+                Ok(self.handle_failed_step(now, effects, &error))
             }
         }
     }
@@ -289,7 +289,7 @@ impl<S: Store> Replica<S> {
     }
 
     /// Handles a failed step: reloads the state and turns the step's replies into refusals.
-    fn fail(&mut self, now: Now, mut effects: Vec<Effect>, error: &StoreError) -> Vec<Effect> {
+    fn handle_failed_step(&mut self, now: Now, mut effects: Vec<Effect>, error: &StoreError) -> Vec<Effect> {
         self.core.commit_uncertain = true;
         let waiting = self.core.compaction.abort();
         if !is_planted("write-on-after-failed-commit") {
@@ -310,16 +310,16 @@ impl<S: Store> Replica<S> {
             }
         }
         self.core.sessions().sync_after_backoff(now.monotonic);
-        let mut left: Vec<Effect> =
+        let mut kept_effects: Vec<Effect> =
             effects.into_iter().filter_map(|effect| after_failed_commit(effect, error)).collect();
         if !self.stale {
             // A space created in this step may be durable after all.
-            left.extend(self.core.subscriptions());
+            kept_effects.extend(self.core.subscriptions());
         }
         let refused = |ticket| Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) };
-        left.extend(waiting.into_iter().map(refused));
-        left.push(Effect::Note(Note::StoreFault { error: error.clone() }));
-        left
+        kept_effects.extend(waiting.into_iter().map(refused));
+        kept_effects.push(Effect::Note(Note::StoreFault { error: error.clone() }));
+        kept_effects
     }
 
     /// Returns the time at which the next step is due if no input arrives.

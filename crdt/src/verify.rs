@@ -106,14 +106,14 @@ impl Report {
         self.wrong == 0
     }
 
-    fn find(&mut self, finding: Finding) {
+    fn add_finding(&mut self, finding: Finding) {
         self.wrong += 1;
         if self.findings.len() < NAMED_MAX {
             self.findings.push(finding);
         }
     }
 
-    fn lose(&mut self, loss: Loss) {
+    fn add_loss(&mut self, loss: Loss) {
         self.lost += 1;
         if self.losses.len() < NAMED_MAX {
             self.losses.push(loss);
@@ -169,7 +169,7 @@ pub struct Wrong {
 
 impl Wrong {
     /// Records a repairable finding that belongs to no space.
-    fn find(&mut self, code: &'static str, what: impl Into<String>) {
+    fn add_finding(&mut self, code: &'static str, what: impl Into<String>) {
         let what = what.into();
         self.findings.push(Finding { code, space: None, document: None, what, mendable: true });
     }
@@ -214,7 +214,7 @@ pub fn verify(store: &dyn StoreRead, mend: Option<Mending<'_>>) -> Result<Report
         verifier.space(id, &stored)?;
     }
     verifier.strays(&numbers)?;
-    rows::small_records(&mut verifier)?;
+    rows::check_independent_rows(&mut verifier)?;
     Ok(verifier.report)
 }
 
@@ -228,7 +228,13 @@ struct Verifier<'s, 'm> {
 impl Verifier<'_, '_> {
     /// Records an unrepairable finding.
     fn report_unrepairable(&mut self, code: &'static str, what: impl Into<String>) {
-        self.report.find(Finding { code, space: None, document: None, what: what.into(), mendable: false });
+        self.report.add_finding(Finding {
+            code,
+            space: None,
+            document: None,
+            what: what.into(),
+            mendable: false,
+        });
     }
 
     /// Passes the damage to the repair callback, if there is one, and adds it to the report.
@@ -239,8 +245,8 @@ impl Verifier<'_, '_> {
             callback(&mut wrong)?;
             self.report.aside += wrong.mend.aside.len() as u64;
         }
-        wrong.findings.into_iter().for_each(|finding| self.report.find(finding));
-        wrong.losses.into_iter().for_each(|loss| self.report.lose(loss));
+        wrong.findings.into_iter().for_each(|finding| self.report.add_finding(finding));
+        wrong.losses.into_iter().for_each(|loss| self.report.add_loss(loss));
         Ok(())
     }
 
@@ -261,7 +267,7 @@ impl Verifier<'_, '_> {
             return Ok(());
         }
         let mut wrong = Wrong::default();
-        wrong.find("meta", format!("the store's counters: {what}"));
+        wrong.add_finding("meta", format!("the store's counters: {what}"));
         wrong.mend.put(Table::Meta, META_KEY.to_vec(), &self.meta);
         self.repair_and_report(wrong)
     }
@@ -299,10 +305,10 @@ impl Verifier<'_, '_> {
                     self.report.changes += done.changes;
                     self.repair_and_report(done.wrong)?;
                 }
-                Err(error) => self.report.find(Finding::unreadable(id, name, &error)),
+                Err(error) => self.report.add_finding(Finding::unreadable(id, name, &error)),
             }
         }
-        check.order_of_changes(self.store)?;
+        check.check_change_feed(self.store)?;
         self.repair_and_report(check.take_wrong())
     }
 

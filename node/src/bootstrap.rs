@@ -59,8 +59,8 @@ impl Bootstrap {
         let charter = decode_charter(&ticket, words).ok_or(DAMAGED)?;
         let key = ticket.invite_identity().key();
         let invite = charter.invite(ticket.invite).ok_or(DAMAGED)?.invite();
-        let is_whole = invite.invite_key == key && invite.role == Role::Writer && charter.is_member(key);
-        if is_whole { Ok(Self { ticket, charter }) } else { Err(DAMAGED) }
+        let is_valid = invite.invite_key == key && invite.role == Role::Writer && charter.is_member(key);
+        if is_valid { Ok(Self { ticket, charter }) } else { Err(DAMAGED) }
     }
 
     /// The contents of the file.

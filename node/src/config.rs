@@ -48,7 +48,7 @@ pub const LOG_LEVEL_DEFAULT: &str =
 pub const DOCUMENTS_MEMORY_DEFAULT: ByteSize = ByteSize::of(DOCUMENTS_BYTES_MAX as u64);
 
 /// Values of `STARLING_NO_MDNS` that leave mDNS on, as `starling up` reads them.
-const NO: [&str; 6] = ["n", "no", "f", "false", "off", "0"];
+const FALSE_VALUES: [&str; 6] = ["n", "no", "f", "false", "off", "0"];
 
 /// The log output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -99,7 +99,7 @@ impl NodeName {
     }
 
     /// The hostname, or `starling` if the hostname is not a valid node name.
-    fn of_host() -> Self {
+    fn from_hostname() -> Self {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Self::try_from(host).unwrap_or_else(|_| Self("starling".to_owned()))
     }
@@ -177,8 +177,8 @@ impl ConfigOverrides {
             let text = text(name)?.unwrap_or_default();
             Ok(text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect())
         };
-        let no_mdns =
-            text("STARLING_NO_MDNS")?.is_some_and(|value| !NO.contains(&value.to_lowercase().as_str()));
+        let no_mdns = text("STARLING_NO_MDNS")?
+            .is_some_and(|value| !FALSE_VALUES.contains(&value.to_lowercase().as_str()));
         let mdns = parsed("STARLING_MDNS", text("STARLING_MDNS")?)?;
         Ok(Self {
             config: path("STARLING_CONFIG"),
@@ -271,12 +271,12 @@ impl Config {
         let profile = flags.profile.or(file.profile).unwrap_or_default();
         let socket = flags.api_socket.or(file.api_socket).unwrap_or_else(|| data_dir.join(SOCKET_FILE));
         Ok(Self {
-            name: flags.name.or(file.name).unwrap_or_else(NodeName::of_host),
+            name: flags.name.or(file.name).unwrap_or_else(NodeName::from_hostname),
             listen: listen.unwrap_or_else(|| profile.listen()),
             advertise: list(flags.advertise, file.advertise).unwrap_or_default(),
             join: list(flags.join, file.join).unwrap_or_default(),
             http: flags.http.or(file.http),
-            api_socket: short_enough(socket)?,
+            api_socket: check_socket_length(socket)?,
             api_socket_group: flags.api_socket_group.or(file.api_socket_group),
             mdns: flags.mdns.or(file.mdns).unwrap_or(profile.mdns()),
             profile,
@@ -325,7 +325,7 @@ fn file_in(data_dir: &Path) -> Result<ConfigFile, ConfigError> {
     }
 }
 
-fn short_enough(socket: PathBuf) -> Result<PathBuf, ConfigError> {
+fn check_socket_length(socket: PathBuf) -> Result<PathBuf, ConfigError> {
     let bytes = socket.as_os_str().len();
     if bytes > SOCKET_PATH_BYTES_MAX {
         Err(ConfigError::SocketPathTooLong { path: socket, bytes })

@@ -114,7 +114,7 @@ impl<S: Store> Driver<S> {
                 self.metrics.held(documents, changes);
             }
             Err(error) => {
-                unreadable(&self.metrics, &error);
+                report_unreadable(&self.metrics, &error);
                 self.inbox.fail_waiting();
                 std::thread::sleep(STORE_RETRY);
             }
@@ -130,12 +130,12 @@ impl<S: Store> Driver<S> {
 fn is_ready<S: Store>(replica: &mut Replica<S>, clock: &Clock, metrics: &Metrics) -> bool {
     let ready = replica.ready(clock.now());
     if let Err(error) = &ready {
-        unreadable(metrics, error);
+        report_unreadable(metrics, error);
     }
     ready.is_ok()
 }
 
-fn unreadable(metrics: &Metrics, error: &StoreError) {
+fn report_unreadable(metrics: &Metrics, error: &StoreError) {
     metrics.store_fault();
     tracing::error!(event = "store_unreadable", %error, "the store cannot be read; trying again");
 }

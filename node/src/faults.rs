@@ -7,7 +7,7 @@ use crate::bootstrap::Bootstrap;
 use crate::config::{ConfigFault, Explained};
 use crate::http::{Exposure, socket_group_exists};
 use crate::network::address;
-use crate::node::join_is_readable;
+use crate::node::check_join_value;
 use crate::telemetry;
 
 impl Explained {
@@ -29,7 +29,7 @@ impl Explained {
         }
         for text in &config.join {
             // The text may be a ticket, which is a secret, so report only the reason.
-            fault("join", join_is_readable(text).err());
+            fault("join", check_join_value(text).err());
         }
         let group = config.api_socket_group.as_deref();
         fault("api_socket_group", group.and_then(|group| socket_group_exists(group).err()));

@@ -32,13 +32,13 @@ pub enum AskError {
 }
 
 /// Drop guard that notifies the replica when the caller stops waiting for a reply.
-struct Wanted<'a> {
+struct NotifyOnDrop<'a> {
     inbox: &'a Inbox,
     ticket: RequestTicket,
     space: Option<SpaceId>,
 }
 
-impl Drop for Wanted<'_> {
+impl Drop for NotifyOnDrop<'_> {
     fn drop(&mut self) {
         self.inbox.give_up(self.ticket, self.space);
     }
@@ -94,8 +94,8 @@ impl NodeHandle {
     /// [`AskError`].
     pub async fn request(&self, request: LocalRequest) -> Result<Reply, AskError> {
         let (space, (reply, replied)) = (request.space(), oneshot::channel());
-        let ticket = self.inbox.ask(request, reply)?;
-        let _wanted = Wanted { inbox: &self.inbox, ticket, space };
+        let ticket = self.inbox.push_request(request, reply)?;
+        let _notify_on_drop = NotifyOnDrop { inbox: &self.inbox, ticket, space };
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
     }
 
@@ -115,7 +115,7 @@ impl NodeHandle {
         request: LocalRequest,
     ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
         let (reply, replied) = oneshot::channel();
-        self.inbox.ask(request, reply)?;
+        self.inbox.push_request(request, reply)?;
         Ok(replied)
     }
 

@@ -87,17 +87,17 @@ impl<'a> Inspector<'a> {
         at: Option<&str>,
         pointer: Option<&starling_crdt::document::Pointer>,
     ) -> Inspected<(Json, Vec<ChangeHash>)> {
-        let found = self.read_shown(name, at, pointer);
+        let found = self.read_unquarantined(name, at, pointer);
         if let (Err(problem), Some(text)) = (&found, at)
             && matches!(problem.code, Code::UnknownHeads | Code::UnknownDocument)
             && let Some(version) = self.quarantined_version(name, text)?
         {
-            return Ok((version.read(pointer, None).map_err(|error| unreadable(&error))?, version.heads()));
+            return Ok((version.read(pointer, None).map_err(|error| read_problem(&error))?, version.heads()));
         }
         found
     }
 
-    fn read_shown(
+    fn read_unquarantined(
         &mut self,
         name: &DocumentName,
         at: Option<&str>,
@@ -106,20 +106,20 @@ impl<'a> Inspector<'a> {
         if let Some(text) = at
             && let Some((version, heads)) = self.version(name, text)?
         {
-            return Ok((version.read(pointer, None).map_err(|error| unreadable(&error))?, heads));
+            return Ok((version.read(pointer, None).map_err(|error| read_problem(&error))?, heads));
         }
-        self.with_document(name, |document, known| {
+        self.with_document(name, |document, record| {
             let Some(text) = at else {
-                if known.deleted {
+                if record.deleted {
                     return Err(deleted(name));
                 }
                 return Ok((
-                    document.read(pointer, None).map_err(|error| unreadable(&error))?,
+                    document.read(pointer, None).map_err(|error| read_problem(&error))?,
                     document.heads(),
                 ));
             };
             let heads = moment::heads(document, text)?;
-            let value = document.read(pointer, Some(&heads)).map_err(|error| unreadable(&error))?;
+            let value = document.read(pointer, Some(&heads)).map_err(|error| read_problem(&error))?;
             Ok((value, heads))
         })?
     }
@@ -131,22 +131,22 @@ impl<'a> Inspector<'a> {
         name: &DocumentName,
         with_document: impl Fn(&Document, &DocumentRecord) -> Inspected<T>,
     ) -> Inspected<Inspected<T>> {
-        let seen = self.reader.recent(
+        let outcome = self.reader.recent(
             self.space,
             name,
-            |view, known| with_document(view.document(), known),
-            suffices,
+            |view, record| with_document(view.document(), record),
+            is_final,
         );
-        let (seen, poison) = seen.map_err(|fault| unread(&fault))?;
+        let (outcome, poison) = outcome.map_err(|fault| load_problem(&fault))?;
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
-        Ok(seen)
+        Ok(outcome)
     }
 }
 
 /// Returns false if the read failed with `UnknownHeads`, so that a retry from an older snapshot may succeed.
-fn suffices<T>(answer: &Inspected<T>) -> bool {
+fn is_final<T>(answer: &Inspected<T>) -> bool {
     !matches!(answer, Err(problem) if problem.code == Code::UnknownHeads)
 }
 
@@ -163,7 +163,7 @@ fn deleted(name: &DocumentName) -> Box<Problem> {
 }
 
 /// Converts an error from reading a document to a problem.
-pub(crate) fn unreadable(error: &ReadError) -> Box<Problem> {
+pub(crate) fn read_problem(error: &ReadError) -> Box<Problem> {
     let code = match error {
         ReadError::UnknownHead(_) => Code::UnknownHeads,
         ReadError::NotFound(_) => Code::UnknownPointer,
@@ -173,16 +173,16 @@ pub(crate) fn unreadable(error: &ReadError) -> Box<Problem> {
 }
 
 /// Converts an error from loading a document to a problem.
-pub(crate) fn unread(fault: &ReadFault) -> Box<Problem> {
+pub(crate) fn load_problem(fault: &ReadFault) -> Box<Problem> {
     match fault {
         ReadFault::UnknownSpace(_) => problem(Code::UnknownSpace, fault.to_string()),
         ReadFault::UnknownDocument(_) => problem(Code::UnknownDocument, fault.to_string()),
-        ReadFault::Store(error) => broken(error),
+        ReadFault::Store(error) => store_problem(error),
     }
 }
 
 /// Converts a store error to a problem.
-pub(crate) fn broken(error: &StoreError) -> Box<Problem> {
+pub(crate) fn store_problem(error: &StoreError) -> Box<Problem> {
     let hint = match error {
         StoreError::Corrupt(_) => "run `starling verify --repair`",
         StoreError::Full | StoreError::Io(_) => "see the node's log",
@@ -191,7 +191,7 @@ pub(crate) fn broken(error: &StoreError) -> Box<Problem> {
 }
 
 /// Converts a document value to an API value via JSON text, since both encode special forms in the same way.
-pub(crate) fn plain(value: &Json) -> Inspected<serde_json::Value> {
+pub(crate) fn to_api_value(value: &Json) -> Inspected<serde_json::Value> {
     serde_json::from_str(&value.to_text())
         .map_err(|error| problem(Code::Internal, format!("a stored value has no JSON form: {error}")))
 }
@@ -202,12 +202,12 @@ fn heads_of(hashes: &[ChangeHash]) -> Heads {
 }
 
 /// Encodes a pagination cursor. The result is URL-safe, whatever document name it contains.
-fn cursor_text(place: &str) -> String {
+fn encode_cursor(place: &str) -> String {
     URL_SAFE_NO_PAD.encode(place)
 }
 
 /// Decodes a pagination cursor. Returns `None` if it is malformed.
-fn cursor_place(text: &str) -> Option<String> {
+fn decode_cursor(text: &str) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 

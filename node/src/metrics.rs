@@ -27,7 +27,7 @@ use prometheus_client::{
 pub(crate) use collected::register_network_events;
 use last_event::LastEvent;
 pub use prometheus_client::registry::Registry;
-use shortage::Shortage;
+use shortage::ThrashDetector;
 use starling_crdt::{id::AuthorKey, view::Built};
 
 /// Media type of the output of [`Metrics::render`].
@@ -44,12 +44,12 @@ struct Code {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Way {
+struct DirectionLabel {
     direction: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Served {
+struct HttpLabels {
     route: &'static str,
     status: u16,
 }
@@ -64,8 +64,8 @@ pub enum Traffic {
 }
 
 impl Traffic {
-    const fn label(self) -> Way {
-        Way {
+    const fn label(self) -> DirectionLabel {
+        DirectionLabel {
             direction: match self {
                 Self::In => "in",
                 Self::Out => "out",
@@ -95,8 +95,8 @@ struct Instruments {
     quarantined: Counter,
     exchanges: Counter,
     screening_panics: Counter,
-    exchange_bytes: Family<Way, Counter>,
-    gossip_messages: Family<Way, Counter>,
+    exchange_bytes: Family<DirectionLabel, Counter>,
+    gossip_messages: Family<DirectionLabel, Counter>,
     peers_connected: Gauge,
     mdns_enabled: Gauge,
     documents: Gauge,
@@ -106,7 +106,7 @@ struct Instruments {
     inbox_depth: Gauge,
     store_bytes: Gauge,
     store_free_bytes: Gauge,
-    http_requests: Family<Served, Counter>,
+    http_requests: Family<HttpLabels, Counter>,
     warnings: Family<Code, Gauge>,
     store_faults: Counter,
     log_lines_dropped: Counter,
@@ -116,7 +116,7 @@ struct Instruments {
     built_bytes: Gauge,
     dropped: Counter,
     built_again: Counter,
-    shortage: Shortage,
+    shortage: ThrashDetector,
     members: Family<[(&'static str, &'static str); 1], Gauge>,
     replication_lag: Gauge,
     member_lag: Gauge,
@@ -192,7 +192,7 @@ impl Metrics {
             built_bytes: registered!("documents_built_bytes", Gauge::default()),
             dropped: registered!("documents_dropped", Counter::default()),
             built_again: registered!("documents_built_again", Counter::default()),
-            shortage: Shortage::default(),
+            shortage: ThrashDetector::default(),
             members: registered!("members", Family::default()),
             replication_lag: registered!("replication_lag_changes", Gauge::default()),
             member_lag: registered!("member_lag_changes", Gauge::default()),
@@ -335,11 +335,11 @@ impl Metrics {
     /// a full disk.
     pub fn store_fault(&self) -> bool {
         self.0.store_faults.inc();
-        self.0.store_faulted.note(());
+        self.0.store_faulted.record(());
         let recently_logged =
             self.0.store_fault_logged.last().is_some_and(|(ago, ())| ago < STORE_FAULT_LOG_INTERVAL);
         if !recently_logged {
-            self.0.store_fault_logged.note(());
+            self.0.store_fault_logged.record(());
         }
         !recently_logged
     }
@@ -377,7 +377,7 @@ impl Metrics {
 
     /// Counts an HTTP response. `route` is the router's pattern, never the request path.
     pub fn http_request(&self, route: &'static str, status: u16) {
-        self.0.http_requests.get_or_create(&Served { route, status }).inc();
+        self.0.http_requests.get_or_create(&HttpLabels { route, status }).inc();
     }
 
     /// Renders all metrics as OpenMetrics text.

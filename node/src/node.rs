@@ -32,7 +32,7 @@ use crate::telemetry::LogLevel;
 pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
 
 /// Timeout for the replica thread to exit. With one second for the network, shutdown stays within five.
-const DRIVER_STOP: Duration = Duration::from_secs(3);
+const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum wait for listeners at startup. The node runs without those that do not come up.
 const ADDRESSES_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -98,7 +98,7 @@ pub struct NodeDied;
 pub struct Node {
     handle: NodeHandle,
     network: NetworkHandle,
-    inbox: OpenInbox,
+    inbox: CloseInboxOnDrop,
     replica: JoinHandle<()>,
     http: Http,
     service: Service,
@@ -108,9 +108,9 @@ pub struct Node {
 
 /// Closes the inbox when the node is dropped. The replica thread exits only after that, and dropping the runtime waits
 /// for the task that joins the thread.
-struct OpenInbox(Arc<Inbox>);
+struct CloseInboxOnDrop(Arc<Inbox>);
 
-impl Drop for OpenInbox {
+impl Drop for CloseInboxOnDrop {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -146,7 +146,7 @@ fn seeds(join: &[String]) -> Result<(Vec<Ticket>, Vec<Address>), StartError> {
 ///
 /// # Errors
 /// The reason, without the entry's text, which may be a secret.
-pub(crate) fn join_is_readable(text: &str) -> Result<(), String> {
+pub(crate) fn check_join_value(text: &str) -> Result<(), String> {
     seeds(std::slice::from_ref(&text.to_owned())).map(drop).map_err(|error| match error {
         StartError::Seed { reason, .. } => reason,
         other => other.to_string(),
@@ -260,7 +260,8 @@ impl NodeBuilder {
         let (stop_service, stopping) = shutdown::channel();
         let host = Host::new(config, handle.metrics().clone(), clock, stopping);
         let service = Service::new(handle.clone(), host);
-        let node = Node { handle, network, inbox: OpenInbox(inbox), replica, http, service, stop_service };
+        let node =
+            Node { handle, network, inbox: CloseInboxOnDrop(inbox), replica, http, service, stop_service };
         node.await_addresses(config.listen.len()).await;
         for ticket in tickets {
             node.service.expect_first_sync(ticket.genesis.space_id()).map_err(AskError::Refused)?;
@@ -268,7 +269,7 @@ impl NodeBuilder {
         }
         if let Some((ticket, statements)) = admission {
             node.service.bootstrap(ticket, statements).await.map_err(|error| unusable(error.to_string()))?;
-            tokio::spawn(meet_seeds(
+            tokio::spawn(dial_seed_hosts(
                 node.service(),
                 node.network.clone(),
                 config.join.clone(),
@@ -341,19 +342,19 @@ impl Node {
         let metrics = self.handle.metrics().clone();
         let mut serving = tokio::spawn(self.http.run(self.service, metrics, shutdown.clone()));
         let mut replica = tokio::task::spawn_blocking(move || self.replica.join());
-        let end = first_end(&mut shutdown, &mut serving, &mut replica, self.network.ended()).await;
+        let end = wait_for_stop(&mut shutdown, &mut serving, &mut replica, self.network.ended()).await;
         self.stop_service.request();
-        if let End::Replica | End::Network = end {
-            if end == End::Network {
+        if let StopCause::Replica | StopCause::Network = end {
+            if end == StopCause::Network {
                 tracing::error!(event = "network_failed", "the network task stopped after an internal error");
             } else {
                 tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
             }
             serving.abort();
             self.inbox.0.close();
-            if end == End::Network {
+            if end == StopCause::Network {
                 // The replica is healthy, so let it finish its queued inputs.
-                tokio::time::timeout(DRIVER_STOP, &mut replica).await.ok();
+                tokio::time::timeout(REPLICA_STOP_TIMEOUT, &mut replica).await.ok();
             }
             self.inbox.0.fail_waiting();
             self.network.shutdown().await;
@@ -362,14 +363,14 @@ impl Node {
         tracing::info!(event = "stopping", "stopping");
         // Finish requests in progress, then let the replica announce its departure, then close the network.
         let served = match end {
-            End::Asked => (&mut serving).await.is_ok(),
-            end => matches!(end, End::Served),
+            StopCause::Requested => (&mut serving).await.is_ok(),
+            end => matches!(end, StopCause::ApiFinished),
         };
         if !served {
             tracing::error!(event = "http_failed", "the API server stopped after an internal error");
         }
         self.inbox.0.close();
-        let ended = match tokio::time::timeout(DRIVER_STOP, replica).await {
+        let ended = match tokio::time::timeout(REPLICA_STOP_TIMEOUT, replica).await {
             Ok(Ok(Ok(()))) => Ok(()),
             Ok(_) => {
                 tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
@@ -390,27 +391,27 @@ impl Node {
 }
 
 /// Dials hosts behind the seed names that are not known members of `space`, until the node stops.
-async fn meet_seeds(service: Service, network: NetworkHandle, seeds: Vec<String>, space: SpaceId) {
-    let known = || async {
+async fn dial_seed_hosts(service: Service, network: NetworkHandle, seeds: Vec<String>, space: SpaceId) {
+    let member_addresses = || async {
         let members = service.members(&space.to_string()).await.unwrap_or_default();
         members.items.into_iter().flat_map(|member| member.addresses).collect()
     };
     let mut stopping = service.stopping();
     tokio::select! {
-            () = network::sweep_seeds(&network, &seeds, known) => {}
+            () = network::sweep_seeds(&network, &seeds, member_addresses) => {}
             () = stopping.requested() => {}
     }
 }
 
 /// The event that started the shutdown.
 #[derive(Debug, PartialEq, Eq)]
-enum End {
+enum StopCause {
     /// Shutdown was requested.
-    Asked,
+    Requested,
     /// The API stopped cleanly after a shutdown request, and this task saw that first.
-    Served,
+    ApiFinished,
     /// The API stopped unexpectedly. A node without its API should restart.
-    Api,
+    ApiFailed,
     /// The replica thread exited.
     Replica,
     /// The network task exited. A node without its network should restart.
@@ -418,20 +419,20 @@ enum End {
 }
 
 /// Waits for a shutdown request or for a component to stop. A requested stop is not a failure.
-async fn first_end<A, R>(
+async fn wait_for_stop<A, R>(
     shutdown: &mut Shutdown,
     serving: &mut tokio::task::JoinHandle<A>,
     replica: &mut tokio::task::JoinHandle<R>,
     network: impl Future<Output = ()>,
-) -> End {
+) -> StopCause {
     tokio::select! {
         biased;
-        () = shutdown.requested() => End::Asked,
+        () = shutdown.requested() => StopCause::Requested,
         served = serving => {
-            if served.is_ok() && shutdown.is_requested() { End::Served } else { End::Api }
+            if served.is_ok() && shutdown.is_requested() { StopCause::ApiFinished } else { StopCause::ApiFailed }
         }
-        _ = replica => End::Replica,
-        () = network => End::Network,
+        _ = replica => StopCause::Replica,
+        () = network => StopCause::Network,
     }
 }
 
@@ -458,7 +459,7 @@ fn start_network(
         metrics: handle.metrics().clone(),
         advertise: config.advertise.clone(),
         own: handle.key(),
-        connected: 0,
+        peer_count: 0,
     };
     let network = NetworkConfig {
         listen: config.listen.clone(),
@@ -520,22 +521,25 @@ mod tests {
         let never = || tokio::spawn(pending::<()>());
         let (trigger, mut shutdown) = shutdown::channel();
         let mut failed = tokio::spawn(async { panic!("as a defect would") });
-        let end = first_end(&mut shutdown, &mut failed, &mut never(), pending()).await;
-        assert_eq!(end, End::Api);
-        let end = first_end(&mut shutdown, &mut never(), &mut tokio::spawn(async {}), pending()).await;
-        assert_eq!(end, End::Replica);
-        let end = first_end(&mut shutdown, &mut never(), &mut never(), ready(())).await;
-        assert_eq!(end, End::Network);
+        let end = wait_for_stop(&mut shutdown, &mut failed, &mut never(), pending()).await;
+        assert_eq!(end, StopCause::ApiFailed);
+        let end = wait_for_stop(&mut shutdown, &mut never(), &mut tokio::spawn(async {}), pending()).await;
+        assert_eq!(end, StopCause::Replica);
+        let end = wait_for_stop(&mut shutdown, &mut never(), &mut never(), ready(())).await;
+        assert_eq!(end, StopCause::Network);
         trigger.request();
         let mut served = tokio::spawn(async {});
         while !served.is_finished() {
             tokio::task::yield_now().await;
         }
-        assert_eq!(first_end(&mut shutdown, &mut served, &mut never(), ready(())).await, End::Asked);
+        assert_eq!(
+            wait_for_stop(&mut shutdown, &mut served, &mut never(), ready(())).await,
+            StopCause::Requested
+        );
         let mut broken = tokio::spawn(async { panic!("as a defect would") });
         assert_eq!(
-            first_end(&mut shutdown, &mut broken, &mut never(), pending()).await,
-            End::Asked,
+            wait_for_stop(&mut shutdown, &mut broken, &mut never(), pending()).await,
+            StopCause::Requested,
             "and is told of later"
         );
     }

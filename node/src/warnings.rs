@@ -50,8 +50,8 @@ const PLAUSIBLE_TIME_MIN: WallTime = WallTime(1_577_836_800_000);
 /// Time a member must be away before a warning is raised. Most return sooner.
 const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// Warn when at most `1 / SPACE_RESERVE` of a space's quota is left.
-const SPACE_RESERVE: u64 = 10;
+/// Warn when at most `1 / QUOTA_WARNING_DIVISOR` of a space's quota is left.
+const QUOTA_WARNING_DIVISOR: u64 = 10;
 
 /// Percentage of a history limit at which a document raises a warning.
 const DOCUMENT_FILLING_PERCENT: u64 = 50;
@@ -63,7 +63,7 @@ const NAMES_MAX: usize = 3;
 pub(crate) struct SpaceSnapshot {
     pub(crate) report: SpaceReport,
     pub(crate) members: Vec<MemberReport>,
-    pub(crate) kept_out: KeptOutCounts,
+    pub(crate) quarantine: KeptOutCounts,
     /// Documents with more objects than recommended, with their object counts.
     pub(crate) large: BTreeMap<DocumentName, usize>,
     /// Documents with a dot segment in their name, and their last authors.
@@ -87,7 +87,7 @@ pub(crate) struct NodeSnapshot {
     /// Time since the document cache was last too small for the working set.
     pub(crate) documents_short: Option<Duration>,
     /// Time since a second process dialled with a connected peer's key, with that key and the address.
-    pub(crate) doubled: Option<(Duration, (AuthorKey, String))>,
+    pub(crate) duplicate_peer: Option<(Duration, (AuthorKey, String))>,
     /// Time since a peer was seen to close every connection from this node, and its key.
     pub(crate) turned_away: Option<(Duration, AuthorKey)>,
     /// Time since gossip to a slow peer was last dropped, and its key.
@@ -109,10 +109,13 @@ impl NodeSnapshot {
         warnings.extend(self.free_bytes.and_then(low_disk_space));
         warnings.extend(self.store_fault.filter(|ago| *ago <= EVENT_WARNING_TIME).map(store_fault));
         warnings.extend(self.busy.as_ref().filter(|(ago, _)| *ago <= EVENT_WARNING_TIME).map(busy));
-        warnings
-            .extend(self.documents_short.filter(|ago| *ago <= EVENT_WARNING_TIME).map(|ago| self.short(ago)));
+        warnings.extend(
+            self.documents_short
+                .filter(|ago| *ago <= EVENT_WARNING_TIME)
+                .map(|ago| self.documents_memory(ago)),
+        );
         warnings.extend(self.same_identity());
-        warnings.extend(self.doubled());
+        warnings.extend(self.duplicate_peer());
         warnings.extend(self.turned_away());
         warnings.extend(self.clock_unset());
         warnings.extend(self.no_peers());
@@ -126,7 +129,7 @@ impl NodeSnapshot {
             }
             warnings.extend(not_joined(&space.report));
             warnings.extend(filling(&space.report));
-            warnings.extend(kept_out(space));
+            warnings.extend(quarantine(space));
             warnings.extend(self.unsafe_names(space));
             warnings.extend(behind(space));
             warnings.extend(away(space));
@@ -152,12 +155,13 @@ impl NodeSnapshot {
         })
     }
 
-    fn doubled(&self) -> Option<Warning> {
-        let (_, (peer, address)) = self.doubled.as_ref().filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
+    fn duplicate_peer(&self) -> Option<Warning> {
+        let (_, (peer, address)) =
+            self.duplicate_peer.as_ref().filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
         Some(SAME_IDENTITY.warn(format!(
             "{} is running twice: one process is connected and another is dialling from {address}; \
              restart one of them with a new data directory",
-            self.called(*peer)
+            self.display_name(*peer)
         )))
     }
 
@@ -165,25 +169,25 @@ impl NodeSnapshot {
         let (ago, peer) = self.turned_away.filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
         Some(TURNED_AWAY.warn(format!(
             "{} closes every connection immediately, most recently {} ago",
-            self.called(peer),
+            self.display_name(peer),
             duration::told(ago)
         )))
     }
 
     fn slow_peer(&self) -> Option<Warning> {
         let (ago, peer) = self.slow_peer.filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
-        let (name, ago) = (self.called(peer), duration::told(ago));
+        let (name, ago) = (self.display_name(peer), duration::told(ago));
         Some(SLOW_PEER.warn(format!("gossip to {name} was dropped {ago} ago because the peer is too slow")))
     }
 
     /// Returns a peer's name in a shared space, or the first digits of its key.
-    fn called(&self, peer: AuthorKey) -> String {
+    fn display_name(&self, peer: AuthorKey) -> String {
         let mut members = self.spaces.iter().flat_map(|space| &space.members);
         let member = members.find(|member| member.member.key == peer);
-        member.map_or_else(|| digits(peer), name)
+        member.map_or_else(|| short_key(peer), name)
     }
 
-    fn short(&self, ago: Duration) -> Warning {
+    fn documents_memory(&self, ago: Duration) -> Warning {
         DOCUMENTS_MEMORY.warn(format!(
             "evicted documents had to be rebuilt {} ago; the cache uses {:.1} MiB",
             duration::told(ago),
@@ -197,12 +201,14 @@ impl NodeSnapshot {
     }
 
     fn unsafe_names(&self, space: &SpaceSnapshot) -> Option<Warning> {
-        let names =
-            space.unsafe_names.iter().map(|(name, author)| format!("{name:?} by {}", self.called(*author)));
+        let names = space
+            .unsafe_names
+            .iter()
+            .map(|(name, author)| format!("{name:?} by {}", self.display_name(*author)));
         Some(UNSAFE_NAME.warn(format!(
             "unsafe document names in {:?}: {}",
             space.report.name,
-            listed(names)?
+            join_names(names)?
         )))
     }
 
@@ -214,13 +220,17 @@ impl NodeSnapshot {
     fn versions(&self, space: &SpaceSnapshot) -> Option<Warning> {
         let others = space.members.iter().filter(|member| !member.this_node && is_alive(member));
         let other = |member: &&MemberReport| {
-            member.last_word.as_ref().is_some_and(|word| word.version != self.version)
+            member.last_word.as_ref().is_some_and(|heartbeat| heartbeat.version != self.version)
         };
         let others: Vec<&MemberReport> = others.filter(other).collect();
         let describe = |member: &&MemberReport| {
-            format!("{} {}", name(member), member.last_word.as_ref().map_or("", |word| word.version.as_str()))
+            format!(
+                "{} {}",
+                name(member),
+                member.last_word.as_ref().map_or("", |heartbeat| heartbeat.version.as_str())
+            )
         };
-        let text = listed(others.iter().map(describe))?;
+        let text = join_names(others.iter().map(describe))?;
         Some(
             VERSIONS.warn(format!(
                 "this node runs {}, in {:?} others run: {text}",
@@ -240,7 +250,7 @@ fn old_versions(space: &SpaceSnapshot) -> Option<Warning> {
         };
         (!Feature::RELEASE_0_2.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
     });
-    let (names, needed) = (listed(old)?, Feature::RELEASE_0_2.since());
+    let (names, needed) = (join_names(old)?, Feature::RELEASE_0_2.since());
     Some(OLD_VERSION.warn(format!("members of {:?} need an upgrade to {needed}: {names}", space.report.name)))
 }
 
@@ -300,19 +310,19 @@ fn revoked(space: &SpaceReport) -> Option<Warning> {
 }
 
 fn filling(space: &SpaceReport) -> Option<Warning> {
-    let (bytes, most) = (space.bytes, space.bytes_max?);
+    let (bytes, limit) = (space.bytes, space.bytes_max?);
     let kind = match () {
-        () if bytes >= most => SPACE_FULL,
-        () if bytes >= most - most / SPACE_RESERVE => SPACE_FILLING,
+        () if bytes >= limit => SPACE_FULL,
+        () if bytes >= limit - limit / QUOTA_WARNING_DIVISOR => SPACE_FILLING,
         () => return None,
     };
-    Some(kind.warn(format!("{:?} uses {:.1} MiB of its {:.1} MiB quota", space.name, mib(bytes), mib(most))))
+    Some(kind.warn(format!("{:?} uses {:.1} MiB of its {:.1} MiB quota", space.name, mib(bytes), mib(limit))))
 }
 
-fn kept_out(space: &SpaceSnapshot) -> Vec<Warning> {
-    let KeptOutCounts { quarantined, diverged, forks } = space.kept_out;
+fn quarantine(space: &SpaceSnapshot) -> Vec<Warning> {
+    let KeptOutCounts { quarantined, diverged, forks } = space.quarantine;
     let name = &space.report.name;
-    let or_more = |counted: u64, most: u64| if counted >= most { " or more" } else { "" };
+    let or_more = |counted: u64, limit: u64| if counted >= limit { " or more" } else { "" };
     // If counting stopped at its limit, there may be more of each kind.
     let (changes, proofs) =
         (or_more(quarantined, KeptOutCounts::MOST), or_more(forks, KeptOutCounts::FORKS_MOST));
@@ -337,20 +347,20 @@ fn kept_out(space: &SpaceSnapshot) -> Vec<Warning> {
 
 fn behind(space: &SpaceSnapshot) -> Option<Warning> {
     // Compare the heartbeat with the current local count, so that the warning clears once this node catches up.
-    let lacking = |word: &LastWord| word.changes.saturating_sub(word.own_changes);
-    let words = space.members.iter().filter(|member| is_alive(member)).filter_map(|member| {
-        let word = member.last_word.as_ref().filter(|word| word.age >= BEHIND_AFTER)?;
-        (lacking(word) > 0).then_some((member, word))
+    let missing_changes = |heartbeat: &LastWord| heartbeat.changes.saturating_sub(heartbeat.own_changes);
+    let heartbeats = space.members.iter().filter(|member| is_alive(member)).filter_map(|member| {
+        let heartbeat = member.last_word.as_ref().filter(|heartbeat| heartbeat.age >= BEHIND_AFTER)?;
+        (missing_changes(heartbeat) > 0).then_some((member, heartbeat))
     });
-    let (member, word) = words.max_by_key(|(_, word)| lacking(word))?;
+    let (member, heartbeat) = heartbeats.max_by_key(|(_, heartbeat)| missing_changes(heartbeat))?;
     let mut warning = BEHIND.warn(format!(
         "{} reported {} ago that it has {} more changes in {:?} than this node has now",
         name(member),
-        duration::told(word.age),
-        lacking(word),
+        duration::told(heartbeat.age),
+        missing_changes(heartbeat),
         space.report.name
     ));
-    warning.command = format!("starling compare {}", argument(&name(member)));
+    warning.command = format!("starling compare {}", shell_quote(&name(member)));
     Some(warning)
 }
 
@@ -359,7 +369,7 @@ fn away(space: &SpaceSnapshot) -> Option<Warning> {
         member.state == Some(State::Away) && member.since.is_some_and(|since| since >= AWAY_AFTER)
     };
     let away: Vec<&MemberReport> = space.members.iter().filter(long).collect();
-    let names = listed(away.iter().map(|member| name(member)))?;
+    let names = join_names(away.iter().map(|member| name(member)))?;
     let (count, all) = (away.len(), space.members.len());
     Some(MEMBERS_AWAY.warn(format!("{count} of {all} members of {:?} are away: {names}", space.report.name)))
 }
@@ -372,8 +382,10 @@ fn clocks(space: &SpaceSnapshot) -> Option<Warning> {
     let by = duration::told(Duration::from_millis(offset(member).unsigned_abs()));
     let way = if offset(member) > 0 { "ahead of" } else { "behind" };
     // Include the age: idle members send few heartbeats, so the clock may have been corrected since.
-    let heard =
-        member.last_word.as_ref().map(|word| format!(" when last seen {} ago", duration::told(word.age)));
+    let heard = member
+        .last_word
+        .as_ref()
+        .map(|heartbeat| format!(" when last seen {} ago", duration::told(heartbeat.age)));
     let heard = heard.unwrap_or_default();
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
 }
@@ -383,7 +395,7 @@ fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
         Vec::from_iter(space.long.iter().filter(|long| long.percent_used >= DOCUMENT_FILLING_PERCENT));
     filling.sort_by_key(|long| std::cmp::Reverse(long.percent_used));
     let names =
-        listed(filling.iter().map(|long| format!("{:?} ({}%)", long.name.as_str(), long.percent_used)))?;
+        join_names(filling.iter().map(|long| format!("{:?} ({}%)", long.name.as_str(), long.percent_used)))?;
     Some(DOCUMENT_FILLING.warn(format!("nearing a size limit in {:?}: {names}", space.report.name)))
 }
 
@@ -398,18 +410,18 @@ fn large(space: &SpaceSnapshot) -> Option<Warning> {
         space.large.iter().map(|(name, objects)| (name, *objects)).collect();
     found.sort_by_key(|(_, objects)| std::cmp::Reverse(*objects));
     let (largest, _) = *found.first()?;
-    let names = listed(found.iter().map(|(name, objects)| format!("{:?} ({objects})", name.as_str())))?;
+    let names = join_names(found.iter().map(|(name, objects)| format!("{:?} ({objects})", name.as_str())))?;
     let mut warning = LARGE_DOCUMENT.warn(format!(
         "{} in {:?} with more than {DOCUMENT_OBJECTS_ADVISED} maps, lists and texts: {names}",
         if found.len() == 1 { "a document" } else { "documents" },
         space.report.name
     ));
-    warning.command = format!("starling history {}", argument(largest.as_str()));
+    warning.command = format!("starling history {}", shell_quote(largest.as_str()));
     Some(warning)
 }
 
 /// Quotes untrusted text as a single shell argument.
-fn argument(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
     if text.bytes().all(is_plain) && !text.starts_with('-') {
         return text.to_owned();
@@ -423,15 +435,15 @@ fn is_alive(member: &MemberReport) -> bool {
 
 /// Returns a member's name, or the first digits of its key.
 fn name(member: &MemberReport) -> String {
-    member.name.clone().unwrap_or_else(|| digits(member.member.key))
+    member.name.clone().unwrap_or_else(|| short_key(member.member.key))
 }
 
-fn digits(key: AuthorKey) -> String {
+fn short_key(key: AuthorKey) -> String {
     format!("{:.8}", key.to_string())
 }
 
 /// Lists the first few names and the number of others. Returns `None` if there are none.
-fn listed(names: impl Iterator<Item = String>) -> Option<String> {
+fn join_names(names: impl Iterator<Item = String>) -> Option<String> {
     let names: Vec<String> = names.collect();
     let shown = names.iter().take(NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len() {

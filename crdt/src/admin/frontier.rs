@@ -42,7 +42,7 @@ pub struct LateRun {
     pub quarantined: u64,
 }
 
-/// Builds the frontier for the new removals: the statements of `after` beyond its first `known`.
+/// Builds the frontier for the new removals: the statements of `after` beyond its first `prior_len`.
 ///
 /// An actor is affected if its author is in `removed` or a new removal limits its warrant. For each document that an
 /// affected actor wrote, the frontier has the last visible change of every actor, so that it is causally closed.
@@ -54,35 +54,39 @@ pub(super) fn accepted(
     index: SpaceIndex,
     after: &Charter,
     reduced: Option<&Charter>,
-    known: usize,
+    prior_len: usize,
     removed: &[AuthorKey],
 ) -> Result<Frontier, StoreError> {
     let mut affected = warrants(store, index, after)?;
-    affected
-        .retain(|_, (author, warrant)| removed.binary_search(author).is_ok() || after.limits(warrant, known));
-    let rights = reduced.map(|reduced| warrants(store, index, reduced)).transpose()?.unwrap_or_default();
+    affected.retain(|_, (author, warrant)| {
+        removed.binary_search(author).is_ok() || after.limits(warrant, prior_len)
+    });
+    let reduced_warrants =
+        reduced.map(|reduced| warrants(store, index, reduced)).transpose()?.unwrap_or_default();
     // A change is accepted if it is not in quarantine, or is there for a revocation that `reduced` does not apply.
-    let stays = |name: &DocumentName, chunk: &ChangeChunk| {
+    let is_accepted = |name: &DocumentName, chunk: &ChangeChunk| {
         let Some(row) = store.value(Table::Quarantine, &index.quarantined(name, chunk.hash))? else {
             return Ok(true);
         };
-        let Some((reduced, (_, warrant))) = reduced.zip(rights.get(&chunk.actor)) else { return Ok(false) };
+        let Some((reduced, (_, warrant))) = reduced.zip(reduced_warrants.get(&chunk.actor)) else {
+            return Ok(false);
+        };
         let cutoff = reduced.cutoff(warrant, name, ItemKey::of(name, chunk.actor));
         Ok(record::<QuarantineRecord>(&row, "quarantine record")?.code.as_deref() == Some(REVOKED)
             && cutoff.is_none_or(|cutoff| chunk.seq <= cutoff.seq))
     };
     let mut frontier = Frontier::default();
-    let mut contested = BTreeSet::new();
+    let mut with_quarantine = BTreeSet::new();
     walk_prefix(store, Table::Quarantine, &index.all(), |key, _| {
-        contested.extend(named_key(key).map(|(name, _)| name.to_owned()));
+        with_quarantine.extend(named_key(key).map(|(name, _)| name.to_owned()));
         Ok(())
     })?;
     walk_documents(store, &index.all(), |name, tips| {
         if !tips.keys().any(|actor| affected.contains_key(actor)) {
             return Ok(());
         }
-        let tips = match contested.contains(name.as_str()) {
-            true => Source { store, space: index, name }.shorten(tips, |chunk| stays(name, chunk))?,
+        let tips = match with_quarantine.contains(name.as_str()) {
+            true => Source { store, space: index, name }.shorten(tips, |chunk| is_accepted(name, chunk))?,
             false => tips,
         };
         let changes: u64 =

@@ -50,10 +50,10 @@ impl Orphan {
 /// All orphans, in arrival order.
 #[derive(Clone, Debug, Default)]
 pub struct Orphans {
-    held: BTreeMap<u64, (Waiting, Orphan)>,
+    by_arrival: BTreeMap<u64, (Waiting, Orphan)>,
     waiting: BTreeSet<(Waiting, u64)>,
     /// The key includes the document: the same change in two documents with identical histories has the same hash.
-    known: BTreeSet<(ChangeHash, Waiting, SpaceId, DocumentName)>,
+    dedup_keys: BTreeSet<(ChangeHash, Waiting, SpaceId, DocumentName)>,
     bytes: usize,
     per_peer: BTreeMap<AuthorKey, usize>,
     next: u64,
@@ -63,7 +63,7 @@ impl Orphans {
     /// Holds a delta until `waiting` arrives. Returns the number of older orphans evicted.
     pub fn hold(&mut self, waiting: Waiting, orphan: Orphan) -> usize {
         let size = orphan.bytes();
-        if size > ORPHAN_BYTES_PER_PEER_MAX || !self.known.insert(orphan.key(waiting)) {
+        if size > ORPHAN_BYTES_PER_PEER_MAX || !self.dedup_keys.insert(orphan.key(waiting)) {
             return 0;
         }
         let number = self.next;
@@ -72,23 +72,26 @@ impl Orphans {
         *self.per_peer.entry(orphan.from).or_default() += size;
         let from = orphan.from;
         self.waiting.insert((waiting, number));
-        self.held.insert(number, (waiting, orphan));
+        self.by_arrival.insert(number, (waiting, orphan));
         let mut dropped = 0;
         while self.per_peer.get(&from).is_some_and(|bytes| *bytes > ORPHAN_BYTES_PER_PEER_MAX) {
-            let oldest =
-                self.held.iter().find(|(_, (_, orphan))| orphan.from == from).map(|(number, _)| *number);
+            let oldest = self
+                .by_arrival
+                .iter()
+                .find(|(_, (_, orphan))| orphan.from == from)
+                .map(|(number, _)| *number);
             dropped += usize::from(oldest.and_then(|number| self.remove(number)).is_some());
         }
         while self.bytes > ORPHAN_BYTES_MAX {
-            let oldest = self.held.keys().next().copied();
+            let oldest = self.by_arrival.keys().next().copied();
             dropped += usize::from(oldest.and_then(|number| self.remove(number)).is_some());
         }
         dropped
     }
 
-    /// Removes and returns the orphans waiting for `come`, oldest first.
-    pub fn wake(&mut self, come: Waiting) -> Vec<Orphan> {
-        self.take(come, |_| true)
+    /// Removes and returns the orphans waiting for `arrived`, oldest first.
+    pub fn wake(&mut self, arrived: Waiting) -> Vec<Orphan> {
+        self.take(arrived, |_| true)
     }
 
     /// Removes and returns one document's orphans that wait for `change`, oldest first. Other documents may wait for
@@ -97,19 +100,20 @@ impl Orphans {
         self.take(Waiting::Change(change), |delta| delta.space == space && delta.document == *document)
     }
 
-    fn take(&mut self, come: Waiting, is_meant: impl Fn(&Delta) -> bool) -> Vec<Orphan> {
-        let waiting = self.waiting.range((come, 0)..=(come, u64::MAX)).map(|(_, number)| *number);
-        let is_meant =
-            |number: &u64| self.held.get(number).is_some_and(|(_, orphan)| is_meant(orphan.delta.delta()));
-        let numbers: Vec<u64> = waiting.filter(is_meant).collect();
+    fn take(&mut self, arrived: Waiting, is_selected: impl Fn(&Delta) -> bool) -> Vec<Orphan> {
+        let waiting = self.waiting.range((arrived, 0)..=(arrived, u64::MAX)).map(|(_, number)| *number);
+        let is_selected = |number: &u64| {
+            self.by_arrival.get(number).is_some_and(|(_, orphan)| is_selected(orphan.delta.delta()))
+        };
+        let numbers: Vec<u64> = waiting.filter(is_selected).collect();
         numbers.into_iter().filter_map(|number| self.remove(number)).collect()
     }
 
     fn remove(&mut self, number: u64) -> Option<Orphan> {
-        let (waiting, orphan) = self.held.remove(&number)?;
+        let (waiting, orphan) = self.by_arrival.remove(&number)?;
         let size = orphan.bytes();
         self.waiting.remove(&(waiting, number));
-        self.known.remove(&orphan.key(waiting));
+        self.dedup_keys.remove(&orphan.key(waiting));
         self.bytes -= size;
         if let Some(bytes) = self.per_peer.get_mut(&orphan.from) {
             *bytes -= size;
@@ -127,12 +131,12 @@ impl Orphans {
 
     /// Number of orphans.
     pub fn len(&self) -> usize {
-        self.held.len()
+        self.by_arrival.len()
     }
 
     /// Returns true if there are no orphans.
     pub fn is_empty(&self) -> bool {
-        self.held.is_empty()
+        self.by_arrival.is_empty()
     }
 
     /// Estimated memory of all orphans, in bytes.
@@ -178,9 +182,9 @@ mod tests {
     }
 
     fn check_sums(orphans: &Orphans) {
-        let bytes: usize = orphans.held.values().map(|(_, orphan)| orphan.bytes()).sum();
+        let bytes: usize = orphans.by_arrival.values().map(|(_, orphan)| orphan.bytes()).sum();
         assert_eq!((orphans.bytes(), orphans.per_peer.values().sum::<usize>()), (bytes, bytes));
-        assert_eq!((orphans.waiting.len(), orphans.known.len()), (orphans.len(), orphans.len()));
+        assert_eq!((orphans.waiting.len(), orphans.dedup_keys.len()), (orphans.len(), orphans.len()));
     }
 
     #[test]

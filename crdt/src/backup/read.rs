@@ -29,8 +29,8 @@ pub enum Part {
 /// Reads a backup in pieces of any size. Rows are unverified until [`Part::End`] is returned.
 #[derive(Default)]
 pub struct BackupReader {
-    held: Vec<u8>,
-    begun: bool,
+    buffer: Vec<u8>,
+    has_magic: bool,
     order: Order,
     hash: Sha256,
 }
@@ -46,9 +46,9 @@ struct Order {
 
 impl Order {
     /// Accepts the next part if it is in order. `hash` covers every byte before it.
-    fn take(&mut self, part: Read, hash: &Sha256) -> Result<Part, BackupError> {
+    fn take(&mut self, part: Frame, hash: &Sha256) -> Result<Part, BackupError> {
         match part {
-            Read::Header(header) if !self.header => {
+            Frame::Header(header) if !self.header => {
                 self.header = true;
                 match header.version.cmp(&VERSION) {
                     Ordering::Greater => Err(BackupError::Newer { found: header.version }),
@@ -56,11 +56,11 @@ impl Order {
                     Ordering::Equal => Ok(Part::Header(header)),
                 }
             }
-            Read::Rows(table, rows) if self.header && !self.ended => {
+            Frame::Rows(table, rows) if self.header && !self.ended => {
                 self.rows += rows.len() as u64;
                 Ok(Part::Rows(table, rows))
             }
-            Read::End(end) if self.header && !self.ended => {
+            Frame::End(end) if self.header && !self.ended => {
                 let hash: [u8; 32] = hash.clone().finalize().into();
                 if hash != end.hash || self.rows != end.rows {
                     return Err(BackupError::Altered("checksum mismatch"));
@@ -68,7 +68,7 @@ impl Order {
                 self.ended = true;
                 Ok(Part::End { rows: end.rows })
             }
-            Read::Identity(identity) if self.ended && !self.identity => {
+            Frame::Identity(identity) if self.ended && !self.identity => {
                 if <[u8; 32]>::from(Sha256::digest(&identity.pem)) != identity.hash {
                     return Err(BackupError::Altered("checksum mismatch in its identity"));
                 }
@@ -91,29 +91,29 @@ impl BackupReader {
     /// # Errors
     /// [`BackupError`]. The reader cannot continue afterwards.
     pub fn take(&mut self, bytes: &[u8]) -> Result<Vec<Part>, BackupError> {
-        self.held.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
         let mut at = 0;
-        if !self.begun {
-            let length = self.held.len().min(MAGIC.len());
-            if self.held[..length] != MAGIC[..length] {
+        if !self.has_magic {
+            let length = self.buffer.len().min(MAGIC.len());
+            if self.buffer[..length] != MAGIC[..length] {
                 return Err(BackupError::NotABackup);
             }
             if length < MAGIC.len() {
                 return Ok(Vec::new());
             }
-            self.begun = true;
+            self.has_magic = true;
             self.hash.update(MAGIC);
             at = MAGIC.len();
         }
         let mut parts = Vec::new();
-        while let Some((kind, content)) = frame_at(&self.held[at..])? {
-            let whole = &self.held[at..at + 5 + content.len()];
+        while let Some((kind, content)) = frame_at(&self.buffer[at..])? {
+            let whole = &self.buffer[at..at + 5 + content.len()];
             let part = read_part(kind, content)?;
             at += whole.len();
             parts.push(self.order.take(part, &self.hash)?);
             self.hash.update(whole);
         }
-        self.held.drain(..at);
+        self.buffer.drain(..at);
         Ok(parts)
     }
 
@@ -122,8 +122,8 @@ impl BackupReader {
     /// # Errors
     /// [`BackupError`] if the backup is incomplete.
     pub fn end(self) -> Result<(), BackupError> {
-        match (self.begun, self.order.ended, self.held.is_empty()) {
-            (false, ..) if self.held.is_empty() => Err(BackupError::NotABackup),
+        match (self.has_magic, self.order.ended, self.buffer.is_empty()) {
+            (false, ..) if self.buffer.is_empty() => Err(BackupError::NotABackup),
             (true, true, true) => Ok(()),
             _ => Err(BackupError::Truncated),
         }
@@ -131,7 +131,7 @@ impl BackupReader {
 }
 
 /// A decoded frame, not yet checked.
-enum Read {
+enum Frame {
     Header(Header),
     Rows(Table, Vec<Row>),
     End(End),
@@ -148,10 +148,10 @@ fn frame_at(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, BackupError> {
     Ok(rest.get(..length).map(|content| (head[0], content)))
 }
 
-fn read_part(kind: u8, content: &[u8]) -> Result<Read, BackupError> {
+fn read_part(kind: u8, content: &[u8]) -> Result<Frame, BackupError> {
     let malformed = |_| BackupError::Altered("a part cannot be read");
     Ok(match kind {
-        HEADER => Read::Header(codec::decode(content, "header").map_err(malformed)?),
+        HEADER => Frame::Header(codec::decode(content, "header").map_err(malformed)?),
         ROWS => {
             let Rows { table, cells } = codec::decode(content, "rows").map_err(malformed)?;
             let table = Table::ALL.into_iter().find(|known| known.name() == table);
@@ -164,10 +164,10 @@ fn read_part(kind: u8, content: &[u8]) -> Result<Read, BackupError> {
             while let (Some(key), Some(value)) = (cells.next(), cells.next()) {
                 rows.push((key, value));
             }
-            Read::Rows(table, rows)
+            Frame::Rows(table, rows)
         }
-        END => Read::End(codec::decode(content, "end").map_err(malformed)?),
-        IDENTITY => Read::Identity(codec::decode(content, "identity").map_err(malformed)?),
+        END => Frame::End(codec::decode(content, "end").map_err(malformed)?),
+        IDENTITY => Frame::Identity(codec::decode(content, "identity").map_err(malformed)?),
         _ => return Err(BackupError::Altered("it has a part of an unknown kind")),
     })
 }

@@ -20,7 +20,7 @@ pub struct BackupWriter<'s> {
     table: Option<Table>,
     after: Bound<Vec<u8>>,
     /// Key prefixes of the spaces that the node has left. Their remaining rows are not backed up.
-    left: Vec<[u8; 4]>,
+    leaving_spaces: Vec<[u8; 4]>,
     rows: u64,
     hash: Sha256,
     ended: bool,
@@ -39,7 +39,7 @@ impl<'s> BackupWriter<'s> {
             tables,
             table,
             after,
-            left: Vec::new(),
+            leaving_spaces: Vec::new(),
             rows: 0,
             hash: Sha256::new(),
             ended: false,
@@ -53,7 +53,7 @@ impl<'s> BackupWriter<'s> {
     pub fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         let bytes = if let Some(header) = self.header.take() {
             walk_prefix(self.store, Table::Meta, LEAVING_PREFIX, |key, _| {
-                self.left.extend(
+                self.leaving_spaces.extend(
                     key.strip_prefix(LEAVING_PREFIX).and_then(|index| <[u8; 4]>::try_from(index).ok()),
                 );
                 Ok(())
@@ -86,7 +86,7 @@ impl<'s> BackupWriter<'s> {
                 for (key, value) in page {
                     self.after = Bound::Excluded(key.clone());
                     if Table::OF_SPACES.contains(&table)
-                        && self.left.iter().any(|space| key.starts_with(space))
+                        && self.leaving_spaces.iter().any(|space| key.starts_with(space))
                     {
                         continue;
                     }

@@ -85,7 +85,7 @@ impl Accepted {
     /// Returns true if the actor's branch in `history` contains this exact change.
     pub(crate) fn is_in(&self, history: &DocumentHistory, actor: Actor) -> bool {
         history
-            .run_after(actor, self.seq.saturating_sub(1))
+            .chain_after(actor, self.seq.saturating_sub(1))
             .next()
             .is_some_and(|held| held.0.starts_with(&self.hash))
     }

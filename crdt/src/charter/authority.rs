@@ -50,7 +50,7 @@ pub(super) struct Title {
     pub(super) chain: Vec<Holder>,
     pub(super) right: Right,
     /// The level at which the holder acts if nothing is removed.
-    floor: Level,
+    level_min: Level,
     /// The sort key (`Graph::rank`) of the title's last link, which is the same on every node.
     pub(super) rank: Option<(u32, StatementId)>,
 }
@@ -113,7 +113,7 @@ pub(super) struct Authority {
     /// The live titles of each key. Keys without any are absent.
     live: BTreeMap<AuthorKey, Vec<TitleId>>,
     /// The revocations and successions that name a key.
-    against: BTreeMap<AuthorKey, Vec<usize>>,
+    removals_naming: BTreeMap<AuthorKey, Vec<usize>>,
     /// The closes of each invite.
     closes: BTreeMap<usize, Vec<usize>>,
     /// For each removal, its ancestors and descendants. All other statements are concurrent with it.
@@ -129,7 +129,7 @@ impl Authority {
         let mut authority = Self::default();
         for &key in founders {
             let chain = vec![Holder { key, link: None }];
-            authority.give(key, Title { chain, right: Right::FOUNDER, floor: 0, rank: None });
+            authority.add_title(key, Title { chain, right: Right::FOUNDER, level_min: 0, rank: None });
         }
         authority
     }
@@ -149,13 +149,13 @@ impl Authority {
         let removals = match act {
             Act::Close { invite } => Some(self.closes.entry(invite).or_default()),
             Act::Revoke { member: key, .. } | Act::Succession { from: key, .. } => {
-                Some(self.against.entry(key).or_default())
+                Some(self.removals_naming.entry(key).or_default())
             }
             _ => None,
         };
         if let Some(removals) = removals {
             removals.push(at);
-            self.ordered.insert(at, graph.reach(graph.parents(at)));
+            self.ordered.insert(at, graph.closure_bits(graph.parents(at)));
             self.pivots.insert(at);
         } else {
             // Extend the outcome. If the statement turns out to be a pivot, everything is evaluated again below.
@@ -174,8 +174,8 @@ impl Authority {
         match act {
             Act::Grant { member: key, right } | Act::Join { member: key, right, .. } => {
                 let is_admin = right.role == Role::Admin;
-                let floor = if is_admin { self.floor(at).saturating_add(1) } else { MEMBER_LEVEL };
-                self.give(key, Title { chain: vec![Holder { key, link }], right, floor, rank });
+                let level_min = if is_admin { self.level_min(at).saturating_add(1) } else { MEMBER_LEVEL };
+                self.add_title(key, Title { chain: vec![Holder { key, link }], right, level_min, rank });
             }
             Act::Succession { from, to } => {
                 let links: Vec<usize> = self.links_of(from).collect();
@@ -183,14 +183,14 @@ impl Authority {
                 for title in self.statements[at].support.clone() {
                     let mut title = Title { rank, ..self.title(title).clone() };
                     title.chain.push(Holder { key: to, link });
-                    self.give(to, title);
+                    self.add_title(to, title);
                 }
             }
             _ => {}
         }
     }
 
-    fn give(&mut self, key: AuthorKey, title: Title) {
+    fn add_title(&mut self, key: AuthorKey, title: Title) {
         let id = TitleId(self.titles.len());
         if self.successions_of(key) > 0 {
             self.pivots.extend(title.links());
@@ -258,12 +258,14 @@ impl Authority {
     }
 
     pub(super) fn successions_of(&self, key: AuthorKey) -> usize {
-        self.against(key).filter(|at| matches!(self.statements[*at].act, Act::Succession { .. })).count()
+        self.removals_naming(key)
+            .filter(|at| matches!(self.statements[*at].act, Act::Succession { .. }))
+            .count()
     }
 
     /// Returns true if a standing removal would end this right, were `key` to gain it by a join.
     pub(super) fn bars(&self, key: AuthorKey, right: &Right) -> bool {
-        self.against(key).filter(|at| self.stands(*at)).any(|at| match &self.statements[at].act {
+        self.removals_naming(key).filter(|at| self.stands(*at)).any(|at| match &self.statements[at].act {
             Act::Revoke { scope, .. } => is_within(right, scope.as_ref()),
             _ => true,
         })
@@ -274,7 +276,8 @@ impl Authority {
         let is_known = |id: &TitleId| self.title(*id).links().all(|link| past.contains(link));
         let mut titles: Vec<TitleId> = titles.iter().copied().filter(is_known).collect();
         if self.removals().any(|removal| past.contains(removal)) {
-            let outcome = self.outcome_within(titles.iter().flat_map(|title| self.bearing_on(*title)), past);
+            let outcome =
+                self.outcome_within(titles.iter().flat_map(|title| self.statements_affecting(*title)), past);
             titles.retain(|title| self.is_live(&outcome, *title));
         }
         titles
@@ -290,7 +293,7 @@ impl Authority {
     ) -> Vec<TitleId> {
         let mut titles = self.live_within(self.given(key), past);
         titles.retain(|id| fits(&self.title(*id).right));
-        titles.sort_by_key(|id| (self.title(*id).floor, self.title(*id).rank));
+        titles.sort_by_key(|id| (self.title(*id).level_min, self.title(*id).rank));
         let mut counts: BTreeMap<&Right, usize> = BTreeMap::new();
         titles.retain(|id| {
             let count = counts.entry(&self.title(*id).right).or_default();
@@ -304,7 +307,8 @@ impl Authority {
     pub(super) fn invite_support(&self, invite: usize, past: &Closure) -> Vec<TitleId> {
         if self.removals().any(|removal| past.contains(removal)) {
             let outcome = self.outcome_within([invite], past);
-            if !outcome.links.contains_key(&invite) || self.closers(&outcome, invite).next().is_some() {
+            if !outcome.links.contains_key(&invite) || self.standing_closes(&outcome, invite).next().is_some()
+            {
                 return Vec::new();
             }
         }
@@ -322,7 +326,7 @@ impl Authority {
             if !past.contains(at) || !relevant.insert(at) {
                 continue;
             }
-            open.extend(self.statements[at].titles().flat_map(|title| self.bearing_on(title)));
+            open.extend(self.statements[at].titles().flat_map(|title| self.statements_affecting(title)));
             match self.statements[at].act {
                 Act::Join { invite, .. } => open.push(invite),
                 Act::Invite { .. } => open.extend(self.closes_of(at)),
@@ -334,9 +338,9 @@ impl Authority {
     }
 
     /// The links of a title, and the revocations and successions that name one of its keys.
-    fn bearing_on(&self, title: TitleId) -> impl Iterator<Item = usize> {
+    fn statements_affecting(&self, title: TitleId) -> impl Iterator<Item = usize> {
         let chain = self.title(title).chain.iter();
-        chain.flat_map(|holder| self.against(holder.key).chain(holder.link))
+        chain.flat_map(|holder| self.removals_naming(holder.key).chain(holder.link))
     }
 
     /// The statements that gave `key` a title.
@@ -344,8 +348,8 @@ impl Authority {
         self.given(key).iter().filter_map(|title| self.title(*title).links().next_back())
     }
 
-    fn against(&self, key: AuthorKey) -> impl Iterator<Item = usize> {
-        self.against.get(&key).into_iter().flatten().copied()
+    fn removals_naming(&self, key: AuthorKey) -> impl Iterator<Item = usize> {
+        self.removals_naming.get(&key).into_iter().flatten().copied()
     }
 
     fn closes_of(&self, invite: usize) -> impl Iterator<Item = usize> {
@@ -353,8 +357,9 @@ impl Authority {
     }
 
     /// The first level at which a statement can stand.
-    fn floor(&self, at: usize) -> Level {
-        let lowest = |titles: &[TitleId]| titles.iter().map(|id| self.title(*id).floor).min().unwrap_or(0);
+    fn level_min(&self, at: usize) -> Level {
+        let lowest =
+            |titles: &[TitleId]| titles.iter().map(|id| self.title(*id).level_min).min().unwrap_or(0);
         let Authorised { act, support } = &self.statements[at];
         match act {
             Act::Succession { .. } => 0,
@@ -372,21 +377,21 @@ impl Authority {
     fn is_live(&self, outcome: &Outcome, id: TitleId) -> bool {
         let title = self.title(id);
         title.links().all(|link| outcome.links.contains_key(&link))
-            && self.enders(outcome, title).next().is_none()
+            && self.removals_ending(outcome, title).next().is_none()
     }
 
     /// The standing removals that end a title.
-    fn enders(&self, outcome: &Outcome, title: &Title) -> impl Iterator<Item = usize> {
-        let acting = outcome.acting(title);
-        self.threats(title).filter(move |removal| {
-            outcome.removals.get(removal).is_some_and(|level| self.outranks(*removal, *level, acting))
+    fn removals_ending(&self, outcome: &Outcome, title: &Title) -> impl Iterator<Item = usize> {
+        let acting_level = outcome.acting_level(title);
+        self.applicable_removals(title).filter(move |removal| {
+            outcome.removals.get(removal).is_some_and(|level| self.outranks(*removal, *level, acting_level))
         })
     }
 
     /// The revocations and successions that can end a title, ignoring seniority and whether they stand (rule 2).
-    fn threats(&self, title: &Title) -> impl Iterator<Item = usize> {
+    fn applicable_removals(&self, title: &Title) -> impl Iterator<Item = usize> {
         title.chain.iter().flat_map(move |holder| {
-            self.against(holder.key).filter(move |&removal| {
+            self.removals_naming(holder.key).filter(move |&removal| {
                 // A link that has the removal in its past readmits the key, unless the link is a join.
                 let readmits = |link: usize| {
                     let is_join = matches!(self.statements[link].act, Act::Join { .. });
@@ -402,14 +407,14 @@ impl Authority {
         })
     }
 
-    /// Returns true if a removal decided at `level` is senior enough to end a title whose holder acts at `acting`. A
+    /// Returns true if a removal decided at `level` is senior enough to end a title whose holder acts at `acting_level`. A
     /// succession always is.
-    fn outranks(&self, removal: usize, level: Level, acting: Level) -> bool {
-        level <= acting || matches!(self.statements[removal].act, Act::Succession { .. })
+    fn outranks(&self, removal: usize, level: Level, acting_level: Level) -> bool {
+        level <= acting_level || matches!(self.statements[removal].act, Act::Succession { .. })
     }
 
     /// The standing closes that end an invite.
-    fn closers(&self, outcome: &Outcome, invite: usize) -> impl Iterator<Item = usize> {
+    fn standing_closes(&self, outcome: &Outcome, invite: usize) -> impl Iterator<Item = usize> {
         self.closes_of(invite).filter(move |close| {
             outcome.removals.get(close).is_some_and(|level| self.may_close(outcome, *level, invite))
         })
@@ -424,7 +429,7 @@ impl Authority {
 
 impl Outcome {
     /// The level at which a title's holder acts.
-    fn acting(&self, title: &Title) -> Level {
+    fn acting_level(&self, title: &Title) -> Level {
         match title.chain[0].link {
             _ if title.right.role < Role::Admin => MEMBER_LEVEL,
             None => 0,

@@ -21,22 +21,22 @@ const ADMIN_FACTOR: usize = 3;
 /// Multiple of the ordinary bounds that the past of founders' removals may reach. It fits both this node's charter and
 /// the founder's, even if admins have filled both.
 const FOUNDER_FACTOR: usize = 8;
-/// Number of IDs at which a [`Past`] is cleared. The limit is needed because an admin can cite statements that do not
+/// Number of IDs at which a [`MissingAncestors`] is cleared. The limit is needed because an admin can cite statements that do not
 /// exist.
 const PAST_IDS_MAX: usize = 4 * STATEMENTS_MAX;
 
 /// The missing dependencies of waiting removals. Founders have a separate set, so that other admins cannot displace it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Needed {
-    by_admins: Past,
-    by_founders: Past,
+pub(super) struct ReservedIds {
+    by_admins: MissingAncestors,
+    by_founders: MissingAncestors,
 }
 
 /// Missing statements that removals cite, directly or indirectly. An ID stays if the statement that cited it is evicted.
 #[derive(Debug, Clone, Default)]
-struct Past(BTreeSet<StatementId>);
+struct MissingAncestors(BTreeSet<StatementId>);
 
-impl Past {
+impl MissingAncestors {
     /// Adds the missing `tips` and, through waiting statements, their missing ancestors.
     fn trace(&mut self, graph: &Graph, tips: &[StatementId]) {
         if self.0.len() >= PAST_IDS_MAX {
@@ -93,9 +93,9 @@ impl Charter {
     pub(super) fn reserve_past(&mut self, statement: &VerifiedStatement) {
         let removes = is_removal(statement) && self.has_reserve(statement);
         let is_founder = self.genesis.is_founder(statement.issuer);
-        let Needed { by_admins, by_founders } = &mut self.needed;
-        for (past, is_own) in [(by_admins, !is_founder), (by_founders, is_founder)] {
-            if (removes && is_own) || past.0.contains(&statement.id()) {
+        let ReservedIds { by_admins, by_founders } = &mut self.needed;
+        for (past, is_issuers_set) in [(by_admins, !is_founder), (by_founders, is_founder)] {
+            if (removes && is_issuers_set) || past.0.contains(&statement.id()) {
                 past.trace(&self.graph, &statement.tips);
             }
         }
@@ -103,7 +103,7 @@ impl Charter {
 
     /// Checks that the charter has capacity for a statement.
     pub(super) fn check_capacity(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
-        let is_in = |past: &Past| past.0.contains(&statement.id());
+        let is_in = |past: &MissingAncestors| past.0.contains(&statement.id());
         if self.fits(statement)
             || self.has_reserve(statement)
             || (is_in(&self.needed.by_admins) && self.is_below(ADMIN_FACTOR))

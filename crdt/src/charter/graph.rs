@@ -88,12 +88,12 @@ pub(super) struct Graph {
     tips: BTreeSet<usize>,
     waiting: BTreeMap<StatementId, Waiting>,
     /// The waiting statements, oldest first.
-    waiting_since: VecDeque<StatementId>,
+    waiting_order: VecDeque<StatementId>,
     /// For each missing statement, the waiting statements that cite it.
     dependents: BTreeMap<StatementId, BTreeSet<StatementId>>,
     void: BTreeMap<StatementId, VoidReason>,
     /// The void statements, oldest first.
-    void_since: VecDeque<StatementId>,
+    void_order: VecDeque<StatementId>,
 }
 
 impl Graph {
@@ -102,7 +102,7 @@ impl Graph {
     }
 
     /// Returns true if the statement is in effect, void or waiting.
-    pub(super) fn holds(&self, id: StatementId) -> bool {
+    pub(super) fn is_known(&self, id: StatementId) -> bool {
         self.evaluated(id) || self.waiting.contains_key(&id)
     }
 
@@ -134,7 +134,7 @@ impl Graph {
     }
 
     pub(super) fn void(&self) -> impl Iterator<Item = (StatementId, VoidReason)> + '_ {
-        self.void_since.iter().filter_map(|id| self.void.get(id).map(|reason| (*id, *reason)))
+        self.void_order.iter().filter_map(|id| self.void.get(id).map(|reason| (*id, *reason)))
     }
 
     /// Appends a statement whose tips are all in effect, and returns its position.
@@ -154,10 +154,10 @@ impl Graph {
     /// Records that `id` is void. At capacity, evicts the oldest void entry.
     pub(super) fn set_void(&mut self, id: StatementId, reason: VoidReason) {
         if self.void.insert(id, reason).is_none() {
-            self.void_since.push_back(id);
+            self.void_order.push_back(id);
         }
-        while self.void_since.len() > STATEMENTS_VOID_MAX {
-            if let Some(oldest) = self.void_since.pop_front() {
+        while self.void_order.len() > STATEMENTS_VOID_MAX {
+            if let Some(oldest) = self.void_order.pop_front() {
                 self.void.remove(&oldest);
             }
         }
@@ -206,11 +206,11 @@ impl Graph {
         if self.tips.is_subset(&positions.iter().copied().collect()) {
             return Closure::All;
         }
-        Closure::Some(self.reach(positions))
+        Closure::Some(self.closure_bits(positions))
     }
 
     /// These positions and everything they cite.
-    pub(super) fn reach(&self, positions: &[usize]) -> Bits {
+    pub(super) fn closure_bits(&self, positions: &[usize]) -> Bits {
         let (mut bits, mut open) = (Bits::default(), positions.to_vec());
         while let Some(position) = open.pop() {
             if !bits.contains(position) {
@@ -254,9 +254,9 @@ impl Graph {
             self.dependents.entry(*tip).or_default().insert(id);
         }
         self.waiting.insert(id, Waiting { statement, missing: missing.len() });
-        self.waiting_since.push_back(id);
-        while self.waiting_since.len() > STATEMENTS_WAITING_MAX {
-            if let Some(oldest) = self.waiting_since.pop_front() {
+        self.waiting_order.push_back(id);
+        while self.waiting_order.len() > STATEMENTS_WAITING_MAX {
+            if let Some(oldest) = self.waiting_order.pop_front() {
                 self.stop_waiting(oldest);
             }
         }
@@ -270,7 +270,7 @@ impl Graph {
             waiting.missing -= 1;
             if waiting.missing == 0 {
                 released.extend(self.stop_waiting(id));
-                self.waiting_since.retain(|waiting| *waiting != id);
+                self.waiting_order.retain(|waiting| *waiting != id);
             }
         }
         released

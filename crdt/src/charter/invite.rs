@@ -108,7 +108,7 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
 }
 
 /// Updates which invites are closed, after a removal.
-pub(super) fn review(charter: &mut Charter) {
+pub(super) fn update_closed(charter: &mut Charter) {
     for (id, state) in &mut charter.invites {
         let is_closed = |at| charter.authority.invite_support(at, &Closure::All).is_empty();
         state.closed = charter.graph.position(*id).is_none_or(is_closed);

@@ -63,11 +63,11 @@ impl Charter {
         revocations.filter_map(|at| self.accepted(at, item)).max_by_key(|pin| (pin.seq, pin.hash))
     }
 
-    /// Returns true if any title of `warrant` is limited by a removal that is not among the first `known` statements.
-    pub(crate) fn limits(&self, warrant: &Warrant, known: usize) -> bool {
+    /// Returns true if any title of `warrant` is limited by a removal that is not among the first `prior_len` statements.
+    pub(crate) fn limits(&self, warrant: &Warrant, prior_len: usize) -> bool {
         // Pretend that older removals accept every change and newer ones none. A limit of 0 then comes from a newer
         // one.
-        let accepted = |removal| if removal < known { u64::MAX } else { 0 };
+        let accepted = |removal| if removal < prior_len { u64::MAX } else { 0 };
         warrant.titles.iter().any(|title| self.authority.carry(&[*title], &warrant.cited, &accepted).0 == 0)
     }
 
@@ -112,18 +112,21 @@ impl Charter {
     /// The statement that ended the last title of a removed key.
     #[must_use]
     pub fn removal_of(&self, key: AuthorKey) -> Option<&VerifiedStatement> {
-        self.ending(key).into_iter().max_by_key(|at| self.graph.rank(*at)).map(|at| self.graph.statement(at))
+        self.ending_removals(key)
+            .into_iter()
+            .max_by_key(|at| self.graph.rank(*at))
+            .map(|at| self.graph.statement(at))
     }
 
     /// Returns the statements that prove to a removed key that it was removed, and nothing later, in causal order.
     pub(crate) fn proof_of_removal(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
-        let past = self.graph.reach(&self.ending(key));
+        let past = self.graph.closure_bits(&self.ending_removals(key));
         let statements = self.graph.statements().enumerate();
         statements.filter(move |(at, _)| past.contains(*at)).map(|(_, statement)| statement.id())
     }
 
     /// For each title of a removed key, a removal that ended it.
-    fn ending(&self, key: AuthorKey) -> Vec<usize> {
+    fn ending_removals(&self, key: AuthorKey) -> Vec<usize> {
         let titles = if self.is_member(key) { &[] } else { self.authority.given(key) };
         titles.iter().filter_map(|title| self.authority.carry(&[*title], &[], &|_| 0).1).collect()
     }

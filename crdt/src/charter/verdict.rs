@@ -75,7 +75,7 @@ impl Charter {
                 (Act::Revoke { member: *member, scope: scope.clone() }, scope)
             }
             StatementKind::Succession(succession) => {
-                return self.judge_succession(issuer, succession, &cited);
+                return self.authorise_succession(issuer, succession, &cited);
             }
             StatementKind::Frontier(part) => {
                 // Items must ascend from one part to the next.
@@ -102,7 +102,7 @@ impl Charter {
     }
 
     /// Authorises a succession. The new key must have no title in the statement's past.
-    fn judge_succession(
+    fn authorise_succession(
         &self,
         issuer: AuthorKey,
         succession: &Succession,

@@ -106,16 +106,16 @@ pub(super) fn count(reader: &mut Reader<'_>, actors: u64) -> Result<Counted, Chu
         let bytes = reader.take(length)?;
         tallies.push((spec, rows, tally(layout, bytes, actors)?));
     }
-    let of = |wanted| tallies.iter().find(|(spec, _, _)| *spec == wanted).map(|(_, _, tally)| tally);
-    let ops = of(ACTION).map_or(0, |tally| tally.rows);
+    let tally_of = |wanted| tallies.iter().find(|(spec, _, _)| *spec == wanted).map(|(_, _, tally)| tally);
+    let ops = tally_of(ACTION).map_or(0, |tally| tally.rows);
     if ops > CHANGE_OPS_MAX {
         return Err(ChunkError::TooManyOps);
     }
-    let predecessors = of(PREDECESSOR_COUNT).map_or(0, |tally| tally.sum);
+    let predecessors = tally_of(PREDECESSOR_COUNT).map_or(0, |tally| tally.sum);
     if predecessors > CHANGE_PREDECESSORS_MAX {
         return Err(ChunkError::TooManyPredecessors);
     }
-    let value_bytes = of(VALUE_META).map_or(0, |tally| tally.value_bytes);
+    let value_bytes = tally_of(VALUE_META).map_or(0, |tally| tally.value_bytes);
     for (spec, rows, tally) in &tallies {
         let expected = match rows {
             Rows::Op => ops,
@@ -128,11 +128,11 @@ pub(super) fn count(reader: &mut Reader<'_>, actors: u64) -> Result<Counted, Chu
     }
     // Declared value bytes and predecessors require their columns.
     for (announced, column) in [(value_bytes, VALUE), (predecessors, PREDECESSOR_ACTOR)] {
-        if announced > 0 && of(column).is_none() {
+        if announced > 0 && tally_of(column).is_none() {
             return Err(ChunkError::ColumnRows { spec: column });
         }
     }
-    let names = [KEY_TEXT, MARK_NAME].map(|column| of(column).map_or(0, |tally| tally.sum));
+    let names = [KEY_TEXT, MARK_NAME].map(|column| tally_of(column).map_or(0, |tally| tally.sum));
     Ok(Counted { ops, name_bytes: names[0].saturating_add(names[1]) })
 }
 

@@ -76,12 +76,12 @@ pub(crate) struct Operation<'a, 'b> {
 
 /// The operations of one change, in order.
 pub(crate) struct Operations<'a> {
-    left: u64,
+    ops_left: u64,
     /// The change's own actor, then the others it lists.
     actors: Vec<Actor>,
     /// Per actor: true once an operation has referenced it.
-    named: Vec<bool>,
-    certain: bool,
+    is_referenced: Vec<bool>,
+    is_canonical_so_far: bool,
     object: (Runs<'a, u64>, Runs<'a, u64>),
     key: (Runs<'a, u64>, Differences<'a>, Runs<'a, &'a str>),
     insert: Booleans<'a>,
@@ -98,26 +98,32 @@ impl ChangeChunk {
         let mut reader = Reader::new(bytes);
         self.skip_header(&mut reader)?;
         let columns = columns::split(&mut reader)?;
-        let of =
+        let column_bytes =
             |wanted| columns.iter().find(|(spec, _)| *spec == wanted).map_or(&[][..], |(_, bytes)| *bytes);
         let mut actors = Vec::with_capacity(1 + self.other_actors.len());
         actors.push(self.actor);
         actors.extend(&self.other_actors);
         Ok(Operations {
-            left: self.ops,
-            named: vec![false; actors.len()],
+            ops_left: self.ops,
+            is_referenced: vec![false; actors.len()],
             actors,
             // Mark columns come last. A change without operations has no columns.
-            certain: columns.last().is_none_or(|(last, _)| self.ops > 0 && *last <= PREDECESSOR_COUNTER),
-            object: (Runs::new(of(OBJECT_ACTOR)), Runs::new(of(OBJECT_COUNTER))),
-            key: (Runs::new(of(KEY_ACTOR)), Differences::new(of(KEY_COUNTER)), Runs::new(of(KEY_TEXT))),
-            insert: Booleans::new(of(INSERT))?,
-            action: Runs::new(of(ACTION)),
-            value: (Runs::new(of(VALUE_META)), Reader::new(of(VALUE))),
+            is_canonical_so_far: columns
+                .last()
+                .is_none_or(|(last, _)| self.ops > 0 && *last <= PREDECESSOR_COUNTER),
+            object: (Runs::new(column_bytes(OBJECT_ACTOR)), Runs::new(column_bytes(OBJECT_COUNTER))),
+            key: (
+                Runs::new(column_bytes(KEY_ACTOR)),
+                Differences::new(column_bytes(KEY_COUNTER)),
+                Runs::new(column_bytes(KEY_TEXT)),
+            ),
+            insert: Booleans::new(column_bytes(INSERT))?,
+            action: Runs::new(column_bytes(ACTION)),
+            value: (Runs::new(column_bytes(VALUE_META)), Reader::new(column_bytes(VALUE))),
             predecessor: (
-                Runs::new(of(PREDECESSOR_COUNT)),
-                Runs::new(of(PREDECESSOR_ACTOR)),
-                Differences::new(of(PREDECESSOR_COUNTER)),
+                Runs::new(column_bytes(PREDECESSOR_COUNT)),
+                Runs::new(column_bytes(PREDECESSOR_ACTOR)),
+                Differences::new(column_bytes(PREDECESSOR_COUNTER)),
             ),
             predecessors: Vec::new(),
         })
@@ -145,8 +151,8 @@ impl<'a> Operations<'a> {
 
     /// The next operation; none after the last.
     pub(crate) fn next(&mut self) -> Result<Option<Operation<'a, '_>>, NonCanonical> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
+        let Some(ops_left) = self.ops_left.checked_sub(1) else { return Ok(None) };
+        self.ops_left = ops_left;
         let (actor, counter) = (self.object.0.next()?, self.object.1.next()?);
         let object = match (actor, counter) {
             (None, None) => None,
@@ -163,27 +169,30 @@ impl<'a> Operations<'a> {
     /// Returns true if all input was consumed and is certainly canonical.
     fn is_certain(&self) -> bool {
         let Self { object, key, insert, action, value, predecessor, .. } = self;
-        let is_read = object.0.is_read()
-            && object.1.is_read()
-            && key.0.is_read()
-            && key.1.is_read()
-            && key.2.is_read()
-            && insert.is_read()
-            && action.is_read()
-            && value.0.is_read()
+        let is_consumed = object.0.is_consumed()
+            && object.1.is_consumed()
+            && key.0.is_consumed()
+            && key.1.is_consumed()
+            && key.2.is_consumed()
+            && insert.is_consumed()
+            && action.is_consumed()
+            && value.0.is_consumed()
             && value.1.remaining() == 0
-            && predecessor.0.is_read()
-            && predecessor.1.is_read()
-            && predecessor.2.is_read();
+            && predecessor.0.is_consumed()
+            && predecessor.1.is_consumed()
+            && predecessor.2.is_consumed();
         // A canonical change lists exactly the actors that it references.
-        self.left == 0 && self.certain && is_read && self.named.iter().skip(1).all(|named| *named)
+        self.ops_left == 0
+            && self.is_canonical_so_far
+            && is_consumed
+            && self.is_referenced.iter().skip(1).all(|is_referenced| *is_referenced)
     }
 
     fn id(&mut self, actor: u64, counter: u64) -> Result<OpId, NonCanonical> {
         let actor = usize::try_from(actor).map_err(|_| NonCanonical)?;
-        *self.named.get_mut(actor).ok_or(NonCanonical)? = true;
+        *self.is_referenced.get_mut(actor).ok_or(NonCanonical)? = true;
         // No valid operation has a counter outside this range, and Automerge may re-encode one differently.
-        self.certain &= (1..OP_COUNTER_MAX).contains(&counter);
+        self.is_canonical_so_far &= (1..OP_COUNTER_MAX).contains(&counter);
         Ok(OpId { counter, actor })
     }
 
@@ -209,7 +218,7 @@ impl<'a> Operations<'a> {
             (1 | 6 | 7, _) => Action::Unsupported,
             _ => return Err(NonCanonical),
         };
-        self.certain &= match action {
+        self.is_canonical_so_far &= match action {
             Action::Unsupported => false,
             // Preserving a NaN's bits depends on the processor.
             Action::Put(Scalar::Float(number)) => !number.is_nan(),

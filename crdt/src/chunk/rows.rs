@@ -55,34 +55,34 @@ pub(super) struct Runs<'a, T> {
     reader: Reader<'a>,
     run: Run,
     /// Rows left in the current run.
-    left: u64,
+    rows_left: u64,
     /// Value of the last row read.
     value: Option<T>,
 }
 
 impl<'a, T: Cell<'a>> Runs<'a, T> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { reader: Reader::new(bytes), run: Run::Start, left: 0, value: None }
+        Self { reader: Reader::new(bytes), run: Run::Start, rows_left: 0, value: None }
     }
 
     /// Reads the next row. An omitted column yields `None` for every row.
     pub(super) fn next(&mut self) -> Result<Option<T>, NonCanonical> {
-        if self.left > 0 {
+        if self.rows_left > 0 {
             if self.run == Run::Literal {
-                self.value = Some(self.other()?);
+                self.value = Some(self.read_distinct()?);
             }
         } else if self.reader.remaining() > 0 {
             self.begin()?;
         } else {
             return Ok(None);
         }
-        self.left -= 1;
+        self.rows_left -= 1;
         Ok(self.value)
     }
 
     /// Returns true if the column is fully consumed.
-    pub(super) fn is_read(&self) -> bool {
-        self.left == 0 && self.reader.remaining() == 0
+    pub(super) fn is_consumed(&self) -> bool {
+        self.rows_left == 0 && self.reader.remaining() == 0
     }
 
     /// Starts the next run. Automerge never writes an empty run, a repeat of length one, two adjacent absent or literal
@@ -91,31 +91,31 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
         let before = self.run;
         match self.reader.signed()? {
             0 => {
-                self.left = self.reader.unsigned()?;
-                let is_all = before == Run::Start && self.reader.remaining() == 0;
-                if self.left == 0 || before == Run::Absent || is_all {
+                self.rows_left = self.reader.unsigned()?;
+                let is_whole_column = before == Run::Start && self.reader.remaining() == 0;
+                if self.rows_left == 0 || before == Run::Absent || is_whole_column {
                     return Err(NonCanonical);
                 }
                 (self.run, self.value) = (Run::Absent, None);
             }
             1 => return Err(NonCanonical),
             count if count > 0 => {
-                self.left = count.unsigned_abs();
-                (self.run, self.value) = (Run::Same, Some(self.other()?));
+                self.rows_left = count.unsigned_abs();
+                (self.run, self.value) = (Run::Same, Some(self.read_distinct()?));
             }
             count => {
                 if before == Run::Literal {
                     return Err(NonCanonical);
                 }
-                self.left = count.unsigned_abs();
-                (self.run, self.value) = (Run::Literal, Some(self.other()?));
+                self.rows_left = count.unsigned_abs();
+                (self.run, self.value) = (Run::Literal, Some(self.read_distinct()?));
             }
         }
         Ok(())
     }
 
     /// Reads a value that must differ from the previous row's, because equal values belong in one run.
-    fn other(&mut self) -> Result<T, NonCanonical> {
+    fn read_distinct(&mut self) -> Result<T, NonCanonical> {
         let value = T::read(&mut self.reader)?;
         if self.value == Some(value) { Err(NonCanonical) } else { Ok(value) }
     }
@@ -138,8 +138,8 @@ impl<'a> Differences<'a> {
         u64::try_from(self.last).map(Some).map_err(|_| NonCanonical)
     }
 
-    pub(super) fn is_read(&self) -> bool {
-        self.runs.is_read()
+    pub(super) fn is_consumed(&self) -> bool {
+        self.runs.is_consumed()
     }
 }
 
@@ -147,27 +147,27 @@ impl<'a> Differences<'a> {
 pub(super) struct Booleans<'a> {
     reader: Reader<'a>,
     value: bool,
-    left: u64,
+    rows_left: u64,
 }
 
 impl<'a> Booleans<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Result<Self, NonCanonical> {
         let mut reader = Reader::new(bytes);
         // Only the first run may be empty, when the first row is true.
-        let left = if bytes.is_empty() { 0 } else { reader.unsigned()? };
-        Ok(Self { reader, value: false, left })
+        let rows_left = if bytes.is_empty() { 0 } else { reader.unsigned()? };
+        Ok(Self { reader, value: false, rows_left })
     }
 
     pub(super) fn next(&mut self) -> Result<bool, NonCanonical> {
-        if self.left == 0 {
-            self.left = self.reader.unsigned()?;
+        if self.rows_left == 0 {
+            self.rows_left = self.reader.unsigned()?;
             self.value = !self.value;
         }
-        self.left = self.left.checked_sub(1).ok_or(NonCanonical)?;
+        self.rows_left = self.rows_left.checked_sub(1).ok_or(NonCanonical)?;
         Ok(self.value)
     }
 
-    pub(super) fn is_read(&self) -> bool {
-        self.left == 0 && self.reader.remaining() == 0
+    pub(super) fn is_consumed(&self) -> bool {
+        self.rows_left == 0 && self.reader.remaining() == 0
     }
 }

@@ -40,7 +40,7 @@ impl ConnectPolicy {
         }
         let block = self.blocked.entry(peer).or_insert(until);
         *block = block.zip(until).map(|(held, new)| held.max(new));
-        self.known.mark(peer);
+        self.known.mark_dirty(peer);
         self.wake(now);
         Ok(())
     }
@@ -50,7 +50,7 @@ impl ConnectPolicy {
         let was = self.blocked.remove(&peer).is_some();
         if was {
             self.known.reset_now(now, peer);
-            self.known.mark(peer);
+            self.known.mark_dirty(peer);
             for seed in self.seeds.values_mut().filter(|seed| seed.peer == Some(peer)) {
                 seed.retry.reset_now(now);
             }
@@ -71,12 +71,12 @@ impl ConnectPolicy {
 
     /// Removes expired blocks.
     pub(super) fn expire_blocks(&mut self, now: Moment) {
-        let over: Vec<AuthorKey> = self
+        let expired: Vec<AuthorKey> = self
             .blocked()
             .filter(|(_, until)| until.is_some_and(|until| until <= now))
             .map(|(peer, _)| peer)
             .collect();
-        for peer in over {
+        for peer in expired {
             self.unblock(now, peer);
         }
     }
@@ -93,20 +93,20 @@ impl ConnectPolicy {
 
     /// Marks every peer as changed, because records taken earlier may not have been stored.
     pub fn forget_stored(&mut self) {
-        self.known.mark_all();
-        self.blocked.keys().for_each(|peer| self.known.mark(*peer));
+        self.known.mark_all_dirty();
+        self.blocked.keys().for_each(|peer| self.known.mark_dirty(*peer));
     }
 
     /// Returns the record to store for a peer. `None` means that the peer was forgotten and its stored record can be
     /// deleted.
     pub fn record(&self, now: Now, peer: AuthorKey) -> Option<PeerRecord> {
         let block = self.blocked.get(&peer);
-        if block.is_none() && !self.known.holds(peer) {
+        if block.is_none() && !self.known.is_known(peer) {
             return None;
         }
         let until = |until: Moment| {
-            let left = i64::try_from(until.since(now.monotonic).as_millis()).unwrap_or(i64::MAX);
-            WallTime(now.wall.0.saturating_add(left))
+            let remaining = i64::try_from(until.since(now.monotonic).as_millis()).unwrap_or(i64::MAX);
+            WallTime(now.wall.0.saturating_add(remaining))
         };
         Some(PeerRecord {
             addresses: self.known.addresses(peer),
@@ -139,11 +139,12 @@ impl ConnectPolicy {
         }
         let PeerRecord { addresses, last_contact, blocked, blocked_until } = record;
         self.known.restore(peer, addresses, last_contact);
-        let left = blocked_until.map(|until| until.0.saturating_sub(now.wall.0));
-        let over = left.is_some_and(|left| left <= 0);
-        if blocked && !over && self.blocked.len() < PEERS_BLOCKED_MAX {
-            let left = left.and_then(|left| u64::try_from(left).ok()).map(Duration::from_millis);
-            self.blocked.insert(peer, left.map(|left| now.monotonic + left));
+        let remaining = blocked_until.map(|until| until.0.saturating_sub(now.wall.0));
+        let expired = remaining.is_some_and(|remaining| remaining <= 0);
+        if blocked && !expired && self.blocked.len() < PEERS_BLOCKED_MAX {
+            let remaining =
+                remaining.and_then(|remaining| u64::try_from(remaining).ok()).map(Duration::from_millis);
+            self.blocked.insert(peer, remaining.map(|remaining| now.monotonic + remaining));
         }
         self.wake(now.monotonic);
     }

@@ -78,12 +78,12 @@ pub(crate) struct StoredPeer {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Known {
+struct KnownPeer {
     /// Each direct address, with its most trusted source and the time at which it was last seen.
     addresses: BTreeMap<Address, (AddressSource, Moment)>,
     last_contact: Option<WallTime>,
     /// Time of the last update to this entry.
-    fresh: Moment,
+    updated_at: Moment,
     retry: Retry,
     /// The peer is exempt from pruning until this time. An inbound connection before then extends the exemption.
     prune_exempt_until: Moment,
@@ -95,23 +95,26 @@ struct Known {
     reached: bool,
 }
 
-impl Known {
+impl KnownPeer {
     /// Adds or refreshes an address. Returns true if it was added.
     fn add(&mut self, address: &Address, source: AddressSource, now: Moment) -> bool {
-        if let Some((held, seen)) = self.addresses.get_mut(address) {
-            *held = (*held).max(source);
-            *seen = now;
+        if let Some((stored_source, last_seen)) = self.addresses.get_mut(address) {
+            *stored_source = (*stored_source).max(source);
+            *last_seen = now;
             return false;
         }
         if self.addresses.len() >= ADDRESSES_MAX {
-            let rank = |held: AddressSource, seen: Moment| {
-                let trusted = now.since(seen) < ADDRESS_TRUSTED;
-                (if trusted { held } else { AddressSource::Stored }, seen)
+            let rank = |stored_source: AddressSource, last_seen: Moment| {
+                let trusted = now.since(last_seen) < ADDRESS_TRUSTED;
+                (if trusted { stored_source } else { AddressSource::Stored }, last_seen)
             };
-            let ranked = self.addresses.iter().map(|(address, (held, seen))| (rank(*held, *seen), address));
-            let worst = ranked.min().map(|((held, _), address)| (held, address.clone()));
+            let ranked = self
+                .addresses
+                .iter()
+                .map(|(address, (stored_source, last_seen))| (rank(*stored_source, *last_seen), address));
+            let worst = ranked.min().map(|((stored_source, _), address)| (stored_source, address.clone()));
             match worst {
-                Some((held, worst)) if held <= source => self.addresses.remove(&worst),
+                Some((stored_source, worst)) if stored_source <= source => self.addresses.remove(&worst),
                 _ => return false,
             };
         }
@@ -122,7 +125,7 @@ impl Known {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct KnownPeers {
-    peers: BTreeMap<AuthorKey, Known>,
+    peers: BTreeMap<AuthorKey, KnownPeer>,
     /// Peers whose records changed since they were last taken for storing.
     changed: BTreeSet<AuthorKey>,
 }
@@ -153,7 +156,7 @@ impl KnownPeers {
 
     pub(super) fn forget_reached(&mut self, peer: AuthorKey) {
         if self.peers.get_mut(&peer).is_some_and(|known| std::mem::take(&mut known.reached)) {
-            self.mark(peer);
+            self.mark_dirty(peer);
         }
     }
 
@@ -161,8 +164,8 @@ impl KnownPeers {
     pub(super) fn recently_reached_at(&self, now: Moment, peer: AuthorKey) -> impl Iterator<Item = &Address> {
         let addresses = self.peers.get(&peer).into_iter().flat_map(|known| &known.addresses);
         addresses
-            .filter(move |(_, (source, seen))| {
-                *source == AddressSource::Dialled && now.since(*seen) < ADDRESS_TRUSTED
+            .filter(move |(_, (source, last_seen))| {
+                *source == AddressSource::Dialled && now.since(*last_seen) < ADDRESS_TRUSTED
             })
             .map(|(address, _)| address)
     }
@@ -212,7 +215,7 @@ impl KnownPeers {
             return false;
         }
         let known = self.peers.entry(peer).or_default();
-        known.fresh = now;
+        known.updated_at = now;
         let mut new = source >= AddressSource::Dialled && !std::mem::replace(&mut known.reached, true);
         let (relayed, direct): (Vec<_>, Vec<_>) =
             addresses.iter().take(ADDRESSES_MAX).partition(|address| address.is_relayed());
@@ -229,7 +232,7 @@ impl KnownPeers {
             _ => {}
         }
         if new {
-            self.mark(peer);
+            self.mark_dirty(peer);
         }
         new || source == AddressSource::Operator
     }
@@ -241,9 +244,9 @@ impl KnownPeers {
         }
         let known = self.peers.entry(peer).or_default();
         known.last_contact = Some(now.wall);
-        known.fresh = now.monotonic;
+        known.updated_at = now.monotonic;
         let failures = known.retry.failures();
-        self.mark(peer);
+        self.mark_dirty(peer);
         failures
     }
 
@@ -297,16 +300,16 @@ impl KnownPeers {
 
     /// Marks the record of `peer` as dirty. If the dirty set is full the mark is dropped, which only leaves the stored
     /// record stale.
-    pub(super) fn mark(&mut self, peer: AuthorKey) {
+    pub(super) fn mark_dirty(&mut self, peer: AuthorKey) {
         if self.changed.len() < PEERS_KNOWN_MAX + PEERS_BLOCKED_MAX {
             self.changed.insert(peer);
         }
     }
 
     /// Marks every record as dirty.
-    pub(super) fn mark_all(&mut self) {
+    pub(super) fn mark_all_dirty(&mut self) {
         let all: Vec<AuthorKey> = self.peers.keys().copied().collect();
-        all.into_iter().for_each(|peer| self.mark(peer));
+        all.into_iter().for_each(|peer| self.mark_dirty(peer));
     }
 
     pub(super) fn has_changed(&self) -> bool {
@@ -317,7 +320,7 @@ impl KnownPeers {
         std::mem::take(&mut self.changed)
     }
 
-    pub(super) fn holds(&self, peer: AuthorKey) -> bool {
+    pub(super) fn is_known(&self, peer: AuthorKey) -> bool {
         self.peers.contains_key(&peer)
     }
 
@@ -327,11 +330,11 @@ impl KnownPeers {
             return true;
         }
         let evictable = self.peers.iter().filter(|(peer, _)| !keep(peer));
-        let stalest = evictable.min_by_key(|(_, known)| (known.last_contact, known.fresh));
+        let stalest = evictable.min_by_key(|(_, known)| (known.last_contact, known.updated_at));
         match stalest.map(|(peer, _)| *peer) {
             Some(stalest) => {
                 self.peers.remove(&stalest);
-                self.mark(stalest);
+                self.mark_dirty(stalest);
                 true
             }
             None => false,

@@ -106,12 +106,12 @@ fn prune(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng) -> Vec<C
 fn prunable(policy: &ConnectPolicy) -> impl Iterator<Item = (AuthorKey, Moment)> + '_ {
     let seeds: BTreeSet<AuthorKey> = policy.seeds.values().filter_map(|seed| seed.peer).collect();
     let has_exemptions = policy.connected.len() <= PRUNE_EXEMPTIONS_UP_TO;
-    let standing = dispensable(policy).map(move |(peer, connection)| {
+    let connections = dispensable(policy).map(move |(peer, connection)| {
         let old_enough = connection.since + PRUNE_AGE_MIN;
         let is_exempt = has_exemptions && connection.wanted;
         (*peer, if is_exempt { old_enough.max(policy.known.prune_exempt_until(*peer)) } else { old_enough })
     });
-    standing.filter(move |(peer, _)| !seeds.contains(peer) && !policy.closing.contains(peer))
+    connections.filter(move |(peer, _)| !seeds.contains(peer) && !policy.closing.contains(peer))
 }
 
 /// The connections that both ends can spare: those to non-members, relayed ones, and those between two well connected
@@ -129,7 +129,7 @@ fn excess(policy: &ConnectPolicy) -> usize {
 
 /// Returns every target that could meet the need, whether or not its dial is due.
 fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidate> {
-    let free = |peer: AuthorKey| {
+    let is_dialable = |peer: AuthorKey| {
         !policy.connected.contains_key(&peer)
             && !policy.is_blocked(now, peer)
             && !policy.dialling.contains_key(&DialTarget::Peer(peer))
@@ -141,13 +141,13 @@ fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidat
         let target = DialTarget::Seed(address.clone());
         if policy.dialling.contains_key(&target) {
             in_flight.extend(seed.peer);
-        } else if seed.peer.is_none_or(free) && serves(policy, needed, seed.peer) {
+        } else if seed.peer.is_none_or(is_dialable) && seed_meets_need(policy, needed, seed.peer) {
             found.push(Candidate { target, due: seed.retry.due(), failures: seed.retry.failures() });
         }
     }
     let taken = taken_addresses(policy, now);
     let mut add = |peer: AuthorKey| {
-        if free(peer)
+        if is_dialable(peer)
             && !in_flight.contains(&peer)
             && let Some((due, failures)) = policy.known.next_attempt(peer)
             && policy.known.has_address_outside(peer, &taken)
@@ -176,7 +176,7 @@ fn may_lack_a_hub(policy: &ConnectPolicy) -> bool {
 }
 
 /// Returns true if dialling a seed could meet the need. `peer` is the peer last reached there, if any.
-fn serves(policy: &ConnectPolicy, needed: Need, peer: Option<AuthorKey>) -> bool {
+fn seed_meets_need(policy: &ConnectPolicy, needed: Need, peer: Option<AuthorKey>) -> bool {
     let bridges = |peer: AuthorKey| peer != policy.own && !policy.wanted.is_present(peer);
     needed == Need::Connections || peer.is_none_or(bridges)
 }
@@ -204,7 +204,7 @@ fn dial(
     }
     if dials_wanted == 0 {
         let waits = policy.wanted.away().next().is_some()
-            || policy.seeds.values().any(|seed| serves(policy, needed, seed.peer));
+            || policy.seeds.values().any(|seed| seed_meets_need(policy, needed, seed.peer));
         return waits.then_some(policy.bridge_next);
     }
     let mut candidates = candidates(policy, now, needed);
@@ -270,7 +270,7 @@ fn dial_some(
     candidates.sort_by_key(|candidate| candidate.failures);
     let mut dialled = Vec::new();
     // Two seeds, or a seed and a known peer, may be the same peer. Dial it only once.
-    let mut aimed: BTreeSet<AuthorKey> = BTreeSet::new();
+    let mut dialled_peers: BTreeSet<AuthorKey> = BTreeSet::new();
     for Candidate { target, .. } in candidates {
         if dialled.len() == dials_max {
             break;
@@ -279,7 +279,7 @@ fn dial_some(
             DialTarget::Peer(peer) => Some(*peer),
             DialTarget::Seed(address) => policy.seeds.get(address).and_then(|seed| seed.peer),
         };
-        if peer.is_none_or(|peer| aimed.insert(peer)) {
+        if peer.is_none_or(|peer| dialled_peers.insert(peer)) {
             dialled.push(action(policy, now, &target));
             policy.dialling.insert(target, now + DIAL_TIMEOUT);
         }

@@ -24,9 +24,9 @@ pub(super) struct Retry {
     failures: u32,
     due: Moment,
     /// Time of the last backoff reset.
-    reset: Option<Moment>,
+    last_reset: Option<Moment>,
     /// Time of the next attempt for a stranded node; absent unless the last attempt failed.
-    urgent: Option<Moment>,
+    stranded_due: Option<Moment>,
 }
 
 impl Retry {
@@ -35,7 +35,7 @@ impl Retry {
     }
 
     pub(super) fn due_when_stranded(&self) -> Moment {
-        self.urgent.unwrap_or(self.due)
+        self.stranded_due.unwrap_or(self.due)
     }
 
     pub(super) fn failures(&self) -> u32 {
@@ -51,14 +51,14 @@ impl Retry {
         let jittered = between(rng, delay / 2, delay);
         self.due = now + jittered;
         // The same jittered delay, scaled down so that it is at most `RETRY_STRANDED_MAX`.
-        self.urgent = Some(now + jittered.mul_f64(RETRY_STRANDED_MAX.div_duration_f64(delay).min(1.0)));
+        self.stranded_due = Some(now + jittered.mul_f64(RETRY_STRANDED_MAX.div_duration_f64(delay).min(1.0)));
         if is_planted("never-retry-seed") {
-            (self.due, self.urgent) = (Moment(u64::MAX), None);
+            (self.due, self.stranded_due) = (Moment(u64::MAX), None);
         }
     }
 
     /// Records a lost connection. A `stable` one resets the failure count first.
-    pub(super) fn lose(&mut self, now: Moment, rng: &mut ChaCha8Rng, stable: bool) {
+    pub(super) fn on_connection_lost(&mut self, now: Moment, rng: &mut ChaCha8Rng, stable: bool) {
         if stable {
             self.failures = 0;
         }
@@ -68,21 +68,26 @@ impl Retry {
     /// Postpones the next attempt by `pause` and clears the failure count.
     pub(super) fn pause_for(&mut self, now: Moment, pause: Duration) {
         self.failures = 0;
-        (self.due, self.urgent) = (now + pause, None);
+        (self.due, self.stranded_due) = (now + pause, None);
     }
 
     /// Resets the backoff and schedules an attempt within `spread`, unless it was reset recently.
     pub(super) fn reset_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng, spread: Duration) {
-        let too_soon = self.reset.is_some_and(|last| now.since(last) < RESET_SPACING_MIN);
+        let too_soon = self.last_reset.is_some_and(|last| now.since(last) < RESET_SPACING_MIN);
         if !too_soon {
             let due = now + between(rng, Duration::ZERO, spread);
-            *self = Self { failures: 0, due: due.min(self.due.max(now)), reset: Some(now), urgent: None };
+            *self = Self {
+                failures: 0,
+                due: due.min(self.due.max(now)),
+                last_reset: Some(now),
+                stranded_due: None,
+            };
         }
     }
 
     /// Resets the backoff unconditionally and makes an attempt due immediately.
     pub(super) fn reset_now(&mut self, now: Moment) {
-        *self = Self { failures: 0, due: now, reset: Some(now), urgent: None };
+        *self = Self { failures: 0, due: now, last_reset: Some(now), stranded_due: None };
     }
 }
 
@@ -103,9 +108,9 @@ mod tests {
             assert!(delay >= expected / 2 && delay <= expected, "{attempt}: {delay:?}");
             expected = (expected * 2).min(RETRY_MAX);
         }
-        retry.lose(Moment(5), &mut rng, false);
+        retry.on_connection_lost(Moment(5), &mut rng, false);
         assert!(retry.due().since(Moment(5)) >= RETRY_MAX / 2);
-        retry.lose(Moment(5), &mut rng, true);
+        retry.on_connection_lost(Moment(5), &mut rng, true);
         assert!(retry.due().since(Moment(5)) <= RETRY_FIRST);
     }
 

@@ -137,26 +137,26 @@ impl Document {
     /// the change when it is rebuilt, because a copy to roll back to would cost more than applying the changes. A
     /// damaged document accepts no changes.
     pub fn apply(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
-        self.apply_by(changes, |automerge, part| automerge.apply_changes(part).is_ok())
+        self.apply_by(changes, |automerge, batch| automerge.apply_changes(batch).is_ok())
     }
 
     /// Implements [`Document::apply`]. The closure passes one batch to automerge and returns true on success.
     fn apply_by(
         &mut self,
         changes: &[&[u8]],
-        mut takes: impl FnMut(&mut Automerge, Vec<Change>) -> bool,
+        mut accepts: impl FnMut(&mut Automerge, Vec<Change>) -> bool,
     ) -> Vec<Poison> {
         let (was_empty, mut poison, mut rest) = (self.changes() == 0, Vec::new(), changes.iter());
         if self.damaged {
             return poison;
         }
         while !self.damaged {
-            let part = self.next_part(&mut rest, APPLY_OPS_MAX, &mut poison);
-            if part.is_empty() {
+            let batch = self.next_batch(&mut rest, APPLY_OPS_MAX, &mut poison);
+            if batch.is_empty() {
                 return poison;
             }
             let automerge = &mut self.automerge;
-            let outcome = catch_unwind(AssertUnwindSafe(|| takes(automerge, part)));
+            let outcome = catch_unwind(AssertUnwindSafe(|| accepts(automerge, batch)));
             self.damaged = !matches!(outcome, Ok(true));
         }
         if was_empty {
@@ -169,37 +169,37 @@ impl Document {
     /// Applies changes to an empty document, isolating those on which automerge fails.
     fn apply_isolating_failures(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
         let (mut poison, mut rest) = (Vec::new(), changes.iter());
-        let parts = std::iter::from_fn(|| {
-            let part = self.next_part(&mut rest, APPLY_OPS_MAX, &mut poison);
-            (!part.is_empty()).then_some(part)
+        let batches = std::iter::from_fn(|| {
+            let batch = self.next_batch(&mut rest, APPLY_OPS_MAX, &mut poison);
+            (!batch.is_empty()).then_some(batch)
         });
-        let parts = parts.collect();
-        self.apply_bisecting(parts, &mut poison, applied);
+        let batches = batches.collect();
+        self.apply_bisecting(batches, &mut poison, apply_to_copy);
         poison
     }
 
     /// Validates and indexes changes until their total cost reaches `cost_max`, and returns them as one batch. The
     /// batch is empty once the input is exhausted.
-    fn next_part(
+    fn next_batch(
         &mut self,
         changes: &mut std::slice::Iter<'_, &[u8]>,
         cost_max: u64,
         poison: &mut Vec<Poison>,
     ) -> Vec<Change> {
-        let (mut part, mut sum) = (Vec::new(), 0);
+        let (mut batch, mut sum) = (Vec::new(), 0);
         while sum < cost_max
             && let Some(bytes) = changes.next()
         {
             match self.validate(bytes) {
                 Ok(Some((change, cost))) => {
                     sum += cost;
-                    part.push(change);
+                    batch.push(change);
                 }
                 Ok(None) => {}
                 Err(refused) => poison.push(refused),
             }
         }
-        part
+        batch
     }
 
     /// Validates and indexes a change, and returns it with the cost of applying it, in operations. `None` if the
@@ -214,7 +214,7 @@ impl Document {
         if self.index.contains(&hash) {
             return Ok(None);
         }
-        if !self.capacity.takes(self.index.working(), &chunk) {
+        if !self.capacity.accepts(self.index.working(), &chunk) {
             return Err(Poison { hash, reason: PoisonReason::NoRoom });
         }
         let Ok(Ok(change)) = catch_unwind(AssertUnwindSafe(|| Change::try_from(bytes))) else {
@@ -238,15 +238,15 @@ impl Document {
     /// out together with their descendants.
     fn apply_bisecting(
         &mut self,
-        parts: Vec<Vec<Change>>,
+        batches: Vec<Vec<Change>>,
         poison: &mut Vec<Poison>,
-        applied: impl Fn(&Automerge, &[Change]) -> Option<Automerge>,
+        apply_to_copy: impl Fn(&Automerge, &[Change]) -> Option<Automerge>,
     ) {
         let mut dropped: BTreeSet<ChangeHash> = BTreeSet::new();
         // Stack of pending batches, earliest on top.
-        let mut waiting: Vec<Vec<Change>> = parts.into_iter().rev().collect();
-        while let Some(mut part) = waiting.pop() {
-            part.retain(|change| {
+        let mut waiting: Vec<Vec<Change>> = batches.into_iter().rev().collect();
+        while let Some(mut batch) = waiting.pop() {
+            batch.retain(|change| {
                 let mut dependencies = change.deps().iter().map(bridge::hash);
                 let Some(culprit) = dependencies.find(|hash| dropped.contains(hash)) else {
                     return true;
@@ -257,20 +257,20 @@ impl Document {
                 poison.push(Poison { hash, reason });
                 false
             });
-            if part.is_empty() {
+            if batch.is_empty() {
                 continue;
             }
-            if let Some(automerge) = applied(&self.automerge, &part) {
+            if let Some(automerge) = apply_to_copy(&self.automerge, &batch) {
                 self.automerge = automerge;
-            } else if part.len() == 1 {
-                let hash = bridge::hash(&part[0].hash());
+            } else if batch.len() == 1 {
+                let hash = bridge::hash(&batch[0].hash());
                 let reason = PoisonReason::Crash;
                 dropped.insert(hash);
                 poison.push(Poison { hash, reason });
             } else {
-                let later = part.split_off(part.len() / 2);
+                let later = batch.split_off(batch.len() / 2);
                 waiting.push(later);
-                waiting.push(part);
+                waiting.push(batch);
             }
         }
         if !dropped.is_empty() {
@@ -293,7 +293,7 @@ impl Document {
 
 /// Returns the document with the changes applied, or `None` if automerge fails. Works on a full copy, because a failure
 /// leaves automerge in an undefined state.
-fn applied(automerge: &Automerge, changes: &[Change]) -> Option<Automerge> {
+fn apply_to_copy(automerge: &Automerge, changes: &[Change]) -> Option<Automerge> {
     catch_unwind(AssertUnwindSafe(|| {
         let mut next = automerge.clone();
         next.apply_changes(changes.to_vec()).ok()?;
@@ -331,9 +331,9 @@ mod tests {
         // The change that sets `c`; it fails in any batch.
         let failing = changes[4].hash();
         let mut poison = Vec::new();
-        document.apply_bisecting(vec![changes], &mut poison, |automerge, part| {
-            let fails = part.iter().any(|change| change.hash() == failing);
-            if fails { None } else { applied(automerge, part) }
+        document.apply_bisecting(vec![changes], &mut poison, |automerge, batch| {
+            let fails = batch.iter().any(|change| change.hash() == failing);
+            if fails { None } else { apply_to_copy(automerge, batch) }
         });
         let reasons: Vec<_> = poison.iter().map(|poison| poison.reason.code()).collect();
         assert_eq!(reasons, ["poison-crash", "poison-dependency", "poison-dependency"]);
@@ -368,8 +368,8 @@ mod tests {
     fn a_new_document_is_rebuilt_after_a_partial_apply() {
         let changes = history(&mut Document::new(), 1, &["a", "b", "c", "d"]);
         let changes: Vec<&[u8]> = changes.iter().map(Vec::as_slice).collect();
-        let fails = |automerge: &mut Automerge, part: Vec<Change>| {
-            automerge.apply_changes(part[..1].to_vec()).expect("sound");
+        let fails = |automerge: &mut Automerge, batch: Vec<Change>| {
+            automerge.apply_changes(batch[..1].to_vec()).expect("sound");
             false
         };
         let mut document = Document::new();
@@ -385,11 +385,11 @@ mod tests {
             let changes = history(&mut Document::new(), 1, members);
             let changes: Vec<&[u8]> = changes.iter().map(Vec::as_slice).collect();
             let (mut document, mut rest) = (Document::new(), changes.iter());
-            let parts = std::iter::from_fn(|| {
-                let part = document.next_part(&mut rest, cost_max, &mut Vec::new()).len();
-                (part > 0).then_some(part)
+            let batches = std::iter::from_fn(|| {
+                let batch = document.next_batch(&mut rest, cost_max, &mut Vec::new()).len();
+                (batch > 0).then_some(batch)
             });
-            parts.collect::<Vec<_>>()
+            batches.collect::<Vec<_>>()
         };
         let short = ["a", "b", "c", "d", "e"];
         assert_eq!((sizes(&short, 2), sizes(&short, 5)), (vec![2, 2, 1], vec![5]));

@@ -7,7 +7,7 @@
 use automerge::AutomergeError;
 
 use super::Document;
-use super::conflicts::{ConflictValue, hidden, value, written};
+use super::conflicts::{ConflictValue, attributed_to_change, hidden, value};
 use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{Entry, Node, ReadError, View};
@@ -68,12 +68,12 @@ impl Document {
         at: Option<&[ChangeHash]>,
         range: BlameRange,
     ) -> Result<BlamePage, ReadError> {
-        let found = self.viewed(at, |view| {
+        let found = self.with_view(at, |view| {
             let Some(entry) = view.find(pointer.steps())? else { return Ok(None) };
             let (place, page) = (pointer.clone(), BlamePage::default());
-            let mut walk = Walk { view, range, place, passed: 0, weight: 0, page };
+            let mut walk = Walk { view, range, place, entries_passed: 0, weight: 0, page };
             if pointer.is_root() {
-                walk.inside(&entry.node)?;
+                walk.visit_children(&entry.node)?;
             } else {
                 walk.visit(&entry)?;
             }
@@ -83,54 +83,54 @@ impl Document {
     }
 }
 
-type Walked = Result<(), AutomergeError>;
+type WalkResult = Result<(), AutomergeError>;
 
 struct Walk<'a> {
     view: &'a View<'a, automerge::Automerge>,
     range: BlameRange,
     place: Pointer,
-    passed: usize,
+    entries_passed: usize,
     weight: usize,
     page: BlamePage,
 }
 
 impl Walk<'_> {
-    fn is_over(&self) -> bool {
+    fn is_page_full(&self) -> bool {
         self.page.next.is_some()
     }
 
     /// Visits the children of `node`. Recursion is bounded by the validator's depth limit.
-    fn inside(&mut self, node: &Node) -> Walked {
+    fn visit_children(&mut self, node: &Node) -> WalkResult {
         match node {
             Node::Scalar(_) | Node::Text(_) => {}
             Node::Map(maps) => {
                 for (key, entry) in self.view.members(maps)? {
-                    if self.is_over() {
+                    if self.is_page_full() {
                         break;
                     }
-                    self.below(key, &entry)?;
+                    self.visit_child(key, &entry)?;
                 }
             }
             Node::List(list) => {
                 for (position, entry) in self.view.elements(list)?.into_iter().enumerate() {
-                    if self.is_over() {
+                    if self.is_page_full() {
                         break;
                     }
-                    self.below(position.to_string(), &entry)?;
+                    self.visit_child(position.to_string(), &entry)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn below(&mut self, step: String, entry: &Entry) -> Walked {
-        self.place.enter(step);
+    fn visit_child(&mut self, step: String, entry: &Entry) -> WalkResult {
+        self.place.push_step(step);
         self.visit(entry)?;
-        self.place.leave();
+        self.place.pop_step();
         Ok(())
     }
 
-    fn visit(&mut self, entry: &Entry) -> Walked {
+    fn visit(&mut self, entry: &Entry) -> WalkResult {
         // A map or list gets an entry of its own only if it is empty or has a conflict. Concurrent maps that merge into
         // one are not a conflict, and are reported field by field.
         let hidden = hidden(self.view, entry)?;
@@ -140,25 +140,25 @@ impl Walk<'_> {
             Node::Map(maps) => contested || self.view.members(maps)?.is_empty(),
             Node::List(list) => contested || self.view.length(list)? == 0,
         };
-        if whole && self.takes() {
+        if whole && self.advance_page() {
             let blamed = self.blamed(entry, hidden)?;
             self.page.values.extend(blamed);
         }
-        if self.is_over() { Ok(()) } else { self.inside(&entry.node) }
+        if self.is_page_full() { Ok(()) } else { self.visit_children(&entry.node) }
     }
 
     /// Returns true if the next value belongs on the page. Ends the page once it is full.
-    fn takes(&mut self) -> bool {
-        if self.passed < self.range.skip {
-            self.passed += 1;
+    fn advance_page(&mut self) -> bool {
+        if self.entries_passed < self.range.skip {
+            self.entries_passed += 1;
             return false;
         }
         let full = self.page.values.len() >= self.range.limit || self.weight >= self.range.weight;
         if full && !self.page.values.is_empty() {
-            self.page.next = Some(self.passed);
+            self.page.next = Some(self.entries_passed);
             return false;
         }
-        self.passed += 1;
+        self.entries_passed += 1;
         true
     }
 
@@ -172,7 +172,7 @@ impl Walk<'_> {
         if let Node::Text(texts) = &entry.node {
             let edits = texts.iter().filter_map(|id| scope.op(id)).flat_map(|maker| scope.last_edits(maker));
             if let Some(last) = edits.max_by_key(|edit| scope.index.rank(*edit)) {
-                shown = written(scope, shown.value, last, shown.op);
+                shown = attributed_to_change(scope, shown.value, last, shown.op);
             }
         }
         let weight = |value: &ConflictValue| value.value.as_ref().map_or(0, Json::weight);
@@ -191,7 +191,7 @@ impl Walk<'_> {
         let scope = self.view.scope;
         for (character, ops) in characters.chars().zip(self.view.insertions(text)?) {
             let Some(op) = ops.first() else { continue };
-            let ConflictValue { actor, change, .. } = written(scope, None, scope.change(*op), 0);
+            let ConflictValue { actor, change, .. } = attributed_to_change(scope, None, scope.change(*op), 0);
             match parts.last_mut() {
                 Some(last) if last.change == change => last.text.push(character),
                 _ => parts.push(TextPart { text: character.to_string(), actor, change }),

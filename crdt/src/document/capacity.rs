@@ -4,12 +4,12 @@
 //! whole history fits. If it does not, arrival order decides which changes are left out, so nodes may disagree. Limits
 //! on a single change are in `chunk`. Build time is not limited here.
 //!
-//! [`Held`] holds the totals that are limited. A document has two sets: one for its whole history, and the *live size*,
+//! [`HistoryTotals`] holds the totals that are limited. A document has two sets: one for its whole history, and the *live size*,
 //! which covers only its snapshot and the changes after it.
 
 use super::index::Index;
 use crate::chunk::ChangeChunk;
-use crate::history::Held;
+use crate::history::HistoryTotals;
 use crate::limits::{
     CHANGE_BYTES_MAX, CHANGE_DEPENDENCIES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_GRAPH_BYTES_MAX,
     DOCUMENT_OPS_MAX, DOCUMENT_ZERO_HASHES_MAX,
@@ -35,7 +35,7 @@ pub(super) struct Capacity {
     pub(super) zero_hashes: u64,
     /// Maximum total size of the changes in bytes.
     pub(super) bytes: u64,
-    /// Maximum size of automerge's change graph in bytes ([`Held::graph_bytes`]).
+    /// Maximum size of automerge's change graph in bytes ([`HistoryTotals::graph_bytes`]).
     pub(super) graph_bytes: u64,
     /// True if a local edit is also allowed when only the live size has capacity left.
     pub(super) is_live: bool,
@@ -57,7 +57,7 @@ impl Capacity {
     /// changes are credited with the operations and zero hashes that deletions have used, so their capacity is the same
     /// whether a deletion arrives before or after them. A deletion adds few bytes and little graph memory, so those are
     /// not credited.
-    fn with_reserve(self, held: &Held, deletes: bool) -> Self {
+    fn with_reserve(self, held: &HistoryTotals, deletes: bool) -> Self {
         let used = Self {
             ops: RESERVE.ops.min(held.deleting_ops),
             zero_hashes: RESERVE.zero_hashes.min(held.deleting_zero_hashes),
@@ -75,7 +75,7 @@ impl Capacity {
         }
     }
 
-    fn fits(self, held: &Held) -> bool {
+    fn fits(self, held: &HistoryTotals) -> bool {
         held.ops <= self.ops
             && held.zero_hashes <= self.zero_hashes
             && held.bytes <= self.bytes
@@ -84,8 +84,8 @@ impl Capacity {
 
     /// Returns the number of operations available to the next local change. Its other properties are not known yet, so
     /// the worst case is assumed.
-    pub(super) fn left(self, held: &Held, deletes: bool) -> u64 {
-        let next = Held {
+    pub(super) fn ops_left(self, held: &HistoryTotals, deletes: bool) -> u64 {
+        let next = HistoryTotals {
             changes: held.changes + 1,
             actors: held.actors + 1,
             zero_hashes: held.zero_hashes + 1,
@@ -97,10 +97,10 @@ impl Capacity {
         if capacity.fits(&next) { capacity.ops - held.ops } else { 0 }
     }
 
-    /// Returns the larger of [`Capacity::left`] for the whole history and, if enabled, for the live size.
-    pub(super) fn left_in(self, index: &Index, deletes: bool) -> u64 {
-        let live = if self.is_live { self.for_live_size().left(index.working(), deletes) } else { 0 };
-        self.left(index.held(), deletes).max(live)
+    /// Returns the larger of [`Capacity::ops_left`] for the whole history and, if enabled, for the live size.
+    pub(super) fn ops_available(self, index: &Index, deletes: bool) -> u64 {
+        let live = if self.is_live { self.for_live_size().ops_left(index.working(), deletes) } else { 0 };
+        self.ops_left(index.held(), deletes).max(live)
     }
 
     /// Limits for the live size. Nodes take snapshots at different times, so local edits may use only half of each
@@ -116,7 +116,7 @@ impl Capacity {
     }
 
     /// Returns true if the change fits within the limits.
-    pub(super) fn takes(self, held: &Held, chunk: &ChangeChunk) -> bool {
+    pub(super) fn accepts(self, held: &HistoryTotals, chunk: &ChangeChunk) -> bool {
         let mut next = *held;
         next.add(&chunk.into());
         self.with_reserve(held, chunk.deletes()).fits(&next)
@@ -124,33 +124,33 @@ impl Capacity {
 }
 
 /// Returns true if a document of this size can accept another change that is not a deletion.
-pub(crate) fn has_capacity(held: &Held) -> bool {
-    Capacity::new().left(held, false) > 0
+pub(crate) fn has_capacity(held: &HistoryTotals) -> bool {
+    Capacity::new().ops_left(held, false) > 0
 }
 
 /// Percentage used of the limit that the document is closest to.
-pub(crate) fn percent_used(held: &Held) -> u64 {
+pub(crate) fn percent_used(held: &HistoryTotals) -> u64 {
     percent_of(Capacity::new(), held)
 }
 
 /// Like `percent_used`, for the live size: the snapshot plus later changes.
-pub(crate) fn live_percent_used(working: &Held) -> u64 {
+pub(crate) fn live_percent_used(working: &HistoryTotals) -> u64 {
     percent_of(Capacity::new().for_live_size(), working)
 }
 
 /// Returns true if a document of this size is within the limits for building it in memory.
-pub(crate) fn fits(held: &Held) -> bool {
+pub(crate) fn fits(held: &HistoryTotals) -> bool {
     Capacity::new().with_reserve(held, false).fits(held)
 }
 
-fn percent_of(capacity: Capacity, held: &Held) -> u64 {
+fn percent_of(capacity: Capacity, held: &HistoryTotals) -> u64 {
     let shares = [
         (held.ops, capacity.ops),
         (held.zero_hashes, capacity.zero_hashes),
         (held.bytes, capacity.bytes),
         (held.graph_bytes(), capacity.graph_bytes),
     ];
-    shares.into_iter().map(|(used, most)| used.saturating_mul(100) / most).max().unwrap_or(0)
+    shares.into_iter().map(|(used, limit)| used.saturating_mul(100) / limit).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -180,8 +180,12 @@ mod tests {
 
     #[test]
     fn the_nearest_limit_gives_the_share_used() {
-        let held = Held { ops: DOCUMENT_OPS_MAX / 2, bytes: DOCUMENT_BYTES_MAX / 4, ..Held::default() };
-        assert_eq!([held, Held { ops: 1, ..held }].map(|held| percent_used(&held)), [50, 25]);
+        let held = HistoryTotals {
+            ops: DOCUMENT_OPS_MAX / 2,
+            bytes: DOCUMENT_BYTES_MAX / 4,
+            ..HistoryTotals::default()
+        };
+        assert_eq!([held, HistoryTotals { ops: 1, ..held }].map(|held| percent_used(&held)), [50, 25]);
     }
 
     #[test]
@@ -242,9 +246,9 @@ mod tests {
         assert_eq!(refused(&mut document, &changes), ["poison-no-room"]);
         assert_eq!(document.edit(commit(4, 0), &put("{}")), Err(EditError::Exhausted));
         assert!(document.edit(commit(4, 0), &Edit::Remove).is_ok());
-        let full = |bytes| Held { bytes, ..Held::default() };
-        let most = DOCUMENT_BYTES_MAX - CHANGE_BYTES_MAX as u64;
-        assert_eq!([most, most + 1].map(|bytes| has_capacity(&full(bytes))), [true, false]);
+        let full = |bytes| HistoryTotals { bytes, ..HistoryTotals::default() };
+        let limit = DOCUMENT_BYTES_MAX - CHANGE_BYTES_MAX as u64;
+        assert_eq!([limit, limit + 1].map(|bytes| has_capacity(&full(bytes))), [true, false]);
     }
 
     #[test]
@@ -255,8 +259,8 @@ mod tests {
         let mut document = Document { capacity, ..Document::new() };
         assert_eq!(refused(&mut document, &changes), ["poison-no-room"; 5]);
         let next = |seq| ChangeChunk { seq, hash: ChangeHash([1; 32]), ..changes[0].chunk.clone() };
-        let takes = [1, 2].map(|seq| capacity.takes(document.index.held(), &next(seq)));
-        assert_eq!(takes, [false, true], "only a new actor makes it longer");
+        let accepts = [1, 2].map(|seq| capacity.accepts(document.index.held(), &next(seq)));
+        assert_eq!(accepts, [false, true], "only a new actor makes it longer");
         assert_eq!(document.edit(commit(1, 0), &put(r#"{"a": 1}"#)), Err(EditError::Exhausted));
         assert!(document.edit(commit(1, 0), &Edit::Remove).is_ok());
     }

@@ -11,13 +11,13 @@ mod sequence;
 use automerge::{ObjId, ReadDoc};
 
 use super::Document;
-use super::index::NodeRef;
+use super::index::ChangeRef;
 use super::json::Json;
 use super::merge::Scope;
 use super::pointer::Pointer;
 use super::read::{Crashed, Entry, Node, ReadError, View};
 use crate::id::{Actor, ChangeHash};
-pub(super) use deletion::Revival;
+pub(super) use deletion::DeletionConflict;
 use lost::Lost;
 use sequence::Alternative;
 
@@ -56,20 +56,26 @@ impl Document {
     /// # Errors
     /// [`ReadError`] if automerge fails.
     pub fn conflicts(&self) -> Result<Vec<Conflict>, ReadError> {
-        self.viewed(None, |view| {
-            let revival = Revival::find(view.scope).map(|revival| revival.conflict(view)).transpose()?;
-            let mut walk =
-                Walk { view, place: Pointer::root(), found: revival.into_iter().collect(), bytes: 0 };
+        self.with_view(None, |view| {
+            let deletion_conflict = DeletionConflict::find(view.scope)
+                .map(|deletion_conflict| deletion_conflict.conflict(view))
+                .transpose()?;
+            let mut walk = ConflictCollector {
+                view,
+                place: Pointer::root(),
+                found: deletion_conflict.into_iter().collect(),
+                bytes: 0,
+            };
             walk.members(view.root().node.objects())?;
             Ok(walk.found)
         })
     }
 }
 
-type Walked = Result<(), Crashed>;
+type VisitResult = Result<(), Crashed>;
 
 /// A traversal of the document that collects conflicts.
-struct Walk<'a> {
+struct ConflictCollector<'a> {
     view: &'a View<'a, automerge::Automerge>,
     /// Pointer to the value being visited.
     place: Pointer,
@@ -78,22 +84,23 @@ struct Walk<'a> {
     bytes: usize,
 }
 
-impl Walk<'_> {
+impl ConflictCollector<'_> {
     /// Visits the fields of maps that merge into one, including removed fields that may have lost edits.
-    fn members(&mut self, maps: &[ObjId]) -> Walked {
+    fn members(&mut self, maps: &[ObjId]) -> VisitResult {
         let view = self.view;
         view.live_and_raced_members(maps)?.into_iter().try_for_each(|(key, live)| {
-            let (entry, lost) = view.examine(&view.places(maps, &key), live);
+            let (entry, lost) = view.merge_with_lost_edits(&view.places(maps, &key), live);
             self.visit(key, entry.as_ref(), &lost)
         })
     }
 
     /// Reports the conflict at the field or element `step`, then those inside it. Recursion is bounded by the
     /// validator's depth limit.
-    fn visit(&mut self, step: String, entry: Option<&Entry>, lost: &[Lost]) -> Walked {
-        self.place.enter(step);
+    fn visit(&mut self, step: String, entry: Option<&Entry>, lost: &[Lost]) -> VisitResult {
+        self.place.push_step(step);
         let node = entry.map(|entry| &entry.node);
-        let mut findings = node.map(|node| self.view.examine_sequence(node)).transpose()?.unwrap_or_default();
+        let mut findings =
+            node.map(|node| self.view.sequence_conflicts(node)).transpose()?.unwrap_or_default();
         self.report(entry, lost, &findings.alternatives)?;
         match node {
             Some(Node::Map(maps)) => self.members(maps)?,
@@ -105,13 +112,13 @@ impl Walk<'_> {
             }
             _ => {}
         }
-        self.place.leave();
+        self.place.pop_step();
         Ok(())
     }
 
     /// Records the conflict at the current pointer, if there is one. After the visible value it lists concurrent values
     /// that lost, removed values with lost edits, and alternative versions of a list or text.
-    fn report(&mut self, entry: Option<&Entry>, lost: &[Lost], alternatives: &[Alternative]) -> Walked {
+    fn report(&mut self, entry: Option<&Entry>, lost: &[Lost], alternatives: &[Alternative]) -> VisitResult {
         let (view, scope) = (self.view, self.view.scope);
         let rivals = entry.map(|entry| hidden(view, entry)).transpose()?.unwrap_or_default();
         let count = rivals.len() + lost.len() + alternatives.len();
@@ -127,8 +134,10 @@ impl Walk<'_> {
         // visible, attribute that to the removal.
         let first = match (entry.zip(shown.clone()), alternatives.first()) {
             (Some((entry, shown)), None) => value(scope, shown, &entry.id),
-            (_, Some(alternative)) => Some(written(scope, shown.clone(), alternative.winner, 0)),
-            (None, None) => lost.first().map(|lost| written(scope, None, scope.change(lost.removal), 0)),
+            (_, Some(alternative)) => Some(attributed_to_change(scope, shown.clone(), alternative.winner, 0)),
+            (None, None) => {
+                lost.first().map(|lost| attributed_to_change(scope, None, scope.change(lost.removal), 0))
+            }
         };
         let values: Vec<_> = first.into_iter().chain(rivals).collect();
         self.bytes += self.place.bytes()
@@ -157,17 +166,17 @@ impl Walk<'_> {
     fn add(
         &mut self,
         conflict: &mut Conflict,
-        change: NodeRef,
+        change: ChangeRef,
         op: u64,
         read: impl FnOnce() -> Result<Json, Crashed>,
-    ) -> Walked {
+    ) -> VisitResult {
         if self.bytes >= REPORT_BYTES_MAX {
             conflict.omitted += 1;
             return Ok(());
         }
         let json = read()?;
         self.bytes += json.weight();
-        conflict.values.push(written(self.view.scope, Some(json), change, op));
+        conflict.values.push(attributed_to_change(self.view.scope, Some(json), change, op));
         Ok(())
     }
 }
@@ -188,11 +197,16 @@ pub(super) fn hidden(view: &View<'_, impl ReadDoc>, entry: &Entry) -> Result<Vec
 
 /// A value, attributed to the operation `id`.
 pub(super) fn value(scope: &Scope<'_>, json: Json, id: &ObjId) -> Option<ConflictValue> {
-    scope.op(id).map(|op| written(scope, Some(json), scope.change(op), scope.index.id(op).0))
+    scope.op(id).map(|op| attributed_to_change(scope, Some(json), scope.change(op), scope.index.id(op).0))
 }
 
 /// A value, attributed to a change.
-pub(super) fn written(scope: &Scope<'_>, value: Option<Json>, change: NodeRef, op: u64) -> ConflictValue {
+pub(super) fn attributed_to_change(
+    scope: &Scope<'_>,
+    value: Option<Json>,
+    change: ChangeRef,
+    op: u64,
+) -> ConflictValue {
     ConflictValue { value, actor: scope.index.actor_of(change), change: scope.index.node(change).hash, op }
 }
 
@@ -230,13 +244,13 @@ mod tests {
         let (mut here, mut there) = (Document::new(), Document::new());
         let mut place = Pointer::root();
         for _ in 0..PLACES {
-            place.enter("a".to_owned());
+            place.push_step("a".to_owned());
             let set = |value| Edit::Set { pointer: place.clone(), value };
             let map = edit(&mut here, 2, &set(Json::Map(Default::default())));
             let number = edit(&mut there, 1, &set(Json::Integer(1)));
             assert!(here.apply(&[&number]).is_empty() && there.apply(&[&map]).is_empty());
         }
-        place.enter("b".to_owned());
+        place.push_step("b".to_owned());
         edit(&mut here, 2, &Edit::Set { pointer: place, value: Json::String("x".repeat(900_000)) });
         let conflicts = here.conflicts().expect("it can be read");
         let omitted: usize = conflicts.iter().map(|conflict| conflict.omitted).sum();

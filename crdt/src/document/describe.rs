@@ -27,7 +27,7 @@ pub const TOLD_OPS_MAX: usize = 1_000;
 /// later changes are left out.
 const POINTER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum length of a list in which element positions are looked up.
-const PLACES_MAX: usize = 10_000;
+const LIST_LENGTH_MAX: usize = 10_000;
 
 /// Description of one operation in a change.
 #[doc(alias = "OperationDescription")]
@@ -77,15 +77,15 @@ impl Document {
     /// [`ReadError`] if an input is not a valid change, or automerge fails.
     #[doc(alias = "describe")]
     pub fn tell(&self, changes: &[&[u8]]) -> Result<Vec<Telling>, ReadError> {
-        self.viewed(None, |view| {
-            let mut places =
-                Places { document: self, view, objects: BTreeMap::new(), lists: BTreeMap::new() };
+        self.with_view(None, |view| {
+            let mut locations =
+                Locations { document: self, view, objects: BTreeMap::new(), lists: BTreeMap::new() };
             let (mut descriptions, mut pointer_bytes) = (Vec::with_capacity(changes.len()), 0);
             for bytes in changes {
                 if pointer_bytes > POINTER_BYTES_MAX {
                     break;
                 }
-                let description = describe(&mut places, bytes)?;
+                let description = describe(&mut locations, bytes)?;
                 pointer_bytes +=
                     description.told.iter().map(|operation| operation.pointer.bytes()).sum::<usize>();
                 descriptions.push(description);
@@ -100,7 +100,7 @@ type Id = (u64, Actor);
 
 /// Current location of an object.
 #[derive(Clone)]
-struct Place {
+struct Location {
     pointer: Pointer,
     kind: Kind,
     gone: bool,
@@ -109,19 +109,19 @@ struct Place {
 }
 
 /// Cache of the current locations of objects and elements.
-struct Places<'a> {
+struct Locations<'a> {
     document: &'a Document,
     view: &'a View<'a, automerge::Automerge>,
-    objects: BTreeMap<Id, Place>,
+    objects: BTreeMap<Id, Location>,
     /// For each list, the position of each element, keyed by the operation that inserted it.
     lists: BTreeMap<Vec<ObjId>, BTreeMap<OpRef, usize>>,
 }
 
-impl Places<'_> {
-    fn object(&mut self, object: Option<Id>) -> Result<Place, AutomergeError> {
+impl Locations<'_> {
+    fn object(&mut self, object: Option<Id>) -> Result<Location, AutomergeError> {
         let Some(id) = object else {
             let copies = self.view.root().node.objects().to_vec();
-            return Ok(Place { pointer: Pointer::root(), kind: Kind::Map, gone: false, copies });
+            return Ok(Location { pointer: Pointer::root(), kind: Kind::Map, gone: false, copies });
         };
         if let Some(place) = self.objects.get(&id) {
             return Ok(place.clone());
@@ -133,26 +133,27 @@ impl Places<'_> {
             .object(&object)
             .map(|made| index.object(made))
             .ok_or(AutomergeError::NotAnObject)?;
-        let (holder, key) = index.place(made.maker);
+        let (parent_object, key) = index.place(made.maker);
         // Recursion is bounded by the validator's depth limit.
-        let holder = self.object((holder != ROOT).then(|| index.id(index.object(holder).maker)))?;
-        let (step, entry) = if holder.kind == Kind::Map {
-            (index.name(key).to_owned(), self.view.member(&holder.copies, index.name(key))?)
+        let parent_object =
+            self.object((parent_object != ROOT).then(|| index.id(index.object(parent_object).maker)))?;
+        let (step, entry) = if parent_object.kind == Kind::Map {
+            (index.name(key).to_owned(), self.view.member(&parent_object.copies, index.name(key))?)
         } else {
-            let position = match self.position(&holder, key)? {
+            let position = match self.position(&parent_object, key)? {
                 Some(position) => position,
                 None => {
                     self.view.doc.parents(&object)?.find_map(|parent| parent.prop.as_index()).unwrap_or(0)
                 }
             };
-            (position.to_string(), self.view.element(&holder.copies, position)?)
+            (position.to_string(), self.view.element(&parent_object.copies, position)?)
         };
         let copies =
             entry.map(|entry| entry.node.objects().to_vec()).filter(|copies| copies.contains(&object));
-        let place = Place {
-            pointer: holder.pointer.child(step),
+        let place = Location {
+            pointer: parent_object.pointer.child(step),
             kind: made.kind,
-            gone: holder.gone || copies.is_none(),
+            gone: parent_object.gone || copies.is_none(),
             copies: copies.unwrap_or_else(|| vec![object]),
         };
         self.objects.insert(id, place.clone());
@@ -160,8 +161,8 @@ impl Places<'_> {
     }
 
     /// The current position of a list element. `None` if it was removed or the list is too long.
-    fn position(&mut self, list: &Place, element: OpRef) -> Result<Option<usize>, AutomergeError> {
-        if !self.lists.contains_key(&list.copies) && self.view.length(&list.copies)? <= PLACES_MAX {
+    fn position(&mut self, list: &Location, element: OpRef) -> Result<Option<usize>, AutomergeError> {
+        if !self.lists.contains_key(&list.copies) && self.view.length(&list.copies)? <= LIST_LENGTH_MAX {
             let elements = self.view.insertions(&list.copies)?.into_iter().enumerate();
             let positions =
                 elements.flat_map(|(position, ops)| ops.into_iter().map(move |op| (op, position)));
@@ -171,13 +172,13 @@ impl Places<'_> {
     }
 }
 
-fn describe(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError> {
-    let unread = AutomergeError::NotAnObject;
-    let Ok(chunk) = ChangeChunk::parse(bytes) else { return Err(unread) };
-    let Ok(mut operations) = chunk.operations(bytes) else { return Err(unread) };
+fn describe(locations: &mut Locations<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError> {
+    let undecodable = AutomergeError::NotAnObject;
+    let Ok(chunk) = ChangeChunk::parse(bytes) else { return Err(undecodable) };
+    let Ok(mut operations) = chunk.operations(bytes) else { return Err(undecodable) };
     let actors = operations.actors().to_vec();
     let mut describer = Describer {
-        places,
+        locations,
         actors: &actors,
         drafts: Drafts::default(),
         operations: Vec::new(),
@@ -185,7 +186,7 @@ fn describe(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeE
     };
     let mut described_ops = 0;
     while described_ops < chunk.ops.min(TOLD_OPS_MAX as u64) && describer.pointer_bytes <= POINTER_BYTES_MAX {
-        let Ok(Some(op)) = operations.next() else { return Err(unread) };
+        let Ok(Some(op)) = operations.next() else { return Err(undecodable) };
         describer.op((chunk.start_op + described_ops, chunk.actor), &op)?;
         described_ops += 1;
     }
@@ -194,7 +195,7 @@ fn describe(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeE
 
 /// Builds the description of one change. Later operations may still fill in a value that was already listed.
 struct Describer<'a, 'b> {
-    places: &'a mut Places<'b>,
+    locations: &'a mut Locations<'b>,
     /// The change's actors, its own first.
     actors: &'a [Actor],
     drafts: Drafts,
@@ -209,67 +210,72 @@ impl Describer<'_, '_> {
         (id.counter, self.actors[id.actor])
     }
 
-    fn op(&mut self, own: Id, op: &Operation<'_, '_>) -> Result<(), AutomergeError> {
+    fn op(&mut self, this_op: Id, op: &Operation<'_, '_>) -> Result<(), AutomergeError> {
         if let Some(OpId { counter, actor: 0 }) = op.object
-            && let Some(holder) = self.drafts.made(counter)
+            && let Some(parent_object) = self.drafts.made(counter)
         {
-            self.fill(holder, own.0, op);
+            self.fill(parent_object, this_op.0, op);
             return Ok(());
         }
         let object = op.object.map(|id| self.id(id));
-        let place = self.places.object(object)?;
+        let place = self.locations.object(object)?;
         match place.kind {
             Kind::Text => self.in_text(&place, op),
-            Kind::List => self.in_list(&place, own, op)?,
+            Kind::List => self.in_list(&place, this_op, op)?,
             _ => {
                 let Key::Member(key) = op.key else { return Ok(()) };
-                self.at(place.pointer.child(key), place.gone, own.0, op);
+                self.describe_at(place.pointer.child(key), place.gone, this_op.0, op);
             }
         }
         Ok(())
     }
 
     /// Applies an operation to a value that this change created.
-    fn fill(&mut self, holder: usize, own: u64, op: &Operation<'_, '_>) {
+    fn fill(&mut self, parent_object: usize, this_op: u64, op: &Operation<'_, '_>) {
         let value = value_of(op.action);
         let key = match op.key {
-            Key::Member(key) => return self.drafts.member(holder, key, own, value),
+            Key::Member(key) => return self.drafts.member(parent_object, key, this_op, value),
             Key::Head => None,
             Key::Element(id) => Some(id.counter),
         };
         let spot = if op.insert { Spot::After(key) } else { Spot::On(key) };
-        self.drafts.element(holder, spot, own, value);
+        self.drafts.element(parent_object, spot, this_op, value);
     }
 
-    fn in_list(&mut self, place: &Place, own: Id, op: &Operation<'_, '_>) -> Result<(), AutomergeError> {
+    fn in_list(
+        &mut self,
+        place: &Location,
+        this_op: Id,
+        op: &Operation<'_, '_>,
+    ) -> Result<(), AutomergeError> {
         let element = match op.key {
             Key::Element(id) if !op.insert => self.id(id),
-            _ => own,
+            _ => this_op,
         };
-        let element = self.places.document.index.op_named(element).ok_or(AutomergeError::NotAnObject)?;
-        let position = self.places.position(place, element)?;
+        let element = self.locations.document.index.op_by_id(element).ok_or(AutomergeError::NotAnObject)?;
+        let position = self.locations.position(place, element)?;
         let gone = place.gone || position.is_none();
         let pointer = match position {
             Some(position) if !op.insert => place.pointer.child(position.to_string()),
             _ => place.pointer.clone(),
         };
         if op.insert {
-            let draft = value_of(op.action).map(|value| self.drafts.make(own.0, value));
+            let draft = value_of(op.action).map(|value| self.drafts.make(this_op.0, value));
             // An insertion is reported at the list, even if the element was later removed.
             let operation = Told { pointer, deed: Deed::Insert(Json::Null), gone: place.gone };
             self.push(operation, draft);
         } else {
-            self.at(pointer, gone, own.0, op);
+            self.describe_at(pointer, gone, this_op.0, op);
         }
         Ok(())
     }
 
-    fn at(&mut self, pointer: Pointer, gone: bool, own: u64, op: &Operation<'_, '_>) {
+    fn describe_at(&mut self, pointer: Pointer, gone: bool, this_op: u64, op: &Operation<'_, '_>) {
         let (deed, draft) = match op.action {
             Action::Delete => (Deed::Remove, None),
             Action::Increment(by) => (Deed::Increment(by), None),
             action => match value_of(action) {
-                Some(value) => (Deed::Set(Json::Null), Some(self.drafts.make(own, value))),
+                Some(value) => (Deed::Set(Json::Null), Some(self.drafts.make(this_op, value))),
                 None => return,
             },
         };
@@ -281,18 +287,18 @@ impl Describer<'_, '_> {
         {
             return;
         }
-        let again = last.is_some_and(|last| {
+        let overwrites_last = last.is_some_and(|last| {
             draft.is_some() && last.pointer == pointer && matches!(last.deed, Deed::Set(_) | Deed::Remove)
         });
         // If one change writes several values at one location, report only the last.
-        if again {
+        if overwrites_last {
             self.operations.pop();
         }
         self.push(Told { pointer, deed, gone }, draft);
     }
 
     /// Coalesces single-character operations into spans.
-    fn in_text(&mut self, place: &Place, op: &Operation<'_, '_>) {
+    fn in_text(&mut self, place: &Location, op: &Operation<'_, '_>) {
         let last = self
             .operations
             .last_mut()
@@ -312,7 +318,7 @@ impl Describer<'_, '_> {
         self.operations.push((operation, draft));
     }
 
-    fn push_text(&mut self, place: &Place, deed: Deed) {
+    fn push_text(&mut self, place: &Location, deed: Deed) {
         let operation = Told { pointer: place.pointer.clone(), deed, gone: place.gone };
         self.push(operation, None);
     }

@@ -21,7 +21,7 @@ use crate::limits::{
     COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX,
 };
 use commit::{Finish, Start, hashes};
-pub(super) use made::{Made, admit, change_of, op_id};
+pub(super) use made::{RecordedOps, admit, build_change, op_id};
 pub(super) use steps::patched;
 
 /// Maximum number of heads that one change merges. One dependency is reserved for the actor's own previous change.
@@ -29,7 +29,7 @@ pub(super) const MERGED_HEADS_MAX: usize = CHANGE_DEPENDENCIES_MAX - 1;
 
 /// Maximum number of root fields that [`Deletion::Mark`] leaves in place. The write that recreates the document must
 /// remove them within its own limits, so a deletion of a larger document removes them itself.
-const KEPT_MEMBERS_MAX: usize = 10_000;
+const KEPT_FIELDS_MAX: usize = 10_000;
 
 /// Method of deleting a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Deletion {
     /// place, or it recreates a deleted document. `members` counts the fields.
     pub(super) fn clears(self, edit: &Edit, is_deleted: bool, members: impl FnOnce() -> usize) -> bool {
         match edit {
-            Edit::Remove => !is_deleted && (self == Self::Clear || members() > KEPT_MEMBERS_MAX),
+            Edit::Remove => !is_deleted && (self == Self::Clear || members() > KEPT_FIELDS_MAX),
             _ => is_deleted,
         }
     }
@@ -336,7 +336,7 @@ impl Document {
         let commit = checked(commit, edit)?;
         let base = match edit {
             Edit::Put { base: Some(heads), .. } => {
-                self.known_heads(heads).map(|()| Some(heads.as_slice()))?
+                self.check_heads(heads).map(|()| Some(heads.as_slice()))?
             }
             _ => None,
         };
@@ -372,7 +372,7 @@ impl Document {
 impl Document {
     /// Translates a revert into the equivalent put or deletion.
     fn revert_edit(&self, to: &[ChangeHash]) -> Result<Edit, EditError> {
-        self.known_heads(to)?;
+        self.check_heads(to)?;
         if self.is_deleted(Some(to)) {
             return Ok(Edit::Remove);
         }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use super::digest;
 use super::tag::{Intent, Settlement, Tag};
-use crate::history::{Counted, Held};
+use crate::history::{ChangeCounts, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
 use races::Races;
 
@@ -46,8 +46,8 @@ pub(super) type OpRef = u32;
 /// An object's position in [`Index::objects`]; the root is 0.
 pub(super) type ObjectRef = u32;
 /// A change's position in [`Index::nodes`].
-pub(super) type NodeRef = u32;
-/// An actor's position in [`Index::runs`].
+pub(super) type ChangeRef = u32;
+/// An actor's position in [`Index::op_ranges`].
 pub(super) type ActorRef = u32;
 
 /// Sentinel for a missing operation or key. Sorts after all real ones.
@@ -93,7 +93,7 @@ pub(super) struct Op {
     pub(super) key: u32,
     pub(super) effect: Effect,
     pub(super) insert: bool,
-    pub(super) change: NodeRef,
+    pub(super) change: ChangeRef,
     /// For an insertion, the element that it follows. Otherwise the value at the key before this operation's change.
     /// [`NONE`] if there is none.
     pub(super) link: OpRef,
@@ -113,7 +113,7 @@ pub(super) struct Object {
 
 /// The operations of one change, which have consecutive counters and consecutive positions in the index.
 #[derive(Debug, Clone, Copy)]
-struct Run {
+struct OpRange {
     start: u32,
     length: u32,
     first: OpRef,
@@ -121,7 +121,7 @@ struct Run {
 
 /// One change in the graph.
 #[derive(Debug, Clone)]
-pub(super) struct Node {
+pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
     pub(super) intent: Intent,
@@ -137,10 +137,10 @@ pub(super) struct Node {
     /// Depth in the graph: one more than the largest `step` among the dependencies. It is the same on every node and
     /// orders each change after its ancestors.
     step: u32,
-    dependencies: Box<[NodeRef]>,
+    dependencies: Box<[ChangeRef]>,
 }
 
-impl Node {
+impl ChangeNode {
     pub(super) fn is_empty(&self) -> bool {
         self.max_op < self.start_op
     }
@@ -212,15 +212,15 @@ pub(super) struct Mark {
 pub(super) struct Index {
     actors: BTreeMap<Actor, ActorRef>,
     /// Each actor with its changes, oldest first.
-    authors: Vec<(Actor, Vec<NodeRef>)>,
+    actor_changes: Vec<(Actor, Vec<ChangeRef>)>,
     /// For each actor, the counter ranges of its operations in ascending order. Used to look up an operation by ID.
-    runs: Vec<Vec<Run>>,
+    op_ranges: Vec<Vec<OpRange>>,
     ops: Vec<Op>,
     /// Interned field names, each with its key.
     names: BTreeMap<Arc<str>, u32>,
-    spellings: Vec<Arc<str>>,
+    names_by_key: Vec<Arc<str>>,
     /// The newest change's predecessor references, as (value, referring operation) pairs.
-    new_targets: Vec<(OpRef, OpRef)>,
+    new_predecessors: Vec<(OpRef, OpRef)>,
     races: Races,
     /// Present if the index was restored from a snapshot.
     base: Option<Box<trimmed::Base>>,
@@ -228,29 +228,29 @@ pub(super) struct Index {
     objects: Vec<Object>,
     /// The object that each make operation created.
     made: BTreeMap<OpRef, ObjectRef>,
-    nodes: Vec<Node>,
-    by_hash: BTreeMap<ChangeHash, NodeRef>,
-    heads: BTreeMap<ChangeHash, NodeRef>,
+    nodes: Vec<ChangeNode>,
+    by_hash: BTreeMap<ChangeHash, ChangeRef>,
+    heads: BTreeMap<ChangeHash, ChangeRef>,
     /// Cached clocks of some changes; see `clocks`.
-    clocks: BTreeMap<NodeRef, Clock>,
+    clocks: BTreeMap<ChangeRef, Clock>,
     /// Changes whose clocks were cached to shorten a long traversal, oldest first.
-    far_clocks: VecDeque<NodeRef>,
+    far_clocks: VecDeque<ChangeRef>,
     /// Totals of the whole history: changes, operations, bytes and so on.
-    held: Held,
+    held: HistoryTotals,
     /// Like `held`, but excluding everything that a snapshot dropped.
-    working: Held,
+    working: HistoryTotals,
 }
 
 impl Index {
     pub(super) fn new() -> Self {
         Self {
             actors: BTreeMap::new(),
-            authors: Vec::new(),
-            runs: Vec::new(),
+            actor_changes: Vec::new(),
+            op_ranges: Vec::new(),
             ops: Vec::new(),
             names: BTreeMap::new(),
-            spellings: Vec::new(),
-            new_targets: Vec::new(),
+            names_by_key: Vec::new(),
+            new_predecessors: Vec::new(),
             races: Races::default(),
             base: None,
             name_bytes: 0,
@@ -261,8 +261,8 @@ impl Index {
             heads: BTreeMap::new(),
             clocks: BTreeMap::new(),
             far_clocks: VecDeque::new(),
-            held: Held::default(),
-            working: Held::default(),
+            held: HistoryTotals::default(),
+            working: HistoryTotals::default(),
         }
     }
 
@@ -292,12 +292,12 @@ impl Index {
     }
 
     /// Totals of the whole history, for the size limits.
-    pub(super) fn held(&self) -> &Held {
+    pub(super) fn held(&self) -> &HistoryTotals {
         &self.held
     }
 
     /// Totals of the part of the history that is in memory.
-    pub(super) fn working(&self) -> &Held {
+    pub(super) fn working(&self) -> &HistoryTotals {
         &self.working
     }
 
@@ -312,7 +312,7 @@ impl Index {
 
     /// Estimated memory of the changes in bytes, in automerge and the index together.
     pub(super) fn changes_bytes(&self) -> usize {
-        let clocks = self.clocks.len() * self.runs.len() * size_of::<u32>();
+        let clocks = self.clocks.len() * self.op_ranges.len() * size_of::<u32>();
         let graph = self.nodes.len() * CHANGE_BYTES + clocks;
         let names = self.names.len() * NAME_BYTES + self.name_bytes;
         graph
@@ -335,7 +335,7 @@ impl Index {
     }
 
     /// Sequence numbers of the changes in `changes` that `actor` made.
-    pub(super) fn own_seqs(&self, actor: Actor, changes: &[ChangeHash]) -> Vec<u64> {
+    pub(super) fn seqs_of_actor(&self, actor: Actor, changes: &[ChangeHash]) -> Vec<u64> {
         let place = |hash| match self.node_of(hash) {
             Some(change) => Some((self.actor_of(change), self.node(change).seq)),
             None => self.retired(hash),
@@ -348,32 +348,32 @@ impl Index {
         self.node_of(change).map(|node| self.actor_of(node))
     }
 
-    pub(super) fn actor_of(&self, change: NodeRef) -> Actor {
-        self.authors[self.node(change).actor as usize].0
+    pub(super) fn actor_of(&self, change: ChangeRef) -> Actor {
+        self.actor_changes[self.node(change).actor as usize].0
     }
 
     pub(super) fn tip(&self, actor: Actor) -> Option<Tip> {
-        match self.actor(actor).and_then(|actor| self.authors[actor as usize].1.last()) {
+        match self.actor(actor).and_then(|actor| self.actor_changes[actor as usize].1.last()) {
             Some(last) => Some(Tip { seq: self.node(*last).seq, hash: self.node(*last).hash }),
             None => self.base()?.retired.get(&actor).map(|tip| Tip { seq: tip.seq, hash: tip.hash }),
         }
     }
 
     /// Each actor's changes, oldest first.
-    pub(super) fn changes_by_actor(&self) -> impl Iterator<Item = &[NodeRef]> {
-        self.authors.iter().map(|(_, changes)| changes.as_slice())
+    pub(super) fn changes_by_actor(&self) -> impl Iterator<Item = &[ChangeRef]> {
+        self.actor_changes.iter().map(|(_, changes)| changes.as_slice())
     }
 
-    pub(super) fn node_of(&self, hash: &ChangeHash) -> Option<NodeRef> {
+    pub(super) fn node_of(&self, hash: &ChangeHash) -> Option<ChangeRef> {
         self.by_hash.get(hash).copied()
     }
 
-    pub(super) fn node(&self, change: NodeRef) -> &Node {
+    pub(super) fn node(&self, change: ChangeRef) -> &ChangeNode {
         &self.nodes[change as usize]
     }
 
     /// Sort key that orders changes identically on every node, each after its causal past.
-    pub(super) fn rank(&self, change: NodeRef) -> (u32, Actor) {
+    pub(super) fn rank(&self, change: ChangeRef) -> (u32, Actor) {
         (self.node(change).step, self.actor_of(change))
     }
 
@@ -382,7 +382,7 @@ impl Index {
     }
 
     /// Returns true if the document was absent or deleted in the change's causal past.
-    pub(super) fn creates(&self, change: NodeRef) -> bool {
+    pub(super) fn creates(&self, change: ChangeRef) -> bool {
         if let Some(creates) = self.base().and_then(|base| base.creates.get(change as usize)) {
             return *creates;
         }
@@ -397,12 +397,12 @@ impl Index {
     }
 
     /// Returns the actor's position, assigning one if necessary.
-    pub(super) fn enter_actor(&mut self, actor: Actor) -> ActorRef {
-        let next = self.runs.len() as ActorRef;
+    pub(super) fn intern_actor(&mut self, actor: Actor) -> ActorRef {
+        let next = self.op_ranges.len() as ActorRef;
         let place = *self.actors.entry(actor).or_insert(next);
         if place == next {
-            self.runs.push(Vec::new());
-            self.authors.push((actor, Vec::new()));
+            self.op_ranges.push(Vec::new());
+            self.actor_changes.push((actor, Vec::new()));
         }
         place
     }
@@ -413,11 +413,11 @@ impl Index {
 
     /// Looks up an operation of a change that is already in the graph.
     pub(super) fn find(&self, actor: ActorRef, counter: u32) -> Option<OpRef> {
-        let runs = self.runs.get(actor as usize)?;
-        let after = runs.partition_point(|run| run.start <= counter);
-        let run = runs.get(after.checked_sub(1)?)?;
-        let offset = counter - run.start;
-        (offset < run.length).then(|| run.first + offset)
+        let op_ranges = self.op_ranges.get(actor as usize)?;
+        let after = op_ranges.partition_point(|op_range| op_range.start <= counter);
+        let op_range = op_ranges.get(after.checked_sub(1)?)?;
+        let offset = counter - op_range.start;
+        (offset < op_range.length).then(|| op_range.first + offset)
     }
 
     pub(super) fn op(&self, op: OpRef) -> Op {
@@ -434,7 +434,7 @@ impl Index {
     }
 
     /// The operation with this counter and actor.
-    pub(super) fn op_named(&self, (counter, actor): (u64, Actor)) -> Option<OpRef> {
+    pub(super) fn op_by_id(&self, (counter, actor): (u64, Actor)) -> Option<OpRef> {
         self.find(self.actor(actor)?, u32::try_from(counter).ok()?)
     }
 
@@ -453,7 +453,7 @@ impl Index {
 
     /// The field name of an interned key.
     pub(super) fn name(&self, key: u32) -> &str {
-        &self.spellings[key as usize]
+        &self.names_by_key[key as usize]
     }
 
     pub(super) fn intern(&mut self, name: &str) -> u32 {
@@ -464,19 +464,19 @@ impl Index {
         let name: Arc<str> = name.into();
         self.names.insert(name.clone(), place);
         self.name_bytes += name.len();
-        self.spellings.push(name);
+        self.names_by_key.push(name);
         place
     }
 
     /// Starts adding a change and returns the rollback point.
     pub(super) fn mark(&mut self) -> Mark {
-        self.new_targets.clear();
+        self.new_predecessors.clear();
         Mark { ops: self.ops.len(), objects: self.objects.len(), names: self.names.len() }
     }
 
     /// Removes every operation, object and name added since `mark`, which must be the latest mark.
     pub(super) fn reset(&mut self, mark: Mark) {
-        for name in self.spellings.split_off(mark.names) {
+        for name in self.names_by_key.split_off(mark.names) {
             self.names.remove(&name);
             self.name_bytes -= name.len();
         }
@@ -491,13 +491,13 @@ impl Index {
     }
 
     /// The newest change's predecessor references, as (value, referring operation) pairs.
-    pub(super) fn last_targets(&self) -> &[(OpRef, OpRef)] {
-        &self.new_targets
+    pub(super) fn last_predecessors(&self) -> &[(OpRef, OpRef)] {
+        &self.new_predecessors
     }
 
     /// Records that the next operation has `value` as a predecessor.
-    pub(super) fn push_target(&mut self, value: OpRef) {
-        self.new_targets.push((value, self.next_op()));
+    pub(super) fn push_predecessor(&mut self, value: OpRef) {
+        self.new_predecessors.push((value, self.next_op()));
     }
 
     /// Adds an operation of the change being added. `makes` is the object that it creates, if any.
@@ -525,13 +525,13 @@ impl Index {
 
     /// Adds the change whose operations were pushed since `mark`, and whose past is `clock`.
     pub(super) fn commit(&mut self, change: &NewChange<'_>, mark: Mark, clock: Clock) {
-        let actor = self.enter_actor(change.actor);
+        let actor = self.intern_actor(change.actor);
         let length = (self.ops.len() - mark.ops) as u32;
         let max_op = change.start_op + length - 1;
-        let dependencies: Box<[NodeRef]> =
+        let dependencies: Box<[ChangeRef]> =
             change.dependencies.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
         let before = dependencies.iter().map(|node| self.nodes[*node as usize].step).max();
-        let node = Node {
+        let node = ChangeNode {
             hash: change.hash,
             intent: change.tag.intent,
             first_op: mark.ops as OpRef,
@@ -545,9 +545,13 @@ impl Index {
             dependencies,
         };
         if length > 0 {
-            self.runs[actor as usize].push(Run { start: change.start_op, length, first: mark.ops as OpRef });
+            self.op_ranges[actor as usize].push(OpRange {
+                start: change.start_op,
+                length,
+                first: mark.ops as OpRef,
+            });
         }
-        let counted = Counted {
+        let counted = ChangeCounts {
             hash: &change.hash,
             seq: change.seq,
             dependencies: change.dependencies.len(),
@@ -557,20 +561,20 @@ impl Index {
         };
         self.held.add(&counted);
         self.working.add(&counted);
-        let was_retired = change.seq > 1 && self.authors[actor as usize].1.is_empty();
+        let was_retired = change.seq > 1 && self.actor_changes[actor as usize].1.is_empty();
         self.working.actors += u64::from(was_retired);
         self.link(node, clock, &change.tag.settlements);
     }
 
     /// Puts a change into the graph, given the clock of its past.
-    fn link(&mut self, change: Node, mut clock: Clock, settlements: &BTreeSet<Settlement>) {
-        let node = self.nodes.len() as NodeRef;
+    fn link(&mut self, change: ChangeNode, mut clock: Clock, settlements: &BTreeSet<Settlement>) {
+        let node = self.nodes.len() as ChangeRef;
         for dependency in &change.dependencies {
             self.heads.remove(&self.nodes[*dependency as usize].hash);
         }
         self.heads.insert(change.hash, node);
         self.by_hash.insert(change.hash, node);
-        self.authors[change.actor as usize].1.push(node);
+        self.actor_changes[change.actor as usize].1.push(node);
         clock.raise(change.actor, change.seq);
         self.nodes.push(change);
         self.record(node, &clock, settlements);

@@ -12,15 +12,15 @@ use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
 const OPS_MAX: u64 = 4_096;
 
 /// The value that one operation wrote. An object's `value` is empty until `assemble` fills in its contents.
-struct Made<'a> {
+struct WrittenValue<'a> {
     value: Json,
     /// For an object, each current field or element, with the counter of the operation that wrote its value.
-    parts: Vec<(Part<'a>, u64)>,
+    children: Vec<(ChildKey<'a>, u64)>,
 }
 
 /// The key of a value within its object.
 #[derive(Clone, Copy, PartialEq)]
-enum Part<'a> {
+enum ChildKey<'a> {
     /// A field name.
     Member(&'a str),
     /// The counter of the operation that inserted the element.
@@ -30,9 +30,9 @@ enum Part<'a> {
 /// Returns the document's value after these changes. Returns `None` if the fast path does not apply: a change is
 /// invalid or deletes the document, the history branches, or there are too many operations.
 pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>) -> Option<Json> {
-    // Operation counters in a linear history run 1, 2, 3 and so on, so they index `made`. The root is at 0.
-    let (mut index, mut made) =
-        (Index::new(), vec![Made { value: Json::Map(BTreeMap::new()), parts: Vec::new() }]);
+    // Operation counters in a linear history run 1, 2, 3 and so on, so they index `values`. The root is at 0.
+    let (mut index, mut values) =
+        (Index::new(), vec![WrittenValue { value: Json::Map(BTreeMap::new()), children: Vec::new() }]);
     for (chunk, bytes) in changes {
         if chunk.deletes() || chunk.max_op() > OPS_MAX {
             return None;
@@ -40,35 +40,37 @@ pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &
         validate::admit(&mut index, chunk, bytes).ok().filter(|()| index.heads_count() == 1)?;
         let mut operations = chunk.operations(bytes).ok()?;
         while let Some(op) = operations.next().ok()? {
-            apply(&mut made, &op, chunk.start_op)?;
-            made.push(Made { value: value(op.action)?, parts: Vec::new() });
+            apply(&mut values, &op, chunk.start_op)?;
+            values.push(WrittenValue { value: value(op.action)?, children: Vec::new() });
         }
     }
-    Some(assemble(&mut made, 0))
+    Some(assemble(&mut values, 0))
 }
 
 /// Applies one operation. Returns `None` unless its predecessors are exactly the current value at its place.
-fn apply<'a>(made: &mut [Made<'a>], op: &Operation<'a, '_>, start_op: u64) -> Option<()> {
-    let counter = made.len() as u64;
-    let parts = &mut made.get_mut(op.object.map_or(0, |id| id.counter) as usize)?.parts;
-    let part = match op.key {
-        Key::Member(name) => Some(Part::Member(name)),
-        Key::Element(id) => Some(Part::Element(id.counter)),
+fn apply<'a>(values: &mut [WrittenValue<'a>], op: &Operation<'a, '_>, start_op: u64) -> Option<()> {
+    let counter = values.len() as u64;
+    let children = &mut values.get_mut(op.object.map_or(0, |id| id.counter) as usize)?.children;
+    let child_key = match op.key {
+        Key::Member(name) => Some(ChildKey::Member(name)),
+        Key::Element(id) => Some(ChildKey::Element(id.counter)),
         Key::Head => None,
     };
-    let position = parts.iter().rposition(|(found, _)| Some(*found) == part);
+    let position = children.iter().rposition(|(found, _)| Some(*found) == child_key);
     // The cases are: insert at the start, insert after an element, add a field, and change an existing value.
-    match (op.predecessors, position, part) {
-        ([], _, None) => parts.insert(0, (Part::Element(counter), counter)),
-        ([], Some(anchor), _) if op.insert => parts.insert(anchor + 1, (Part::Element(counter), counter)),
-        ([], None, Some(member @ Part::Member(_))) => parts.push((member, counter)),
-        ([old], Some(at), _) if old.counter == parts[at].1 => match op.action {
-            Action::Delete => drop(parts.remove(at)),
-            Action::Increment(by) => match &mut made[old.counter as usize].value {
+    match (op.predecessors, position, child_key) {
+        ([], _, None) => children.insert(0, (ChildKey::Element(counter), counter)),
+        ([], Some(anchor), _) if op.insert => {
+            children.insert(anchor + 1, (ChildKey::Element(counter), counter))
+        }
+        ([], None, Some(member @ ChildKey::Member(_))) => children.push((member, counter)),
+        ([old], Some(at), _) if old.counter == children[at].1 => match op.action {
+            Action::Delete => drop(children.remove(at)),
+            Action::Increment(by) => match &mut values[old.counter as usize].value {
                 Json::Counter(sum) if old.counter < start_op => *sum = sum.checked_add(by)?,
                 _ => return None,
             },
-            _ => parts[at].1 = counter,
+            _ => children[at].1 = counter,
         },
         _ => return None,
     }
@@ -77,12 +79,16 @@ fn apply<'a>(made: &mut [Made<'a>], op: &Operation<'a, '_>, start_op: u64) -> Op
 
 /// Builds the JSON value that operation `counter` wrote, with its contents. Recursion is bounded by the validator's
 /// depth limit.
-fn assemble(made: &mut [Made<'_>], counter: u64) -> Json {
-    let Made { mut value, parts } =
-        std::mem::replace(&mut made[counter as usize], Made { value: Json::Null, parts: Vec::new() });
-    for (part, inner) in parts {
-        match (&mut value, part, assemble(made, inner)) {
-            (Json::Map(members), Part::Member(name), inner) => drop(members.insert(name.to_owned(), inner)),
+fn assemble(values: &mut [WrittenValue<'_>], counter: u64) -> Json {
+    let WrittenValue { mut value, children } = std::mem::replace(
+        &mut values[counter as usize],
+        WrittenValue { value: Json::Null, children: Vec::new() },
+    );
+    for (child_key, inner) in children {
+        match (&mut value, child_key, assemble(values, inner)) {
+            (Json::Map(members), ChildKey::Member(name), inner) => {
+                drop(members.insert(name.to_owned(), inner))
+            }
             (Json::List(items), _, inner) => items.push(inner),
             (Json::Text(text), _, Json::String(character)) => text.push_str(&character),
             _ => {}

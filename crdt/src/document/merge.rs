@@ -27,10 +27,10 @@ use std::rc::Rc;
 use automerge::ObjId;
 
 use super::bridge;
-use super::index::{Clock, Index, NodeRef, ObjectRef, OpRef, ROOT};
+use super::index::{ChangeRef, Clock, Index, ObjectRef, OpRef, ROOT};
 use super::tag::{Intent, Settlement, ShortId};
 use crate::id::ChangeHash;
-pub(super) use layout::{Element, Layout, Spot, Survey};
+pub(super) use layout::{Element, FullLayout, Layout, Spot};
 
 /// Clocks cached during one read. When the cache is full it is emptied.
 const CLOCKS_MAX: usize = 4_096;
@@ -44,7 +44,7 @@ pub(super) struct Scope<'a> {
     pub(super) is_deleted: bool,
     /// The clock of `heads`. Changes that it does not cover are ignored.
     limit: Option<Clock>,
-    clocks: RefCell<BTreeMap<NodeRef, Rc<Clock>>>,
+    clocks: RefCell<BTreeMap<ChangeRef, Rc<Clock>>>,
     layouts: RefCell<BTreeMap<Vec<ObjId>, Rc<Layout>>>,
 }
 
@@ -64,17 +64,17 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the scope of the document as of `change`.
-    pub(super) fn after(&self, change: NodeRef) -> Self {
+    pub(super) fn after(&self, change: ChangeRef) -> Self {
         Self::new(self.index, Some(&[self.index.node(change).hash]))
     }
 
     /// Returns true if `change` is part of the version being read.
-    pub(super) fn includes(&self, change: NodeRef) -> bool {
+    pub(super) fn includes(&self, change: ChangeRef) -> bool {
         self.limit.as_ref().is_none_or(|limit| self.index.covers(limit, change))
     }
 
     /// Returns the clock of a change and its causal past.
-    pub(super) fn clock(&self, change: NodeRef) -> Rc<Clock> {
+    pub(super) fn clock(&self, change: ChangeRef) -> Rc<Clock> {
         let mut clocks = self.clocks.borrow_mut();
         if let Some(known) = clocks.get(&change) {
             return known.clone();
@@ -88,7 +88,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns true if `change` has seen `other`: they are the same change, or `other` is an ancestor.
-    pub(super) fn knows(&self, change: NodeRef, other: NodeRef) -> bool {
+    pub(super) fn has_seen(&self, change: ChangeRef, other: ChangeRef) -> bool {
         // Changes are numbered in a causal order.
         other <= change
             && (self.index.node(change).actor == self.index.node(other).actor
@@ -96,10 +96,10 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the changes that are not in the causal past of any other change in the set.
-    pub(super) fn latest(&self, changes: BTreeSet<NodeRef>) -> Vec<NodeRef> {
-        let mut latest: Vec<NodeRef> = Vec::new();
+    pub(super) fn latest(&self, changes: BTreeSet<ChangeRef>) -> Vec<ChangeRef> {
+        let mut latest: Vec<ChangeRef> = Vec::new();
         for change in changes.into_iter().rev() {
-            if !latest.iter().any(|later| self.knows(*later, change)) {
+            if !latest.iter().any(|later| self.has_seen(*later, change)) {
                 latest.push(change);
             }
         }
@@ -107,15 +107,15 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns true if `op` has seen `other`: they are the same operation, or `other` causally precedes it.
-    pub(super) fn saw(&self, op: OpRef, other: OpRef) -> bool {
-        other <= op && self.knows(self.change(op), self.change(other))
+    pub(super) fn op_has_seen(&self, op: OpRef, other: OpRef) -> bool {
+        other <= op && self.has_seen(self.change(op), self.change(other))
     }
 
     pub(super) fn concurrent(&self, one: OpRef, other: OpRef) -> bool {
-        !self.saw(one, other) && !self.saw(other, one)
+        !self.op_has_seen(one, other) && !self.op_has_seen(other, one)
     }
 
-    pub(super) fn change(&self, op: OpRef) -> NodeRef {
+    pub(super) fn change(&self, op: OpRef) -> ChangeRef {
         self.index.op(op).change
     }
 
@@ -124,7 +124,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns true if an operation is declarative, and so can have copies.
-    pub(super) fn is_declared(&self, op: OpRef) -> bool {
+    pub(super) fn is_declarative(&self, op: OpRef) -> bool {
         match self.intent(op) {
             Intent::Set => true,
             Intent::Add => !self.index.op(op).insert || self.is_initial(op),
@@ -142,7 +142,7 @@ impl<'a> Scope<'a> {
 
     /// The operation with this ID; `None` if it belongs to the open transaction.
     pub(super) fn op(&self, id: &ObjId) -> Option<OpRef> {
-        self.index.op_named(bridge::op_id(id)?)
+        self.index.op_by_id(bridge::op_id(id)?)
     }
 
     /// The object with this ID; `None` if it was created in the open transaction.
@@ -155,14 +155,14 @@ impl<'a> Scope<'a> {
     }
 
     /// Each actor's last change that edited an object or counter.
-    pub(super) fn last_edits(&self, value: OpRef) -> impl Iterator<Item = NodeRef> {
-        let included = |edits: &[NodeRef]| edits.partition_point(|edit| self.includes(*edit));
+    pub(super) fn last_edits(&self, value: OpRef) -> impl Iterator<Item = ChangeRef> {
+        let included = |edits: &[ChangeRef]| edits.partition_point(|edit| self.includes(*edit));
         self.index.edits(value).filter_map(move |edits| edits[..included(edits)].last().copied())
     }
 
     /// Returns true if a conflict was resolved: some change that has seen all of `changes` has `settlement` in its tag.
-    pub(super) fn is_settled(&self, settlement: Settlement, changes: &[NodeRef]) -> bool {
-        let knows_all = |settler| changes.iter().all(|change| self.knows(settler, *change));
-        self.index.settled_by(settlement).any(|settler| self.includes(settler) && knows_all(settler))
+    pub(super) fn is_settled(&self, settlement: Settlement, changes: &[ChangeRef]) -> bool {
+        let has_seen_all = |settler| changes.iter().all(|change| self.has_seen(settler, *change));
+        self.index.settled_by(settlement).any(|settler| self.includes(settler) && has_seen_all(settler))
     }
 }

@@ -27,7 +27,7 @@ use draft::Draft;
 
 /// Maximum number of fields tracked per document. Beyond this, comparing all fields on each edit costs more than
 /// looking up one field in automerge.
-const MEMBERS_MAX: usize = 1_000;
+const FIELDS_MAX: usize = 1_000;
 /// Estimated bytes of an empty `PlainDocument`.
 const PLAIN_BYTES: usize = 1024;
 
@@ -68,11 +68,12 @@ impl PlainDocument {
     /// Moves the state needed for the fast path out of `document`, leaving it empty. Returns `None` and leaves it
     /// unchanged if it has concurrent values or too many fields.
     pub fn take(document: &mut Document) -> Option<Self> {
-        if document.index.names() > MEMBERS_MAX {
+        if document.index.names() > FIELDS_MAX {
             return None;
         }
-        let mut capacity = MEMBERS_MAX;
-        let members = document.viewed(None, |view| members(view, &automerge::ROOT, &mut capacity)).ok()??;
+        let mut capacity = FIELDS_MAX;
+        let members =
+            document.with_view(None, |view| members(view, &automerge::ROOT, &mut capacity)).ok()??;
         let Document { index, capacity, .. } = std::mem::take(document);
         Some(Self { index, capacity, members })
     }
@@ -166,14 +167,16 @@ impl PlainDocument {
         if operations.is_empty() && exists != matches!(edit, Edit::Remove) {
             return Some(Edited::default());
         }
-        if operations.len().max(1) as u64 > self.capacity.left_in(&self.index, matches!(edit, Edit::Remove)) {
+        if operations.len().max(1) as u64
+            > self.capacity.ops_available(&self.index, matches!(edit, Edit::Remove))
+        {
             // Fall back to the full document, which rejects the edit.
             return None;
         }
         let message =
             Tag { intent: Intent::of(edit, created), ..Tag::default() }.message(commit.message, edit);
         let commit = Commit { message: message.as_deref(), ..commit };
-        let change = edit::change_of(operations, commit, heads, &self.index);
+        let change = edit::build_change(operations, commit, heads, &self.index);
         let change = edit::admit(&change, &mut self.index).ok()?;
         Some(Edited { changes: vec![change], created })
     }
@@ -251,7 +254,8 @@ fn members(
     let maps = std::slice::from_ref(map);
     for (key, live) in view.live_members(maps)? {
         let entry = view.scope.merge(&view.places(maps, &key), live).entry;
-        let (Some(Entry { node, id, is_plain: true, .. }), Some(left)) = (&entry, capacity.checked_sub(1))
+        let (Some(Entry { node, id, is_only_value: true, .. }), Some(left)) =
+            (&entry, capacity.checked_sub(1))
         else {
             return Ok(None);
         };

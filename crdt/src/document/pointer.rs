@@ -39,12 +39,12 @@ impl Pointer {
     }
 
     /// Appends a step.
-    pub(super) fn enter(&mut self, step: String) {
+    pub(super) fn push_step(&mut self, step: String) {
         self.0.push(step);
     }
 
     /// Removes the last step.
-    pub(super) fn leave(&mut self) {
+    pub(super) fn pop_step(&mut self) {
         self.0.pop();
     }
 

@@ -75,13 +75,13 @@ pub(super) struct Entry {
     /// The concurrent values that lost, including any that equal the visible one.
     pub(super) rivals: Values,
     /// True if automerge holds no other value at the place.
-    pub(super) is_plain: bool,
+    pub(super) is_only_value: bool,
 }
 
 impl Entry {
-    pub(super) fn new(mut values: Values, is_plain: bool) -> Option<Self> {
+    pub(super) fn new(mut values: Values, is_only_value: bool) -> Option<Self> {
         let (node, id) = (!values.is_empty()).then(|| values.remove(0))?;
-        Some(Self { node, id, rivals: values, is_plain })
+        Some(Self { node, id, rivals: values, is_only_value })
     }
 }
 
@@ -106,7 +106,7 @@ impl<R: ReadDoc> View<'_, R> {
 
     pub(super) fn root(&self) -> Entry {
         let maps = if self.scope.is_deleted { Vec::new() } else { vec![automerge::ROOT] };
-        Entry { node: Node::Map(maps), id: automerge::ROOT, rivals: Vec::new(), is_plain: true }
+        Entry { node: Node::Map(maps), id: automerge::ROOT, rivals: Vec::new(), is_only_value: true }
     }
 
     /// The visible fields of maps that merge into one.
@@ -226,7 +226,7 @@ impl<R: ReadDoc> View<'_, R> {
     pub(super) fn live_and_raced_members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Values>, Crashed> {
         let (index, mut members) = (self.scope.index, self.live_members(maps)?);
         for removed in
-            maps.iter().filter_map(|map| self.scope.object(map)).flat_map(|map| index.raced_in(map))
+            maps.iter().filter_map(|map| self.scope.object(map)).flat_map(|map| index.raced_values_in(map))
         {
             members.entry(index.name(index.op(removed).key).to_owned()).or_default();
         }
@@ -361,7 +361,7 @@ impl Document {
     /// [`ReadError`] if the heads are unknown or there is no value at `pointer`.
     pub fn read(&self, pointer: Option<&Pointer>, at: Option<&[ChangeHash]>) -> Result<Json, ReadError> {
         let steps = pointer.map(Pointer::steps).unwrap_or_default();
-        let found = self.viewed(at, |view| match view.find(steps)? {
+        let found = self.with_view(at, |view| match view.find(steps)? {
             Some(entry) => view.json(&entry.node).map(Some),
             None => Ok(None),
         })?;
@@ -370,7 +370,7 @@ impl Document {
 
     /// Checks that each head is a change of this document. In a trimmed document, the heads must also include the whole
     /// snapshot, because earlier versions cannot be read.
-    pub(super) fn known_heads(&self, heads: &[ChangeHash]) -> Result<(), ReadError> {
+    pub(super) fn check_heads(&self, heads: &[ChangeHash]) -> Result<(), ReadError> {
         let changes = heads.iter().filter_map(|hash| self.index.node_of(hash));
         let is_trimmed = self.index.base().is_some_and(|base| !self.index.clock(changes).includes(&base.end));
         match heads.iter().find(|hash| !self.index.contains(hash)).or(heads.first().filter(|_| is_trimmed)) {
@@ -381,12 +381,12 @@ impl Document {
 
     /// Runs `read` with a [`View`] at the heads `at`, or else the current ones. Automerge errors and panics become a
     /// `ReadError`.
-    pub(super) fn viewed<T>(
+    pub(super) fn with_view<T>(
         &self,
         at: Option<&[ChangeHash]>,
         read: impl FnOnce(&View<'_, automerge::Automerge>) -> Result<T, Crashed>,
     ) -> Result<T, ReadError> {
-        self.known_heads(at.unwrap_or_default())?;
+        self.check_heads(at.unwrap_or_default())?;
         if self.damaged {
             return Err(ReadError::Damaged);
         }

@@ -26,19 +26,19 @@ const NAMING_SUFFIXES: [&str; 5] = ["name", "Name", "_id", "Id", "ID"];
 /// The key is the element's first candidate identity that occurs at most once in each version, or else a digest of its
 /// whole value.
 pub(super) fn keys(versions: [&[Json]; 2]) -> [Vec<u64>; 2] {
-    let labels = versions.map(|list| list.iter().map(labels).collect::<Vec<_>>());
+    let identities = versions.map(|list| list.iter().map(identities).collect::<Vec<_>>());
     let mut counts: BTreeMap<u64, [usize; 2]> = BTreeMap::new();
-    for (version, labels) in labels.iter().enumerate() {
-        for label in labels.iter().flatten().flatten() {
+    for (version, identities) in identities.iter().enumerate() {
+        for label in identities.iter().flatten().flatten() {
             counts.entry(*label).or_default()[version] += 1;
         }
     }
     let is_unique =
         |label: &u64| !is_planted("edit-any-record") && counts[label].iter().all(|count| *count <= 1);
-    let key = |(value, labels): (&Json, &[Option<u64>; 2])| {
-        labels.iter().flatten().copied().find(is_unique).unwrap_or_else(|| digest::of_json(value))
+    let key = |(value, identities): (&Json, &[Option<u64>; 2])| {
+        identities.iter().flatten().copied().find(is_unique).unwrap_or_else(|| digest::of_json(value))
     };
-    [0, 1].map(|version| versions[version].iter().zip(&labels[version]).map(key).collect())
+    [0, 1].map(|version| versions[version].iter().zip(&identities[version]).map(key).collect())
 }
 
 /// The position in `list` of the element that is equal to `value`, or the same record.
@@ -49,7 +49,7 @@ pub(super) fn find(list: &[Json], value: &Json) -> Option<usize> {
 
 /// A digest of the fields that name a record.
 pub(super) fn name(value: &Json) -> Option<u64> {
-    labels(value)[0]
+    identities(value)[0]
 }
 
 /// Returns true if `new` is a revision of `old`, at the same list position: both are counters, or both are texts whose
@@ -69,14 +69,14 @@ pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
 /// Candidate identities of a record, best first. The first is a digest of its ID field, or else of its key or naming
 /// fields with their qualifiers. The second is a digest of all its strings and integers and of the name in its
 /// `metadata`. Only fields that hold a string or an integer count.
-fn labels(value: &Json) -> [Option<u64>; 2] {
+fn identities(value: &Json) -> [Option<u64>; 2] {
     let (kind, mut fields): (u64, Vec<(&str, &Json)>) = match value {
         Json::Map(members) => (1, members.iter().map(|(name, value)| (name.as_str(), value)).collect()),
         Json::List(items) => (2, items.iter().map(|item| ("", item)).collect()),
         _ => return [None, None],
     };
     let metadata =
-        fields.iter().find(|(name, _)| *name == "metadata").and_then(|(_, inner)| labels(inner)[0]);
+        fields.iter().find(|(name, _)| *name == "metadata").and_then(|(_, inner)| identities(inner)[0]);
     fields.retain(|(_, value)| matches!(value, Json::String(_) | Json::Integer(_) | Json::Unsigned(_)));
     let label = |wanted: &dyn Fn(&str, &Json) -> bool| {
         let fields = fields.iter().filter(|(name, value)| wanted(name, value));

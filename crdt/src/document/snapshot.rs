@@ -29,7 +29,7 @@ use minicbor::{Decode, Encode};
 use super::index::{Index, Kind};
 use super::tag::{Intent, Settlement};
 use super::{Document, RULES};
-use crate::history::{Counted, Floor, Held};
+use crate::history::{ChangeCounts, Floor, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
 use crate::store::tables::FrontierRecord;
 pub(crate) use compactor::Compactor;
@@ -49,7 +49,7 @@ pub(crate) struct Snapshot {
     pub(super) rules: u32,
     /// Totals of the full history that the snapshot represents.
     #[n(1)]
-    pub(crate) held: Held,
+    pub(crate) held: HistoryTotals,
     /// The latest timestamp of any change.
     #[n(2)]
     pub(crate) latest_time: i64,
@@ -179,13 +179,13 @@ pub(super) struct KeptRaces {
 }
 
 impl KeptChange {
-    fn counted(&self) -> Counted<'_> {
+    fn counted(&self) -> ChangeCounts<'_> {
         let bytes = self.ops.iter().map(|op| match &op.action {
             KeptAction::Text(text) => OP_BYTES + text.len(),
             KeptAction::Bytes(bytes) => OP_BYTES + bytes.len(),
             _ => OP_BYTES,
         });
-        Counted {
+        ChangeCounts {
             hash: &self.hash,
             seq: self.seq,
             dependencies: self.dependencies.len(),
@@ -207,11 +207,11 @@ impl Snapshot {
     }
 
     /// Totals of the kept changes.
-    pub(crate) fn working(&self) -> Held {
-        let mut held = Held::default();
+    pub(crate) fn working(&self) -> HistoryTotals {
+        let mut held = HistoryTotals::default();
         self.changes.iter().for_each(|change| held.add(&change.counted()));
         let actors = self.changes.iter().map(|change| change.actor).collect::<BTreeSet<_>>().len() as u64;
-        Held { actors, bytes: held.bytes + self.retired_bytes(), ..held }
+        HistoryTotals { actors, bytes: held.bytes + self.retired_bytes(), ..held }
     }
 
     fn retired_bytes(&self) -> u64 {
@@ -219,9 +219,9 @@ impl Snapshot {
     }
 
     pub(crate) fn extent(&self) -> Extent {
-        let settled = self.changes.iter().filter(|change| change.in_horizon && !self.has_branches);
+        let stable = self.changes.iter().filter(|change| change.in_horizon && !self.has_branches);
         let kept_bytes =
-            settled.map(|change| u64::from(change.counted().bytes)).sum::<u64>() + self.retired_bytes();
+            stable.map(|change| u64::from(change.counted().bytes)).sum::<u64>() + self.retired_bytes();
         Extent { changes: self.held.changes, bytes: self.held.bytes, kept_bytes }
     }
 

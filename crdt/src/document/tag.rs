@@ -135,16 +135,18 @@ impl Tag {
         }
     }
 
-    /// Builds the message of an edit's change. If the caller supplies a message in `own`, the tag is appended only if
+    /// Builds the message of an edit's change. If the caller supplies a message in `user_message`, the tag is appended only if
     /// it has settlements. Settlements that do not fit are left out, so their conflicts stay open.
-    pub(super) fn message(&self, own: Option<&str>, edit: &Edit) -> Option<String> {
+    pub(super) fn message(&self, user_message: Option<&str>, edit: &Edit) -> Option<String> {
         if matches!(edit, Edit::Remove) {
             return Some(DELETION_MESSAGE.to_owned());
         }
-        let mut message = own.map_or_else(String::new, |own| format!("{own}\n")) + self.intent.word();
-        let is_needless = self.settlements.is_empty() && (own.is_some() || self.intent == Intent::Explicit);
+        let mut message = user_message.map_or_else(String::new, |user_message| format!("{user_message}\n"))
+            + self.intent.word();
+        let is_needless =
+            self.settlements.is_empty() && (user_message.is_some() || self.intent == Intent::Explicit);
         if is_needless || message.len() > CHANGE_MESSAGE_BYTES_MAX {
-            return own.filter(|own| !own.is_empty()).map(str::to_owned);
+            return user_message.filter(|user_message| !user_message.is_empty()).map(str::to_owned);
         }
         for word in self.settlements.iter().map(|settlement| format!(" {settlement}")) {
             if message.len() + word.len() <= CHANGE_MESSAGE_BYTES_MAX {

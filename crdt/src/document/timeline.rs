@@ -92,7 +92,7 @@ impl Document {
     /// [`ReadError::UnknownHead`].
     pub fn timeline(&self, at: Option<&[ChangeHash]>) -> Result<Vec<PastChange>, ReadError> {
         if let Some(heads) = at {
-            self.known_heads(heads)?;
+            self.check_heads(heads)?;
         }
         let mut changes = self.index.past_changes(at);
         changes.sort_unstable_by_key(|change| std::cmp::Reverse((change.step, change.hash)));

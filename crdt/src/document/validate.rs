@@ -9,7 +9,7 @@
 use super::apply::PoisonReason;
 use super::digest;
 use super::index::{
-    ActorRef, Clock, Effect, Index, Kind, NONE, NewChange, NodeRef, Object, ObjectRef, Op, OpRef, ROOT,
+    ActorRef, ChangeRef, Clock, Effect, Index, Kind, NONE, NewChange, Object, ObjectRef, Op, OpRef, ROOT,
 };
 use super::tag::Tag;
 use crate::chunk::{Action, ChangeChunk, Key, NonCanonical, OpId, Operation, Operations, Scalar};
@@ -31,7 +31,7 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
     let start_op = check_sequence(index, chunk)?;
     let mut operations = chunk.operations(bytes).map_err(malformed)?;
     let mark = index.mark();
-    let actor = index.enter_actor(chunk.actor);
+    let actor = index.intern_actor(chunk.actor);
     let actors = operations.actors().iter().map(|actor| index.actor(*actor)).collect();
     let mut checker = Checker { index, clock: &clock, actor, actors, start_op, first: None };
     if let Err(reason) = checker.all(&mut operations) {
@@ -61,8 +61,8 @@ fn malformed(_: NonCanonical) -> PoisonReason {
 /// Checks a change's sequence number and operation counters, and returns its first counter.
 fn check_sequence(index: &Index, change: &ChangeChunk) -> Result<u32, PoisonReason> {
     // An actor's first change depends on none of its own changes. A later one depends on exactly the previous one.
-    let own = index.own_seqs(change.actor, &change.dependencies);
-    let follows = match own.as_slice() {
+    let this_op = index.seqs_of_actor(change.actor, &change.dependencies);
+    let follows = match this_op.as_slice() {
         [] => change.seq == 1,
         [last] => change.seq == last + 1,
         _ => false,
@@ -102,26 +102,26 @@ impl Checker<'_> {
     }
 
     fn op(&mut self, op: &Operation<'_, '_>) -> Result<(), PoisonReason> {
-        let own = self.index.next_op();
-        let first = *self.first.get_or_insert(own);
-        let counter = self.start_op + (own - first);
+        let this_op = self.index.next_op();
+        let first = *self.first.get_or_insert(this_op);
+        let counter = self.start_op + (this_op - first);
         let object = self.object(op.object)?;
         let holder = self.index.object(object);
         let (effect, makes) = effect(op.action)?;
-        let key = self.key(op, object, holder.kind, own)?;
+        let key = self.key(op, object, holder.kind, this_op)?;
         if holder.kind == Kind::Text {
             check_text(op, effect)?;
         }
         let made = match makes {
             None => None,
-            Some(kind) => Some(Object { kind, depth: deeper(holder.depth)?, maker: own }),
+            Some(kind) => Some(Object { kind, depth: deeper(holder.depth)?, maker: this_op }),
         };
         let replaced = self.check_predecessors(op, object, key, effect, counter)?;
         let link = match op.key {
             Key::Element(anchor) if op.insert => self.resolve(anchor).unwrap_or(NONE),
             _ => replaced,
         };
-        let (change, content) = (self.index.changes() as NodeRef, digest::of_action(op.action));
+        let (change, content) = (self.index.changes() as ChangeRef, digest::of_action(op.action));
         let op = Op { object, key, effect, insert: op.insert, change, link, previous: NONE, content };
         self.index.push_op(op, made);
         Ok(())
@@ -151,18 +151,18 @@ impl Checker<'_> {
         op: &Operation<'_, '_>,
         object: ObjectRef,
         kind: Kind,
-        own: OpRef,
+        this_op: OpRef,
     ) -> Result<u32, PoisonReason> {
         match (op.key, kind) {
             (Key::Member(name), Kind::Map) if !op.insert => Ok(self.index.intern(name)),
-            (Key::Head, Kind::List | Kind::Text) if op.insert => Ok(own),
+            (Key::Head, Kind::List | Kind::Text) if op.insert => Ok(this_op),
             (Key::Element(id), Kind::List | Kind::Text) => {
                 let element = self.resolve(id).ok_or(PoisonReason::UnknownElement)?;
                 let found = self.index.op(element);
                 if found.object != object || !found.insert {
                     return Err(PoisonReason::UnknownElement);
                 }
-                Ok(if op.insert { own } else { element })
+                Ok(if op.insert { this_op } else { element })
             }
             _ => Err(PoisonReason::KeyKind),
         }
@@ -203,7 +203,7 @@ impl Checker<'_> {
             // If this change wrote the predecessor too, follow its link to the value from before the change.
             let is_own = self.first.is_some_and(|first| value >= first);
             replaced = if is_own && !found.insert { found.link } else { value };
-            self.index.push_target(value);
+            self.index.push_predecessor(value);
         }
         if effect == Effect::Increment && counters == 0 {
             return Err(PoisonReason::NoCounter);

@@ -1,7 +1,7 @@
 //! Writes to an open transaction: whole values, or the difference between the version a client read and its new one.
 //!
 //! This is a three-way merge. The code calls the version that the client read `base`, `read` or `old`; the one that it
-//! sent `wanted` or `new`; and the one in the document `now` or `present`. If the client read `{"a": 1, "b": 1}` and
+//! sent `wanted` or `new`; and the one in the document `current` or `present`. If the client read `{"a": 1, "b": 1}` and
 //! sends `{"a": 2, "b": 1}`, a document that has since become `{"a": 1, "b": 3}` ends as `{"a": 2, "b": 3}`.
 //!
 //! Values that the client did not change are not touched, so concurrent edits are preserved. A field keeps its object
@@ -22,7 +22,7 @@ use automerge::transaction::{Transactable, Transaction};
 use automerge::{AutomergeError, ObjId, ObjType, ReadDoc};
 
 use super::bridge;
-use super::edit::Made;
+use super::edit::RecordedOps;
 use super::json::Json;
 use super::merge::Scope;
 use super::pointer::Pointer;
@@ -47,7 +47,7 @@ impl From<AutomergeError> for WriteError {
     }
 }
 
-type Written = Result<(), WriteError>;
+type WriteResult = Result<(), WriteError>;
 
 /// A place that holds, or may hold, a value.
 pub(super) enum Slot {
@@ -73,10 +73,10 @@ pub(super) struct Writer<'a, 'd> {
     /// Bytes of values written so far: a lower bound of the change's size.
     pub(super) value_bytes: usize,
     /// The recorded operations on map fields.
-    pub(super) made: Made,
+    pub(super) made: RecordedOps,
     pub(super) tag: Tag,
     /// Set when the edit resolves a conflict, which needs a change even if there are no operations.
-    pub(super) settles: bool,
+    pub(super) resolves_conflict: bool,
 }
 
 impl<'d> Writer<'_, 'd> {
@@ -90,11 +90,11 @@ impl<'d> Writer<'_, 'd> {
 
     pub(super) fn settle(&mut self, settlement: Settlement) {
         self.tag.settlements.insert(settlement);
-        self.settles = true;
+        self.resolves_conflict = true;
     }
 
     /// Looks up the node at `pointer` for writing, and discards equal hidden objects along the path.
-    pub(super) fn enter(&mut self, pointer: &Pointer) -> Result<Option<Node>, WriteError> {
+    pub(super) fn find_for_write(&mut self, pointer: &Pointer) -> Result<Option<Node>, WriteError> {
         let mut node = self.view().root().node;
         for step in pointer.steps() {
             let Some(entry) = self.view().child(&node, step)? else { return Ok(None) };
@@ -106,7 +106,7 @@ impl<'d> Writer<'_, 'd> {
 
     /// Discards hidden objects that equal the visible one. They are not a conflict, and must not become one when the
     /// visible object is edited.
-    fn discard_equal_rivals(&mut self, entry: &Entry) -> Written {
+    fn discard_equal_rivals(&mut self, entry: &Entry) -> WriteResult {
         let scope = self.scope;
         for (rival, _) in entry.rivals.iter().filter(|(rival, _)| !rival.objects().is_empty()) {
             if self.view().json(rival)? == self.view().json(&entry.node)? {
@@ -118,13 +118,13 @@ impl<'d> Writer<'_, 'd> {
     }
 
     /// Updates the document to match `wanted`.
-    pub(super) fn change_root(&mut self, wanted: &BTreeMap<String, Json>) -> Written {
+    pub(super) fn change_root(&mut self, wanted: &BTreeMap<String, Json>) -> WriteResult {
         let read = self.base_view().root().node;
         self.change_map(Some(read.objects()), &[automerge::ROOT], wanted)
     }
 
     /// Removes every root field.
-    pub(super) fn clear(&mut self) -> Written {
+    pub(super) fn clear(&mut self) -> WriteResult {
         let keys = self.view().live_members(&[automerge::ROOT])?.into_keys();
         keys.into_iter().try_for_each(|key| self.remove_member(&[automerge::ROOT], &key))
     }
@@ -135,7 +135,7 @@ impl<'d> Writer<'_, 'd> {
         base: Option<&[ObjId]>,
         present: &[ObjId],
         target: &BTreeMap<String, Json>,
-    ) -> Written {
+    ) -> WriteResult {
         let present_members = self.view().members(present)?;
         let base_members = match (base, self.base) {
             (None, _) => Default::default(),
@@ -144,11 +144,11 @@ impl<'d> Writer<'_, 'd> {
         };
         let keys: BTreeSet<&String> = base_members.keys().chain(target.keys()).collect();
         for key in keys {
-            let (base, now) = (base_members.get(key), present_members.get(key));
+            let (base, current) = (base_members.get(key), present_members.get(key));
             let slot = Slot::Member { maps: present.to_vec(), key: key.clone() };
             match target.get(key) {
-                Some(wanted) => self.change(&slot, base, now, wanted)?,
-                None if self.is_unchanged(base, now)? => self.remove_member(present, key)?,
+                Some(wanted) => self.change(&slot, base, current, wanted)?,
+                None if self.is_unchanged(base, current)? => self.remove_member(present, key)?,
                 // Another write has changed the field since the client read it.
                 None => {}
             }
@@ -161,12 +161,12 @@ impl<'d> Writer<'_, 'd> {
         &mut self,
         slot: &Slot,
         base: Option<&Entry>,
-        now: Option<&Entry>,
+        current: Option<&Entry>,
         wanted: &Json,
-    ) -> Written {
-        now.map_or(Ok(()), |now| self.discard_equal_rivals(now))?;
+    ) -> WriteResult {
+        current.map_or(Ok(()), |current| self.discard_equal_rivals(current))?;
         let node = |entry: Option<&Entry>| entry.map(|entry| entry.node.clone());
-        match (wanted, node(base), node(now)) {
+        match (wanted, node(base), node(current)) {
             (Json::Map(members), Some(Node::Map(read)), Some(Node::Map(maps))) => {
                 self.change_map(Some(&read), &maps, members)
             }
@@ -190,15 +190,16 @@ impl<'d> Writer<'_, 'd> {
                 // Preserve increments made since the client's read: if it read 5 and wants 0, a counter now at 7
                 // becomes 2. If a declarative write has set the counter since, preserve only the increments after that
                 // write.
-                let set = self.base.zip(now).and_then(|(base, now)| {
-                    base.op(&now.id).filter(|op| base.is_declared(*op) && !base.includes(base.change(*op)))
+                let set = self.base.zip(current).and_then(|(base, current)| {
+                    base.op(&current.id)
+                        .filter(|op| base.is_declarative(*op) && !base.includes(base.change(*op)))
                 });
                 let start = set.map_or(read, |op| self.scope.index.op(op).content.cast_signed());
                 let value = present.checked_sub(start).and_then(|since| wanted.checked_add(since));
                 let value = Json::Counter(value.ok_or(WriteError::CounterOverflow)?);
                 if start == *wanted { Ok(()) } else { self.replace(slot, &value) }
             }
-            (wanted, read, present) => self.replace_if_changed(slot, (read, present), now, wanted),
+            (wanted, read, present) => self.replace_if_changed(slot, (read, present), current, wanted),
         }
     }
 
@@ -207,17 +208,17 @@ impl<'d> Writer<'_, 'd> {
         &mut self,
         slot: &Slot,
         (read, present): (Option<Node>, Option<Node>),
-        now: Option<&Entry>,
+        current: Option<&Entry>,
         wanted: &Json,
-    ) -> Written {
+    ) -> WriteResult {
         if let Some(read) = read
             && self.base_view().json(&read)? == *wanted
         {
             return Ok(());
         }
-        let settled = now.is_some_and(|entry| entry.rivals.is_empty());
+        let has_no_rivals = current.is_some_and(|entry| entry.rivals.is_empty());
         if let Some(present) = present
-            && settled
+            && has_no_rivals
             && self.view().json(&present)? == *wanted
         {
             return Ok(());
@@ -226,15 +227,15 @@ impl<'d> Writer<'_, 'd> {
     }
 
     /// Adds `by` to the visible counter at a slot.
-    pub(super) fn increment(&mut self, slot: &Slot, now: &Entry, by: i64) -> Written {
+    pub(super) fn increment(&mut self, slot: &Slot, current: &Entry, by: i64) -> WriteResult {
         if by == 0 {
             return Ok(());
         }
         check_step(Some(by))?;
-        if let Node::Scalar(Json::Counter(value)) = now.node {
+        if let Node::Scalar(Json::Counter(value)) = current.node {
             value.checked_add(by).ok_or(WriteError::CounterOverflow)?;
         }
-        let holds = |values: Vec<(Node, ObjId)>| values.iter().any(|(_, id)| *id == now.id);
+        let holds = |values: Vec<(Node, ObjId)>| values.iter().any(|(_, id)| *id == current.id);
         match slot {
             Slot::Element { lists, position } => {
                 for spot in self.spots(lists, *position)? {
@@ -246,7 +247,7 @@ impl<'d> Writer<'_, 'd> {
             Slot::Member { maps, key } => {
                 for map in maps {
                     if holds(self.view().values(map, key.as_str())?) {
-                        self.on_member(map, key, OpType::Increment(by), |tx| {
+                        self.write_field_op(map, key, OpType::Increment(by), |tx| {
                             tx.increment(map, key.as_str(), by)
                         })?;
                     }
@@ -257,7 +258,7 @@ impl<'d> Writer<'_, 'd> {
     }
 
     /// Writes a whole value, replacing every value at the slot.
-    pub(super) fn replace(&mut self, slot: &Slot, value: &Json) -> Written {
+    pub(super) fn replace(&mut self, slot: &Slot, value: &Json) -> WriteResult {
         if !value.counters_fit() {
             return Err(WriteError::CounterOverflow);
         }
@@ -276,23 +277,23 @@ impl<'d> Writer<'_, 'd> {
             }
         };
         if let Some((Node::Scalar(old), _)) = live.first()
-            && let Some(stopgap) = stopgap(old, value)
+            && let Some(intermediate_value) = intermediate_value(old, value)
         {
-            self.place(&target, &stopgap)?;
+            self.write_value(&target, &intermediate_value)?;
         }
-        self.place(&target, value)
+        self.write_value(&target, value)
     }
 
     /// Removes a field from each of the concurrent maps.
-    pub(super) fn remove_member(&mut self, maps: &[ObjId], key: &str) -> Written {
+    pub(super) fn remove_member(&mut self, maps: &[ObjId], key: &str) -> WriteResult {
         for map in maps {
-            self.on_member(map, key, OpType::Delete, |tx| tx.delete(map, key))?;
+            self.write_field_op(map, key, OpType::Delete, |tx| tx.delete(map, key))?;
         }
         Ok(())
     }
 
     /// Writes one operation on a field and records it.
-    fn on_member<T>(
+    fn write_field_op<T>(
         &mut self,
         map: &ObjId,
         key: &str,
@@ -307,29 +308,33 @@ impl<'d> Writer<'_, 'd> {
         let written = write(self.tx)?;
         // Automerge skips operations that change nothing.
         if self.tx.pending_ops() > before {
-            self.made.note(map, key, action, &values);
+            self.made.record(map, key, action, &values);
         }
         Ok(written)
     }
 
     /// Returns true if the value still equals the one that the client read.
-    fn is_unchanged(&self, base: Option<&Entry>, now: Option<&Entry>) -> Result<bool, WriteError> {
-        let Some((base, now)) = base.zip(now) else { return Ok(false) };
-        Ok(self.base.is_none() || self.base_view().json(&base.node)? == self.view().json(&now.node)?)
+    fn is_unchanged(&self, base: Option<&Entry>, current: Option<&Entry>) -> Result<bool, WriteError> {
+        let Some((base, current)) = base.zip(current) else { return Ok(false) };
+        Ok(self.base.is_none() || self.base_view().json(&base.node)? == self.view().json(&current.node)?)
     }
 
     /// Writes a whole value. Recursion is bounded by its depth, which was already checked.
-    fn place(&mut self, target: &Target<'_>, value: &Json) -> Written {
+    fn write_value(&mut self, target: &Target<'_>, value: &Json) -> WriteResult {
         self.charge(value)?;
         match value {
             Json::Map(members) => {
                 let map = self.make(target, ObjType::Map)?;
-                members.iter().try_for_each(|(key, value)| self.place(&Target::Member(&map, key), value))
+                members
+                    .iter()
+                    .try_for_each(|(key, value)| self.write_value(&Target::Member(&map, key), value))
             }
             Json::List(items) => {
                 let list = self.make(target, ObjType::List)?;
                 let mut items = items.iter().enumerate();
-                items.try_for_each(|(position, value)| self.place(&Target::Insert(&list, position), value))
+                items.try_for_each(|(position, value)| {
+                    self.write_value(&Target::Insert(&list, position), value)
+                })
             }
             Json::Text(text) => {
                 let object = self.make(target, ObjType::Text)?;
@@ -340,7 +345,7 @@ impl<'d> Writer<'_, 'd> {
                 match target {
                     Target::Member(map, key) => {
                         let action = OpType::Put(scalar.clone());
-                        self.on_member(map, key, action, |tx| tx.put(*map, *key, scalar))?;
+                        self.write_field_op(map, key, action, |tx| tx.put(*map, *key, scalar))?;
                     }
                     Target::Element(list, position) => self.tx.put(list, *position, scalar)?,
                     Target::Insert(list, position) => self.tx.insert(list, *position, scalar)?,
@@ -353,7 +358,7 @@ impl<'d> Writer<'_, 'd> {
     fn make(&mut self, target: &Target<'_>, kind: ObjType) -> Result<ObjId, WriteError> {
         Ok(match target {
             Target::Member(map, key) => {
-                self.on_member(map, key, OpType::Make(kind), |tx| tx.put_object(*map, *key, kind))?
+                self.write_field_op(map, key, OpType::Make(kind), |tx| tx.put_object(*map, *key, kind))?
             }
             Target::Element(list, position) => self.tx.put_object(list, *position, kind)?,
             Target::Insert(list, position) => self.tx.insert_object(list, *position, kind)?,
@@ -361,7 +366,7 @@ impl<'d> Writer<'_, 'd> {
     }
 
     /// Stops early when the change can no longer fit its limits.
-    fn charge(&mut self, value: &Json) -> Written {
+    fn charge(&mut self, value: &Json) -> WriteResult {
         let (bytes, ops) = match value {
             Json::String(text) => (text.len(), 1),
             Json::Bytes(bytes) => (bytes.len(), 1),
@@ -371,7 +376,7 @@ impl<'d> Writer<'_, 'd> {
         self.charge_bytes(bytes, ops)
     }
 
-    fn charge_bytes(&mut self, bytes: usize, ops: usize) -> Written {
+    fn charge_bytes(&mut self, bytes: usize, ops: usize) -> WriteResult {
         self.value_bytes = self.value_bytes.saturating_add(bytes);
         let ops = (self.tx.pending_ops() + ops) as u64;
         if self.value_bytes > CHANGE_BYTES_MAX || ops > CHANGE_OPS_MAX {
@@ -383,7 +388,7 @@ impl<'d> Writer<'_, 'd> {
 
 /// Returns an intermediate value to write between `old` and `new` if automerge might consider them equal and skip the
 /// write.
-pub(super) fn stopgap(old: &Json, new: &Json) -> Option<Json> {
+pub(super) fn intermediate_value(old: &Json, new: &Json) -> Option<Json> {
     match (old, new) {
         (Json::Null, Json::Null) => Some(Json::Bool(false)),
         (Json::Counter(_), Json::Counter(_)) => Some(Json::Null),
@@ -391,7 +396,7 @@ pub(super) fn stopgap(old: &Json, new: &Json) -> Option<Json> {
     }
 }
 
-fn check_step(by: Option<i64>) -> Written {
+fn check_step(by: Option<i64>) -> WriteResult {
     by.filter(|by| by.unsigned_abs() <= COUNTER_STEP_MAX.unsigned_abs())
         .map(drop)
         .ok_or(WriteError::CounterOverflow)

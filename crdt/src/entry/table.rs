@@ -30,10 +30,10 @@ const CLOCK_STEP_MS: i64 = 1_000;
 /// appear to exceed them, because delayed puts arrive in bursts and clock skew keeps names longer.
 const RECEIVER_SLACK: u64 = 2;
 /// Number of hash buckets in a `Digest`.
-const BUCKETS: usize = 32;
+const DIGEST_BUCKETS: usize = 32;
 
 /// The anti-entropy summary of a table: for each bucket of names, the XOR of its versions' hashes.
-pub(crate) type Digest = [u64; BUCKETS];
+pub(crate) type Digest = [u64; DIGEST_BUCKETS];
 
 pub(crate) type SlotKey = (DocumentName, AuthorKey);
 
@@ -65,7 +65,7 @@ struct Slot {
     /// Expiry time on this node; `None` once the version has expired.
     deadline: Option<Moment>,
     /// End of the retention, at which the slot is dropped.
-    forget_at: Moment,
+    retain_until: Moment,
     /// True once the version has been gossiped through this node.
     gossiped: bool,
 }
@@ -73,7 +73,7 @@ struct Slot {
 impl Slot {
     /// Time of the slot's next transition: its expiry, or else its removal.
     fn timer(&self) -> Moment {
-        self.deadline.unwrap_or(self.forget_at)
+        self.deadline.unwrap_or(self.retain_until)
     }
 
     fn hash(&self) -> u64 {
@@ -97,7 +97,7 @@ pub(crate) struct Table {
     usage: BTreeMap<AuthorKey, Usage>,
     digest: Digest,
     /// Names whose visible value may have changed.
-    touched: BTreeSet<DocumentName>,
+    changed_names: BTreeSet<DocumentName>,
     /// Wall clock minus monotonic clock at the last tick.
     clock_offset_ms: i64,
 }
@@ -130,8 +130,8 @@ impl Table {
             let is_refresh = deadline.is_some() && version.value == next.value;
             next.modified = if is_refresh { version.modified } else { next.time };
             // Retain the new version at least until the previous one's retention would have ended.
-            let left = version.lead_ms(next.time).saturating_add(version.retain_ms.into());
-            next.retain_ms = ttl_ms.max(u32::try_from(left).unwrap_or(0));
+            let retention_left_ms = version.ms_ahead_of(next.time).saturating_add(version.retain_ms.into());
+            next.retain_ms = ttl_ms.max(u32::try_from(retention_left_ms).unwrap_or(0));
         }
         next
     }
@@ -146,25 +146,27 @@ impl Table {
         if version.envelope().body.len() > BODY_BYTES_MAX || !version.is_valid() {
             return Err(Rejection::Invalid);
         }
-        let forget_at = latest_end(now, &version, version.retain_ms);
-        if forget_at <= now.monotonic || (source != Source::Local && is_future(&version, now.wall)) {
+        let retain_until = latest_expiry(now, &version, version.retain_ms);
+        if retain_until <= now.monotonic || (source != Source::Local && is_future(&version, now.wall)) {
             return Err(Rejection::Untimely);
         }
         let key = (version.name.clone(), version.author());
         // After the clock was set back, a version from the future must not block its successors.
-        if let Some(held) = self.slots.get_mut(&key).filter(|held| !is_future(&held.version, now.wall))
-            && (version.time, version.digest()) <= (held.version.time, held.version.digest())
+        if let Some(existing) =
+            self.slots.get_mut(&key).filter(|existing| !is_future(&existing.version, now.wall))
+            && (version.time, version.digest()) <= (existing.version.time, existing.version.digest())
         {
-            let forward =
-                source == Source::Gossip && !held.gossiped && version.digest() == held.version.digest();
-            held.gossiped |= forward;
+            let forward = source == Source::Gossip
+                && !existing.gossiped
+                && version.digest() == existing.version.digest();
+            existing.gossiped |= forward;
             return if forward { Ok(()) } else { Err(Rejection::Stale) };
         }
         self.charge(now.monotonic, &key, source)?;
         let deadline = Some(deadline(now, &version, source)).filter(|at| *at > now.monotonic);
         let gossiped = !matches!(source, Source::Sync { .. });
         self.remove(&key);
-        self.add(key, Slot { version, deadline, forget_at, gossiped });
+        self.add(key, Slot { version, deadline, retain_until, gossiped });
         Ok(())
     }
 
@@ -187,12 +189,12 @@ impl Table {
         if offset.saturating_sub(std::mem::replace(&mut self.clock_offset_ms, offset)) > CLOCK_STEP_MS {
             for key in self.slots.keys().cloned().collect::<Vec<_>>() {
                 let Some(slot) = self.remove(&key) else { continue };
-                let end = latest_end(now, &slot.version, slot.version.ttl_ms);
+                let end = latest_expiry(now, &slot.version, slot.version.ttl_ms);
                 self.add(key, Slot { deadline: slot.deadline.map(|at| at.min(end)), ..slot });
             }
         }
         while let Some((_, key)) = self.timers.first().filter(|(at, _)| *at <= now.monotonic).cloned() {
-            if let Some(slot) = self.remove(&key).filter(|slot| slot.forget_at > now.monotonic) {
+            if let Some(slot) = self.remove(&key).filter(|slot| slot.retain_until > now.monotonic) {
                 self.add(key, Slot { deadline: None, ..slot });
             }
         }
@@ -209,8 +211,8 @@ impl Table {
     }
 
     /// Returns the names whose visible value may have changed since the last call.
-    pub(crate) fn take_touched(&mut self) -> BTreeSet<DocumentName> {
-        std::mem::take(&mut self.touched)
+    pub(crate) fn take_changed_names(&mut self) -> BTreeSet<DocumentName> {
+        std::mem::take(&mut self.changed_names)
     }
 
     /// Returns the versions in the buckets where `difference` is not zero, each with its remaining milliseconds.
@@ -232,7 +234,7 @@ impl Table {
         self.digest[bucket(&key)] ^= slot.hash();
         self.usage.entry(key.1).and_modify(|usage| usage.names += 1);
         self.timers.insert((slot.timer(), key.clone()));
-        self.touched.insert(key.0.clone());
+        self.changed_names.insert(key.0.clone());
         self.slots.insert(key, slot);
     }
 
@@ -241,17 +243,17 @@ impl Table {
         self.digest[bucket(key)] ^= slot.hash();
         self.usage.entry(key.1).and_modify(|usage| usage.names -= 1);
         self.timers.remove(&(slot.timer(), key.clone()));
-        self.touched.insert(key.0.clone());
+        self.changed_names.insert(key.0.clone());
         Some(slot)
     }
 }
 
 fn bucket((name, _): &SlotKey) -> usize {
-    usize::from(Sha256::digest(name.as_str())[0]) % BUCKETS
+    usize::from(Sha256::digest(name.as_str())[0]) % DIGEST_BUCKETS
 }
 
 fn is_future(version: &Version, now: WallTime) -> bool {
-    version.lead_ms(now) > SKEW_MS
+    version.ms_ahead_of(now) > SKEW_MS
 }
 
 fn after_ms(now: Now, ms: i64) -> Moment {
@@ -259,8 +261,8 @@ fn after_ms(now: Now, ms: i64) -> Moment {
 }
 
 /// Returns the local time at which `span_ms` will have passed since the signed time, plus the tolerated clock skew.
-fn latest_end(now: Now, version: &Version, span_ms: u32) -> Moment {
-    after_ms(now, version.lead_ms(now.wall).saturating_add(i64::from(span_ms) + SKEW_MS))
+fn latest_expiry(now: Now, version: &Version, span_ms: u32) -> Moment {
+    after_ms(now, version.ms_ahead_of(now.wall).saturating_add(i64::from(span_ms) + SKEW_MS))
 }
 
 /// Computes the local expiry time. The lifetime starts as the full TTL or, after a sync, as the neighbour's remaining
@@ -271,11 +273,16 @@ fn deadline(now: Now, version: &Version, source: Source) -> Moment {
         Source::Sync { remaining_ms } => remaining_ms.into(),
         _ => ttl,
     };
-    let signed = version.lead_ms(now.wall).saturating_add(ttl);
+    let signed_expiry_ms = version.ms_ahead_of(now.wall).saturating_add(ttl);
     if is_planted("expire-by-wall-clock") {
-        return after_ms(now, signed);
+        return after_ms(now, signed_expiry_ms);
     }
-    after_ms(now, claimed.clamp(signed.saturating_sub(SKEW_MS), signed.saturating_add(SKEW_MS)).min(ttl))
+    after_ms(
+        now,
+        claimed
+            .clamp(signed_expiry_ms.saturating_sub(SKEW_MS), signed_expiry_ms.saturating_add(SKEW_MS))
+            .min(ttl),
+    )
 }
 
 #[cfg(test)]

@@ -57,21 +57,21 @@ fn offered(key: ItemKey, item: &Item) -> OfferedItem {
 }
 
 /// The first four bytes of an item's fingerprint.
-fn share(salt: u64, key: ItemKey, tip: &FrontierRecord) -> u32 {
+fn fingerprint_term(salt: u64, key: ItemKey, tip: &FrontierRecord) -> u32 {
     (item_fingerprint(salt, key, tip) >> 32) as u32
 }
 
 fn terms(items: &Items, salt: u64, (start, end): Span) -> Vec<FingerprintTerm> {
-    items.range(start, end).map(|(key, item)| (key, share(salt, key, &item.tip))).collect()
+    items.range(start, end).map(|(key, item)| (key, fingerprint_term(salt, key, &item.tip))).collect()
 }
 
 fn sum(terms: &[FingerprintTerm]) -> u32 {
     terms.iter().fold(EMPTY_FINGERPRINT, |sum, (_, print)| sum.wrapping_add(*print))
 }
 
-/// Splits the items of a range into at most `most` parts of about equal size.
-fn parts(mine: &[FingerprintTerm], most: usize) -> Tiles {
-    let size = mine.len().div_ceil(most).max(1);
+/// Splits the items of a range into at most `limit` parts of about equal size.
+fn parts(mine: &[FingerprintTerm], limit: usize) -> Tiles {
+    let size = mine.len().div_ceil(limit).max(1);
     let mut parts = mine.chunks(size);
     let first = parts.next().map_or(EMPTY_FINGERPRINT, sum);
     // Cut between each part's first item and the last item of the previous part.
@@ -116,10 +116,10 @@ fn answer_range(items: &Items, salt: u64, range: &RangeFingerprint) -> Option<Ra
 }
 
 /// Returns the ranges to request for a differing range: its parts, or the whole range if it has few items.
-fn request_ranges(mine: &[FingerprintTerm], span: Span, most: usize) -> Vec<RangeFingerprint> {
-    let most = if mine.len() <= LISTED_ITEMS_MAX { 1 } else { most };
+fn request_ranges(mine: &[FingerprintTerm], span: Span, limit: usize) -> Vec<RangeFingerprint> {
+    let limit = if mine.len() <= LISTED_ITEMS_MAX { 1 } else { limit };
     // The cuts lie between items of the range, so they are always inside it.
-    parts(mine, most).parts(span).unwrap_or_default()
+    parts(mine, limit).parts(span).unwrap_or_default()
 }
 
 /// The requester's state in one reconciliation.
@@ -128,11 +128,11 @@ pub struct Reconciliation {
     salt: u64,
     rounds: usize,
     /// Limit on wants plus offers; reaching it ends the reconciliation.
-    most: usize,
+    limit: usize,
     /// Separate limit on wants and on offers. Reaching it for wants ends the reconciliation; excess offers are dropped.
     per_direction_max: usize,
     /// Remaining hashing budget, in items.
-    hashes: usize,
+    hash_budget: usize,
     /// Ranges still to compare, disjoint and ascending.
     open: Vec<RangeFingerprint>,
     /// The ranges of the request in flight.
@@ -152,17 +152,17 @@ impl Reconciliation {
         Self::within(items, salt, None, usize::MAX)
     }
 
-    /// Starts a reconciliation of a half-open key range, or of all keys for `None`. It ends once `most` differences are
+    /// Starts a reconciliation of a half-open key range, or of all keys for `None`. It ends once `limit` differences are
     /// known.
-    pub fn within(items: &Items, salt: u64, range: Option<(ItemKey, Option<ItemKey>)>, most: usize) -> Self {
+    pub fn within(items: &Items, salt: u64, range: Option<(ItemKey, Option<ItemKey>)>, limit: usize) -> Self {
         let span = range.unwrap_or((ItemKey::LOWEST, None));
         let mine = terms(items, salt, span);
         Self {
             salt,
             rounds: 0,
-            most,
+            limit,
             per_direction_max: DIFFERENCES_MAX,
-            hashes: HASHED_TIMES_MAX * mine.len().max(HASHED_ITEMS_MIN),
+            hash_budget: HASHED_TIMES_MAX * mine.len().max(HASHED_ITEMS_MIN),
             open: request_ranges(&mine, span, RANGE_PARTS),
             asked: Vec::new(),
             wants: BTreeMap::new(),
@@ -179,8 +179,8 @@ impl Reconciliation {
     /// Returns true if no ranges are left to request, or a limit is reached.
     pub fn is_done(&self) -> bool {
         let (wants, found) = (self.wants.len(), self.wants.len() + self.offers.len());
-        let found_enough = wants >= self.per_direction_max || found >= self.most;
-        self.open.is_empty() || found_enough || self.rounds >= ROUNDS_MAX || self.hashes == 0
+        let found_enough = wants >= self.per_direction_max || found >= self.limit;
+        self.open.is_empty() || found_enough || self.rounds >= ROUNDS_MAX || self.hash_budget == 0
     }
 
     /// Returns true if every range was compared. If the peer responded honestly, all wants are then known.
@@ -213,13 +213,13 @@ impl Reconciliation {
             match answer {
                 None => {}
                 Some(RangeAnswer::Parts(parts)) => differing.extend(self.differing(items, range, &parts)),
-                Some(RangeAnswer::Items(theirs)) => self.take_items(items, range, theirs),
+                Some(RangeAnswer::Items(theirs)) => self.compare_items(items, range, theirs),
             }
         }
         // If many ranges differ, split them less or not at all, so that they fit in one request.
-        let most = (RANGES_MAX / differing.len().max(1)).clamp(1, RANGE_PARTS);
+        let limit = (RANGES_MAX / differing.len().max(1)).clamp(1, RANGE_PARTS);
         for (span, mine) in differing {
-            self.open.extend(request_ranges(&mine, span, most));
+            self.open.extend(request_ranges(&mine, span, limit));
         }
     }
 
@@ -240,7 +240,7 @@ impl Reconciliation {
         for part in parts {
             let span = (part.start, part.end);
             let mine = terms(items, self.salt, span);
-            self.hashes = self.hashes.saturating_sub(mine.len());
+            self.hash_budget = self.hash_budget.saturating_sub(mine.len());
             if sum(&mine) != part.fingerprint {
                 differing.push((span, mine));
             }
@@ -249,7 +249,7 @@ impl Reconciliation {
     }
 
     /// Compares the peer's items in a range with the local ones, and records wants, offers and forks.
-    fn take_items(&mut self, items: &Items, range: &RangeFingerprint, theirs: Vec<OfferedItem>) {
+    fn compare_items(&mut self, items: &Items, range: &RangeFingerprint, theirs: Vec<OfferedItem>) {
         let inside = |key: ItemKey| key >= range.start && range.end.is_none_or(|end| key < end);
         let mut theirs: BTreeMap<ItemKey, OfferedItem> = theirs
             .into_iter()

@@ -80,28 +80,29 @@ pub enum ScreenedNotice {
 }
 
 impl ScreenedNotice {
-    /// Validates a notice. Signatures are checked only for spaces that this node has, according to `holds`; signed
+    /// Validates a notice. Signatures are checked only for spaces that this node has, according to `has_space`; signed
     /// content for other spaces is dropped.
-    pub(super) fn screen(notice: Notice, holds: impl Fn(SpaceId) -> bool) -> Result<Self, Refused> {
+    pub(super) fn screen(notice: Notice, has_space: impl Fn(SpaceId) -> bool) -> Result<Self, Refused> {
         Ok(match notice {
             Notice::Acks { space, acks } => {
                 let acks =
-                    acks.into_iter().filter(|(ack, _)| holds(space) && ack.body.len() <= ACK_BYTES_MAX);
+                    acks.into_iter().filter(|(ack, _)| has_space(space) && ack.body.len() <= ACK_BYTES_MAX);
                 let acks = acks.map(|(ack, hops)| Ok((Signed::verify(space, ack)?, hops)));
                 Self::Acks(space, acks.collect::<Result<_, BeaconError>>()?)
             }
             Notice::Heartbeats { space, heartbeats } => {
-                let heard = heartbeats.into_iter().filter(|_| holds(space)).map(|(bytes, age, liveness)| {
-                    Ok(Hearsay {
-                        beacon: VerifiedBeacon::from_bytes(&bytes)?,
-                        age: Duration::from_millis(age),
-                        liveness,
-                    })
-                });
+                let heard =
+                    heartbeats.into_iter().filter(|_| has_space(space)).map(|(bytes, age, liveness)| {
+                        Ok(Hearsay {
+                            beacon: VerifiedBeacon::from_bytes(&bytes)?,
+                            age: Duration::from_millis(age),
+                            liveness,
+                        })
+                    });
                 Self::Heartbeats(space, heard.collect::<Result<_, BeaconError>>()?)
             }
             Notice::GossipKey { space, covers, key } => Self::GossipKey(space, covers, key),
-            Notice::Fork { space, .. } if !holds(space) => Self::Refused(Refused::UnknownTopic),
+            Notice::Fork { space, .. } if !has_space(space) => Self::Refused(Refused::UnknownTopic),
             Notice::Fork { proof, .. } => {
                 let malformed = |fault: crate::proof::ProofFault| codec::CodecError::Malformed {
                     what: "fork proof",
@@ -112,7 +113,7 @@ impl ScreenedNotice {
             Notice::Fetched(space, progress) => Self::Fetched(space, progress),
             Notice::EntryDigest { space, digest, is_reply } => Self::EntryDigest(space, digest, is_reply),
             Notice::Entries { space, entries } => {
-                let entries = entries.into_iter().filter(|_| holds(space));
+                let entries = entries.into_iter().filter(|_| has_space(space));
                 let entries = entries.map(|(entry, left)| Ok((Signed::verify(space, entry)?, left)));
                 Self::Entries(space, entries.collect::<Result<_, BeaconError>>()?)
             }

@@ -21,7 +21,7 @@ use crate::seal::{self, EpochKey};
 
 /// The keys and incarnations that the replica shares with its screener.
 #[derive(Default)]
-struct Known {
+struct Shared {
     topics: BTreeMap<Topic, (SpaceId, EpochKey)>,
     incarnations: BTreeMap<Actor, VerifiedIncarnation>,
 }
@@ -34,7 +34,7 @@ const INCARNATIONS_MAX: usize = 4_096;
 #[doc(alias = "validator")]
 #[derive(Clone, Default)]
 pub struct Screener {
-    known: Arc<RwLock<Known>>,
+    known: Arc<RwLock<Shared>>,
 }
 
 impl Screener {
@@ -65,7 +65,7 @@ impl Screener {
         });
     }
 
-    fn write<T>(&self, change: impl FnOnce(&mut Known) -> T) -> T {
+    fn write<T>(&self, change: impl FnOnce(&mut Shared) -> T) -> T {
         // A map update leaves no partial state, so a poisoned lock is safe to use.
         change(&mut self.known.write().unwrap_or_else(PoisonError::into_inner))
     }
@@ -77,10 +77,10 @@ impl Screener {
     }
 
     /// Verifies a certificate unless an identical one is cached. A recent certificate arrives with each of its deltas.
-    fn verified(&self, brought: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
-        match self.incarnation(brought.claimed_actor()) {
-            Some(known) if *known.certificate() == brought => Ok(known),
-            _ => VerifiedIncarnation::verify(brought),
+    fn verified(&self, attached: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
+        match self.incarnation(attached.claimed_actor()) {
+            Some(known) if *known.certificate() == attached => Ok(known),
+            _ => VerifiedIncarnation::verify(attached),
         }
     }
 
@@ -109,20 +109,20 @@ impl Screener {
     fn screen_frame(&self, space: SpaceId, frame: Frame) -> Result<ScreenedFrame, Refused> {
         match frame {
             Frame::Delta { incarnation, delta } => {
-                let incarnation = incarnation.map(|brought| self.verified(brought)).transpose()?;
+                let incarnation = incarnation.map(|attached| self.verified(attached)).transpose()?;
                 if delta.space != space {
                     return Err(Refused::ForeignSpace);
                 }
                 Ok(ScreenedFrame::Delta(self.screen_delta(delta, incarnation)))
             }
             Frame::Announcement { incarnation, announcement } => {
-                let brought = incarnation.map(|brought| self.verified(brought)).transpose()?;
-                let known = brought.clone().or_else(|| self.incarnation(announcement.actor));
+                let attached = incarnation.map(|attached| self.verified(attached)).transpose()?;
+                let known = attached.clone().or_else(|| self.incarnation(announcement.actor));
                 Ok(ScreenedFrame::Announcement(match known {
                     None => ScreenedAnnouncement::Unverified(announcement),
                     Some(known) => {
                         let verified = VerifiedAnnouncement::verify(announcement, space, &known)?;
-                        ScreenedAnnouncement::Verified(verified, brought)
+                        ScreenedAnnouncement::Verified(verified, attached)
                     }
                 }))
             }
@@ -143,13 +143,13 @@ impl Screener {
         }
     }
 
-    fn screen_delta(&self, delta: Delta, brought: Option<VerifiedIncarnation>) -> ScreenedDelta {
-        let known = brought.clone().or_else(|| self.incarnation(delta.actor));
+    fn screen_delta(&self, delta: Delta, attached: Option<VerifiedIncarnation>) -> ScreenedDelta {
+        let known = attached.clone().or_else(|| self.incarnation(delta.actor));
         let Some(incarnation) = known else {
             return ScreenedDelta::Unverified(delta);
         };
         match screen_delta(delta, &incarnation) {
-            Ok(delta) => ScreenedDelta::Verified(delta, brought),
+            Ok(delta) => ScreenedDelta::Verified(delta, attached),
             Err(refused) => ScreenedDelta::Refused(refused.into()),
         }
     }
@@ -166,8 +166,8 @@ impl Screener {
                     .collect();
                 let deltas = deltas.iter().map(|bytes| match screen_encoded_delta(bytes) {
                     Ok(delta) => {
-                        let brought = incarnations.get(&delta.actor).cloned();
-                        self.screen_delta(delta, brought)
+                        let attached = incarnations.get(&delta.actor).cloned();
+                        self.screen_delta(delta, attached)
                     }
                     Err(refused) => ScreenedDelta::Refused(refused.into()),
                 });
@@ -194,7 +194,7 @@ impl Screener {
 
     /// Decodes and validates a notice.
     pub(crate) fn screen_notice(&self, bytes: &[u8]) -> Result<ScreenedNotice, MessageError> {
-        let screened = ScreenedNotice::screen(decode_message(bytes)?, |space| self.holds(space));
+        let screened = ScreenedNotice::screen(decode_message(bytes)?, |space| self.has_space(space));
         Ok(screened.unwrap_or_else(ScreenedNotice::Refused))
     }
 
@@ -205,13 +205,13 @@ impl Screener {
             // Check signatures only for this node's spaces, so that requests for other spaces cost nothing.
             Request::TakeStatements { space, statements } => ScreenedRequest::TakeStatements {
                 space,
-                statements: if self.holds(space) { screened(&statements) } else { Vec::new() },
+                statements: if self.has_space(space) { screened(&statements) } else { Vec::new() },
             },
             request => ScreenedRequest::Plain(request),
         }
     }
 
-    fn holds(&self, space: SpaceId) -> bool {
+    fn has_space(&self, space: SpaceId) -> bool {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.topics.values().any(|(held, _)| *held == space)
     }
@@ -232,10 +232,10 @@ mod tests {
             VerifiedIncarnation::sign(&Identity::from_seed(&[1; 32]), SpaceId([1; 32]), [1; 16], Vec::new());
         let screener = Screener::default();
         screener.learn_incarnation(known.clone());
-        let mut brought = known.certificate().clone();
-        assert_eq!(brought.claimed_actor(), known.actor());
-        assert_eq!(screener.verified(brought.clone()), Ok(known));
-        brought.signature.0[0] ^= 1;
-        assert_eq!(screener.verified(brought), Err(BadSignature.into()));
+        let mut attached = known.certificate().clone();
+        assert_eq!(attached.claimed_actor(), known.actor());
+        assert_eq!(screener.verified(attached.clone()), Ok(known));
+        attached.signature.0[0] ^= 1;
+        assert_eq!(screener.verified(attached), Err(BadSignature.into()));
     }
 }

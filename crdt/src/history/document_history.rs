@@ -5,7 +5,7 @@ mod archive;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Counted, Floor, Growth, Held};
+use super::{ChangeCounts, Floor, Growth, HistoryTotals};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash};
 use crate::planted::is_planted;
@@ -118,7 +118,7 @@ pub struct DocumentHistory {
     pending: BTreeMap<(Actor, u64), u64>,
     ops: u64,
     /// Totals of the view.
-    shown: Held,
+    shown: HistoryTotals,
     /// Number of changes, including those that are only in the archive.
     changes: u64,
     /// The highest operation counter.
@@ -157,14 +157,14 @@ impl DocumentHistory {
             });
         }
         // A change's own predecessor is the one dependency by the same actor, numbered one less.
-        let own: Vec<&ChangeHash> = chunk
+        let same_actor_dependencies: Vec<&ChangeHash> = chunk
             .dependencies
             .iter()
             .filter(|hash| self.nodes.get(*hash).is_some_and(|node| node.actor == chunk.actor))
             .collect();
         let fits = match previous {
-            Some(previous) => own == [previous],
-            None => chunk.seq == 1 && own.is_empty(),
+            Some(previous) => same_actor_dependencies == [previous],
+            None => chunk.seq == 1 && same_actor_dependencies.is_empty(),
         };
         if !fits {
             return Err(Misfit::Sequence);
@@ -180,7 +180,7 @@ impl DocumentHistory {
 
     /// Inserts a change that passed [`DocumentHistory::check`]. Returns true if it is in the view.
     pub fn insert(&mut self, chunk: &ChangeChunk) -> bool {
-        self.remember(chunk.hash, Node::of(chunk));
+        self.index_node(chunk.hash, Node::of(chunk));
         self.growth.note(chunk.time, self.change_bytes);
         self.changes += 1;
         self.change_bytes += u64::from(chunk.bytes);
@@ -202,7 +202,7 @@ impl DocumentHistory {
         shown
     }
 
-    fn remember(&mut self, hash: ChangeHash, node: Node) {
+    fn index_node(&mut self, hash: ChangeHash, node: Node) {
         // Two map entries of about 100 bytes each, and the dependencies.
         if self.by_actor.insert((node.actor, node.seq), hash).is_none() {
             self.bytes += 200 + ChangeHash::LEN * node.dependencies.len();
@@ -215,19 +215,19 @@ impl DocumentHistory {
     pub fn exclude(&mut self, hashes: impl IntoIterator<Item = ChangeHash>) -> Vec<ChangeHash> {
         debug_assert!(self.is_whole() || self.floor.is_some(), "descendants may be in the archive");
         let hashes = hashes.into_iter().filter(|hash| self.nodes.contains_key(hash));
-        let mut left: Vec<ChangeHash> = hashes.filter(|hash| self.excluded.insert(*hash)).collect();
-        if left.is_empty() {
-            return left;
+        let mut newly_excluded: Vec<ChangeHash> = hashes.filter(|hash| self.excluded.insert(*hash)).collect();
+        if newly_excluded.is_empty() {
+            return newly_excluded;
         }
         let mut dependents = self.dependents();
         let mut next = 0;
-        while let Some(hash) = left.get(next) {
+        while let Some(hash) = newly_excluded.get(next) {
             next += 1;
             let direct_dependents = dependents.remove(hash).unwrap_or_default();
-            left.extend(direct_dependents.into_iter().filter(|hash| self.excluded.insert(*hash)));
+            newly_excluded.extend(direct_dependents.into_iter().filter(|hash| self.excluded.insert(*hash)));
         }
         self.recompute_view();
-        left
+        newly_excluded
     }
 
     /// Recomputes the view's heads and totals, from those of the floor and the shown changes after it.
@@ -245,7 +245,7 @@ impl DocumentHistory {
             node.dependencies.iter().for_each(|hash| {
                 heads.remove(hash);
             });
-            held.add(&Counted {
+            held.add(&ChangeCounts {
                 hash,
                 seq: node.seq,
                 dependencies: node.dependencies.len(),
@@ -324,7 +324,7 @@ impl DocumentHistory {
     }
 
     /// The view's totals, to which document limits apply.
-    pub(crate) fn shown(&self) -> &Held {
+    pub(crate) fn shown(&self) -> &HistoryTotals {
         &self.shown
     }
 

@@ -12,12 +12,12 @@ use crate::limits::CHANGE_DEPENDENCIES_MAX;
 
 /// Changes that Automerge visits to compute one clock, before it continues from another change and caches that clock
 /// too.
-const VISITED: u64 = 33;
+const VISITS_PER_CLOCK: u64 = 33;
 /// Fixed cost of merging a clock, expressed as extra clock entries.
-const CLOCK_NUMBERS: u64 = 100;
+const CLOCK_MERGE_OVERHEAD: u64 = 100;
 
 /// The fields of a change that contribute to the totals.
-pub(crate) struct Counted<'a> {
+pub(crate) struct ChangeCounts<'a> {
     pub(crate) hash: &'a ChangeHash,
     pub(crate) seq: u64,
     /// Number of dependencies.
@@ -27,7 +27,7 @@ pub(crate) struct Counted<'a> {
     pub(crate) bytes: u32,
 }
 
-impl<'a> From<&'a ChangeChunk> for Counted<'a> {
+impl<'a> From<&'a ChangeChunk> for ChangeCounts<'a> {
     fn from(chunk: &'a ChangeChunk) -> Self {
         Self {
             hash: &chunk.hash,
@@ -42,7 +42,7 @@ impl<'a> From<&'a ChangeChunk> for Counted<'a> {
 
 /// Totals over a set of changes.
 #[derive(Debug, Clone, Copy, Default, minicbor::Encode, minicbor::Decode)]
-pub(crate) struct Held {
+pub(crate) struct HistoryTotals {
     /// Operations, as they are charged ([`ChangeChunk::charged_ops`]).
     #[n(0)]
     pub(crate) ops: u64,
@@ -67,8 +67,8 @@ pub(crate) struct Held {
     pub(crate) deleting_zero_hashes: u64,
 }
 
-impl Held {
-    pub(crate) fn add(&mut self, change: &Counted<'_>) {
+impl HistoryTotals {
+    pub(crate) fn add(&mut self, change: &ChangeCounts<'_>) {
         let (ops, zero_hashes) = (change.ops.max(1), u64::from(change.hash.begins_with_zero()));
         self.ops += ops;
         self.zero_hashes += zero_hashes;
@@ -114,9 +114,9 @@ impl Held {
     /// Upper bound on the numbers that Automerge compares while computing the clocks. For each clock it merges the
     /// clocks of all dependencies of the changes it visits.
     pub(crate) fn graph_work(&self) -> u64 {
-        let merged = (VISITED + self.merges).min(VISITED * CHANGE_DEPENDENCIES_MAX as u64);
+        let merged = (VISITS_PER_CLOCK + self.merges).min(VISITS_PER_CLOCK * CHANGE_DEPENDENCIES_MAX as u64);
         let clocks = self.clocks().saturating_mul(merged) + self.zero_hashes * self.zero_hashes / 2;
-        clocks.saturating_mul(self.actors + CLOCK_NUMBERS)
+        clocks.saturating_mul(self.actors + CLOCK_MERGE_OVERHEAD)
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
                     visited += 1;
                     if !kept.contains(&next) {
                         ahead.extend(&history[next]);
-                        if visited >= VISITED {
+                        if visited >= VISITS_PER_CLOCK {
                             break;
                         }
                     }
@@ -159,7 +159,7 @@ mod tests {
             };
             let history: Vec<Vec<usize>> = (0..1_600).map(below).collect();
             let merges = history.iter().map(|below| below.len().saturating_sub(1) as u64).sum();
-            let held = Held { changes: 1_600, merges, ..Held::default() };
+            let held = HistoryTotals { changes: 1_600, merges, ..HistoryTotals::default() };
             let there = kept(&history);
             assert!((there..=6 * there).contains(&held.clocks()), "{writers}: {there}, {held:?}");
         }
@@ -167,8 +167,8 @@ mod tests {
 
     #[test]
     fn a_few_changes_of_many_dependencies_make_the_graph_long_to_fill() {
-        let chain = Held { changes: 6_000, actors: 10, ..Held::default() };
-        let hubs = Held { merges: 32 * 255, ..chain };
+        let chain = HistoryTotals { changes: 6_000, actors: 10, ..HistoryTotals::default() };
+        let hubs = HistoryTotals { merges: 32 * 255, ..chain };
         assert!(hubs.graph_work() > 500 * chain.graph_work());
     }
 }

@@ -111,10 +111,10 @@ impl Items {
 
     /// Replaces all items of a document with `tips`.
     pub fn replace(&mut self, document: &Arc<DocumentName>, tips: &BTreeMap<Actor, FrontierRecord>) {
-        let (first, past) = ItemKey::range_of(document);
-        let of_document = self.range(first, past).filter(|(_, item)| item.document == *document);
-        let gone: Vec<ItemKey> = of_document.map(|(key, _)| key).collect();
-        for key in gone {
+        let (first, range_end) = ItemKey::range_of(document);
+        let of_document = self.range(first, range_end).filter(|(_, item)| item.document == *document);
+        let old_keys: Vec<ItemKey> = of_document.map(|(key, _)| key).collect();
+        for key in old_keys {
             if let Some(old) = self.items.remove(&key) {
                 self.fingerprint = self.fingerprint.wrapping_sub(item_fingerprint(self.salt, key, &old.tip));
             }

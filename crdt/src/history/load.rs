@@ -47,8 +47,8 @@ pub fn frontier(
     Ok(frontier)
 }
 
-/// Returns a document's admitted changes up to `frontier`, in causal order. `known` gives each actor's last sequence
-/// number that the caller already has; the result starts after it. `held` returns true for a dependency that the caller
+/// Returns a document's admitted changes up to `frontier`, in causal order. `after_seqs` gives each actor's last sequence
+/// number that the caller already has; the result starts after it. `caller_has` returns true for a dependency that the caller
 /// already has.
 ///
 /// A reader concurrent with the replica thread may see a change before its dependencies. That change is omitted, and
@@ -61,10 +61,10 @@ pub fn changes_up_to(
     space: SpaceIndex,
     document: &DocumentName,
     frontier: &BTreeMap<Actor, FrontierRecord>,
-    known: &BTreeMap<Actor, u64>,
-    held: &dyn Fn(&ChangeHash) -> bool,
+    after_seqs: &BTreeMap<Actor, u64>,
+    caller_has: &dyn Fn(&ChangeHash) -> bool,
 ) -> Result<Vec<StoredChange>, StoreError> {
-    gathered(store, space, document, frontier, known, held, &|change| change)
+    read_changes(store, space, document, frontier, after_seqs, caller_has, &|change| change)
 }
 
 /// Like [`changes_up_to`], but returns only the headers, because all of a document's bytes may not fit in memory.
@@ -76,42 +76,42 @@ pub fn chunks_up_to(
     space: SpaceIndex,
     document: &DocumentName,
     frontier: &BTreeMap<Actor, FrontierRecord>,
-    known: &BTreeMap<Actor, u64>,
-    held: &dyn Fn(&ChangeHash) -> bool,
+    after_seqs: &BTreeMap<Actor, u64>,
+    caller_has: &dyn Fn(&ChangeHash) -> bool,
 ) -> Result<Vec<ChangeChunk>, StoreError> {
     let without_bytes = |change: StoredChange| StoredChange { bytes: Vec::new(), ..change };
-    let changes = gathered(store, space, document, frontier, known, held, &without_bytes)?;
+    let changes = read_changes(store, space, document, frontier, after_seqs, caller_has, &without_bytes)?;
     Ok(changes.into_iter().map(|change| change.chunk).collect())
 }
 
-/// Like [`changes_up_to`], mapping each change through `kept` as it is read.
-fn gathered(
+/// Like [`changes_up_to`], mapping each change through `map_change` as it is read.
+fn read_changes(
     store: &dyn StoreRead,
     space: SpaceIndex,
     document: &DocumentName,
     frontier: &BTreeMap<Actor, FrontierRecord>,
-    known: &BTreeMap<Actor, u64>,
-    held: &dyn Fn(&ChangeHash) -> bool,
-    kept: &dyn Fn(StoredChange) -> StoredChange,
+    after_seqs: &BTreeMap<Actor, u64>,
+    caller_has: &dyn Fn(&ChangeHash) -> bool,
+    map_change: &dyn Fn(StoredChange) -> StoredChange,
 ) -> Result<Vec<StoredChange>, StoreError> {
     let mut changes = Vec::new();
     for (actor, tip) in frontier {
-        let mut next = known.get(actor).map_or(1, |seq| seq + 1);
+        let mut next = after_seqs.get(actor).map_or(1, |seq| seq + 1);
         while next <= tip.seq {
-            let mut each = |change| changes.push(kept(change));
+            let mut each = |change| changes.push(map_change(change));
             next = delta_changes(Source { store, space, name: document }, *actor, next, *tip, &mut each)?;
         }
     }
     changes.sort_by_key(|change: &StoredChange| change.arrival);
-    Ok(causal_order(changes, held))
+    Ok(causal_order(changes, caller_has))
 }
 
 /// Sorts changes causally, otherwise preserving their order. Omits changes with a dependency that is not among them,
-/// unless `held` returns true for it. The input is nearly causal already: only the tail of a delta can have been
+/// unless `caller_has` returns true for it. The input is nearly causal already: only the tail of a delta can have been
 /// admitted after deltas that arrived later.
 pub(super) fn causal_order(
     changes: Vec<StoredChange>,
-    held: &dyn Fn(&ChangeHash) -> bool,
+    caller_has: &dyn Fn(&ChangeHash) -> bool,
 ) -> Vec<StoredChange> {
     let mut placed = BTreeSet::new();
     let mut waiting: BTreeMap<ChangeHash, Vec<StoredChange>> = BTreeMap::new();
@@ -119,7 +119,7 @@ pub(super) fn causal_order(
     for change in changes {
         let mut ready = vec![change];
         while let Some(change) = ready.pop() {
-            let lacks = |hash: &&ChangeHash| !placed.contains(*hash) && !held(hash);
+            let lacks = |hash: &&ChangeHash| !placed.contains(*hash) && !caller_has(hash);
             match change.chunk.dependencies.iter().find(lacks).copied() {
                 Some(missing) => waiting.entry(missing).or_default().push(change),
                 None => {
@@ -175,9 +175,9 @@ pub fn stored_delta(
     // first row read nearly always matches.
     let earliest = seq.saturating_sub(DELTA_CHANGES_MAX as u64);
     let start = space.delta(document, actor, earliest);
-    let mut past = space.delta(document, actor, seq.saturating_add(1));
+    let mut range_end = space.delta(document, actor, seq.saturating_add(1));
     loop {
-        let range = KeyRange::between(&start, &past);
+        let range = KeyRange::between(&start, &range_end);
         let Some((key, value)) = store.last_row(Table::Deltas, range)? else {
             return Ok(None);
         };
@@ -186,7 +186,7 @@ pub fn stored_delta(
         if seq <= delta.last_admitted(first_seq) {
             return Ok(Some((first_seq, delta)));
         }
-        past = key;
+        range_end = key;
     }
 }
 
@@ -334,9 +334,9 @@ mod tests {
         StoredChange { chunk, bytes: Vec::new(), arrival: (number, 0) }
     }
 
-    fn order(changes: Vec<StoredChange>, held: &[u64]) -> Vec<u64> {
-        let held: Vec<ChangeHash> = held.iter().map(|number| hash(*number)).collect();
-        let ordered = causal_order(changes, &|hash| held.contains(hash));
+    fn order(changes: Vec<StoredChange>, caller_has: &[u64]) -> Vec<u64> {
+        let caller_has: Vec<ChangeHash> = caller_has.iter().map(|number| hash(*number)).collect();
+        let ordered = causal_order(changes, &|hash| caller_has.contains(hash));
         let number = |change: &StoredChange| {
             u64::from_be_bytes(*change.chunk.hash.0.first_chunk::<8>().expect("32 bytes"))
         };

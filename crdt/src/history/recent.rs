@@ -18,7 +18,7 @@ type Incarnations<'a> = &'a dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>,
 pub(crate) enum Start {
     Summary,
     /// Ignore the summary, because the cache is damaged.
-    Nothing,
+    Scratch,
     /// Load and verify every change, and keep all of them in memory.
     Whole,
 }
@@ -48,8 +48,8 @@ impl Source<'_> {
             let saved = Summary::of(self)?.filter(|_| start == Start::Summary).map(DocumentHistory::saved);
             // Try the summary, then a start from scratch. The latter makes a new summary, which must not cover a partly
             // admitted delta.
-            let fresh = record.pending.is_none().then(|| (DocumentHistory::default(), true));
-            for (mut history, knows_heads) in saved.into_iter().chain(fresh) {
+            let from_scratch = record.pending.is_none().then(|| (DocumentHistory::default(), true));
+            for (mut history, knows_heads) in saved.into_iter().chain(from_scratch) {
                 let Some(pending) = self.resume(id, &mut history, incarnations)? else { continue };
                 let quarantined = quarantined(self)?;
                 // A summary does not record exclusions, so recompute the view from the newest snapshot's floor.

@@ -5,14 +5,14 @@
 
 use crate::id::ChangeHash;
 
-const WORD: &str = "reissue";
+const MESSAGE_PREFIX: &str = "reissue";
 
 pub(crate) fn reissue_message(originals: impl Iterator<Item = ChangeHash>) -> String {
-    originals.fold(WORD.to_owned(), |message, hash| format!("{message} {hash}"))
+    originals.fold(MESSAGE_PREFIX.to_owned(), |message, hash| format!("{message} {hash}"))
 }
 
 /// The superseded changes, if this is the message of a re-issue.
 pub(super) fn originals(message: &str) -> Option<Vec<ChangeHash>> {
-    let hashes = message.strip_prefix(WORD)?.strip_prefix(' ')?.lines().next()?;
+    let hashes = message.strip_prefix(MESSAGE_PREFIX)?.strip_prefix(' ')?.lines().next()?;
     hashes.split(' ').map(|hash| hash.parse().ok()).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Held, frontier, stored_delta};
+use super::{HistoryTotals, frontier, stored_delta};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::{DocumentRecord, FrontierRecord, SpaceIndex, document_record};
@@ -18,7 +18,7 @@ pub(crate) type Frontier = BTreeMap<Actor, FrontierRecord>;
 pub(crate) struct Floor {
     pub(crate) tips: Frontier,
     pub(crate) heads: Vec<ChangeHash>,
-    pub(crate) held: Held,
+    pub(crate) held: HistoryTotals,
 }
 
 impl Floor {
@@ -68,11 +68,11 @@ impl Source<'_> {
 
     /// Like `shown_frontier`, limited to `tips`.
     pub(crate) fn shown(self, tips: &Frontier) -> Result<Frontier, StoreError> {
-        let mut shown = self.probe(tips.clone())?;
-        // The reads of one `probe` may span a commit, which could leave a change in the result without its dependency.
+        let mut shown = self.shown_once(tips.clone())?;
+        // The reads of one `shown_once` may span a commit, which could leave a change in the result without its dependency.
         // Repeat until two results agree.
         while shown != *tips
-            && let again = self.probe(tips.clone())?
+            && let again = self.shown_once(tips.clone())?
             && again != shown
         {
             shown = again;
@@ -80,7 +80,7 @@ impl Source<'_> {
         Ok(shown)
     }
 
-    fn probe(self, tips: Frontier) -> Result<Frontier, StoreError> {
+    fn shown_once(self, tips: Frontier) -> Result<Frontier, StoreError> {
         if !self.has_rows(Table::Quarantine)? {
             return Ok(tips);
         }
@@ -91,26 +91,26 @@ impl Source<'_> {
         Ok(self.store.value(Table::Quarantine, &self.space.quarantined(self.name, chunk.hash))?.is_none())
     }
 
-    /// Lowers each tip, by binary search, to the actor's last change that satisfies `stays`, and drops actors that have
+    /// Lowers each tip, by binary search, to the actor's last change that satisfies `is_kept`, and drops actors that have
     /// none. If the predicate holds for a change, it must hold for all of the actor's earlier changes.
     pub(crate) fn shorten(
         self,
         mut tips: Frontier,
-        stays: impl Fn(&ChangeChunk) -> Result<bool, StoreError>,
+        is_kept: impl Fn(&ChangeChunk) -> Result<bool, StoreError>,
     ) -> Result<Frontier, StoreError> {
         let missing = || StoreError::Corrupt(format!("document {:?}: a delta is missing", self.name));
         for (actor, tip) in &mut tips {
-            // `tip.seq` is the highest number known to pass; `gone` is the lowest known to fail.
-            let (mut seq, mut gone) = (tip.seq, tip.seq + 1);
+            // `tip.seq` is the highest number known to pass; `first_rejected` is the lowest known to fail.
+            let (mut seq, mut first_rejected) = (tip.seq, tip.seq + 1);
             tip.seq = 0;
             while seq != tip.seq {
                 let chunk = self.chunk(*actor, seq)?.ok_or_else(missing)?;
-                if stays(&chunk)? {
+                if is_kept(&chunk)? {
                     *tip = FrontierRecord { seq, hash: chunk.hash };
                 } else {
-                    gone = seq;
+                    first_rejected = seq;
                 }
-                seq = tip.seq.midpoint(gone);
+                seq = tip.seq.midpoint(first_rejected);
             }
         }
         tips.retain(|_, tip| tip.seq > 0);

@@ -19,7 +19,7 @@ use crate::id::AuthorKey;
 pub const SIGNATURES_REMEMBERED_MAX: usize = 1 << 20;
 
 thread_local! {
-    static GOOD: RefCell<Option<BTreeSet<[u8; 32]>>> = const { RefCell::new(None) };
+    static VALID_SIGNATURES: RefCell<Option<BTreeSet<[u8; 32]>>> = const { RefCell::new(None) };
 }
 
 /// Runs `work` with the signature cache enabled on this thread, so that each valid signature is checked once. Nested
@@ -30,13 +30,13 @@ pub fn remembering<T>(work: impl FnOnce() -> T) -> T {
     struct Forget;
     impl Drop for Forget {
         fn drop(&mut self) {
-            GOOD.with_borrow_mut(|good| *good = None);
+            VALID_SIGNATURES.with_borrow_mut(|good| *good = None);
         }
     }
-    if GOOD.with_borrow(Option::is_some) {
+    if VALID_SIGNATURES.with_borrow(Option::is_some) {
         return work();
     }
-    GOOD.with_borrow_mut(|good| *good = Some(BTreeSet::new()));
+    VALID_SIGNATURES.with_borrow_mut(|good| *good = Some(BTreeSet::new()));
     let _forget = Forget;
     work()
 }
@@ -48,37 +48,37 @@ pub(super) fn verdict<E>(
     signature: &Signature,
     check: impl FnOnce() -> Result<(), E>,
 ) -> Result<(), E> {
-    if GOOD.with_borrow(Option::is_none) {
+    if VALID_SIGNATURES.with_borrow(Option::is_none) {
         return check();
     }
-    let name = name(key, signable, signature);
-    if GOOD.with_borrow(|good| good.as_ref().is_some_and(|good| good.contains(&name))) {
+    let cache_key = cache_key(key, signable, signature);
+    if VALID_SIGNATURES.with_borrow(|good| good.as_ref().is_some_and(|good| good.contains(&cache_key))) {
         return Ok(());
     }
     check()?;
-    remember(name);
+    remember(cache_key);
     Ok(())
 }
 
 /// Caches a signature that `key` has just made.
 pub(super) fn signed(key: impl FnOnce() -> AuthorKey, signable: &Signable, signature: &Signature) {
-    if GOOD.with_borrow(Option::is_some) {
-        remember(name(&key(), signable, signature));
+    if VALID_SIGNATURES.with_borrow(Option::is_some) {
+        remember(cache_key(&key(), signable, signature));
     }
 }
 
-fn remember(name: [u8; 32]) {
-    GOOD.with_borrow_mut(|good| {
+fn remember(cache_key: [u8; 32]) {
+    VALID_SIGNATURES.with_borrow_mut(|good| {
         if let Some(good) = good {
             if good.len() >= SIGNATURES_REMEMBERED_MAX {
                 good.clear();
             }
-            good.insert(name);
+            good.insert(cache_key);
         }
     });
 }
 
-fn name(key: &AuthorKey, signable: &Signable, signature: &Signature) -> [u8; 32] {
+fn cache_key(key: &AuthorKey, signable: &Signable, signature: &Signature) -> [u8; 32] {
     let hash = Sha256::new().chain_update(key.0).chain_update(signature.0);
     hash.chain_update(signable.as_slice()).finalize().into()
 }

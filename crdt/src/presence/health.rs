@@ -13,7 +13,7 @@ use crate::time::Moment;
 /// Maximum local health penalty. Each step adds [`SUSPECT_FOR`] to the timeout for all members.
 const PENALTY_MAX: u32 = 3;
 /// Time without further trouble after which the health penalty drops by one step.
-const RECOVERY: Duration = Duration::from_secs(30);
+const PENALTY_DECAY: Duration = Duration::from_secs(30);
 /// A timer that fires later than this indicates that the node was paused: suspended, stopped or starved of CPU.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 /// Maximum doublings of one member's suspicion timeout.
@@ -46,7 +46,7 @@ impl Health {
     }
 
     fn steps(&self, now: Moment) -> u32 {
-        let recovered = now.since(self.since).as_secs() / RECOVERY.as_secs();
+        let recovered = now.since(self.since).as_secs() / PENALTY_DECAY.as_secs();
         self.penalty.saturating_sub(u32::try_from(recovered).unwrap_or(u32::MAX))
     }
 }
@@ -54,19 +54,19 @@ impl Health {
 /// The count of one member's recent recoveries from the suspect or away state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Recoveries {
-    cleared: u32,
+    count: u32,
     last: Moment,
 }
 
 impl Recoveries {
     /// Records a recovery.
-    pub(super) fn clear(&mut self, now: Moment) {
-        self.cleared = (self.steps(now) + 1).min(RECOVERIES_MAX);
+    pub(super) fn record(&mut self, now: Moment) {
+        self.count = (self.steps(now) + 1).min(RECOVERIES_MAX);
         self.last = now;
     }
 
     fn steps(&self, now: Moment) -> u32 {
-        if now.since(self.last) < RECOVERIES_TTL { self.cleared } else { 0 }
+        if now.since(self.last) < RECOVERIES_TTL { self.count } else { 0 }
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(health.suspicion_timeout(at(31), &recoveries), 3 * SUSPECT_FOR);
         assert_eq!(health.suspicion_timeout(at(91), &recoveries), SUSPECT_FOR);
         for (times, factor) in [(1, 2), (1, 4), (5, 4)] {
-            (0..times).for_each(|_| recoveries.clear(at(100)));
+            (0..times).for_each(|_| recoveries.record(at(100)));
             assert_eq!(health.suspicion_timeout(at(100), &recoveries), factor * SUSPECT_FOR);
         }
         assert_eq!(health.suspicion_timeout(at(161), &recoveries), SUSPECT_FOR);

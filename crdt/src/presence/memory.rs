@@ -40,7 +40,7 @@ impl Presence {
     #[doc(alias = "restore")]
     pub fn remember(&mut self, now: Now, author: AuthorKey, record: SightingRecord) {
         let Some(sighting) = self.members.get_mut(&author) else {
-            self.news.insert(author);
+            self.dirty.insert(author);
             return;
         };
         if sighting.reason != Reason::NeverHeard {
@@ -72,25 +72,25 @@ impl Presence {
     /// be deleted.
     #[doc(alias = "take_dirty")]
     pub fn take_news(&mut self, now: Now, everybody: Everybody) -> Vec<(AuthorKey, Option<SightingRecord>)> {
-        let mut news = std::mem::take(&mut self.news);
+        let mut dirty = std::mem::take(&mut self.dirty);
         if everybody == Everybody::Too {
-            let fresh = self.members.iter().filter(|(_, sighting)| sighting.fresh);
-            news.extend(fresh.map(|(author, _)| *author));
+            let modified = self.members.iter().filter(|(_, sighting)| sighting.modified);
+            dirty.extend(modified.map(|(author, _)| *author));
         }
         let stored = |author| {
             let sighting = self.members.get_mut(&author);
             (author, sighting.map(|sighting| record(now, sighting)))
         };
-        news.into_iter().map(stored).collect()
+        dirty.into_iter().map(stored).collect()
     }
 
     /// Replaces this freshly loaded state with `before`, the state in memory before the reload. The store may have lost
     /// a commit, so all records are marked to be stored again.
     pub fn resume(&mut self, before: Self) {
         let gone = std::mem::replace(self, before);
-        self.news.extend(gone.news);
+        self.dirty.extend(gone.dirty);
         let stored = self.members.iter().filter(|(_, seen)| seen.reason != Reason::NeverHeard);
-        self.news.extend(stored.map(|(author, _)| *author));
+        self.dirty.extend(stored.map(|(author, _)| *author));
     }
 
     /// Makes this node's heartbeats continue above `floor`.
@@ -101,7 +101,7 @@ impl Presence {
     /// Returns true if any state change has not been stored.
     #[doc(alias = "is_dirty")]
     pub fn has_news(&self) -> bool {
-        !self.news.is_empty()
+        !self.dirty.is_empty()
     }
 }
 
@@ -115,7 +115,7 @@ pub enum Everybody {
 }
 
 fn record(now: Now, sighting: &mut super::Sighting) -> SightingRecord {
-    sighting.fresh = false;
+    sighting.modified = false;
     let wall = |seen: Seen| wall_of(now, seen.age(now.monotonic));
     SightingRecord {
         state: sighting.state,

@@ -16,10 +16,10 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(30);
 impl Presence {
     /// Records the progress that a member has reported.
     pub(crate) fn on_progress(&mut self, now: Moment, author: AuthorKey, progress: Progress) {
-        let Some(seen) = self.members.get_mut(&author) else { return };
-        seen.confirmed = Some((progress, now));
+        let Some(sighting) = self.members.get_mut(&author) else { return };
+        sighting.confirmed = Some((progress, now));
         // The member was only slow. Cancel the prompt, which would make it send a heartbeat to the whole fleet.
-        if seen.unanswered_since.take().is_some() && self.schedule.lost.get(&author) == Some(&0) {
+        if sighting.unanswered_since.take().is_some() && self.schedule.lost.get(&author) == Some(&0) {
             self.schedule.cancel_report(author);
         }
     }
@@ -28,10 +28,10 @@ impl Presence {
     /// suspecting it. It may run release 0.1, or be behind a node that does; its heartbeat then serves as the
     /// acknowledgement.
     pub(crate) fn on_unanswered(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
-        let seen = self.members.get_mut(&author)?;
-        let since = *seen.unanswered_since.get_or_insert(now);
-        if now.since(since) >= UNANSWERED_MAX && seen.state == State::Alive {
-            return self.challenge(now, author, Reason::Silent);
+        let sighting = self.members.get_mut(&author)?;
+        let since = *sighting.unanswered_since.get_or_insert(now);
+        if now.since(since) >= UNANSWERED_MAX && sighting.state == State::Alive {
+            return self.suspect_and_report(now, author, Reason::Silent);
         }
         self.prompt(now, author);
         None
@@ -39,7 +39,7 @@ impl Presence {
 
     /// Suspects a member and reports it lost. If the member is connected, or this node's next heartbeat is full of loss
     /// reports, only prompts it: a delayed report would leave it too little time to refute.
-    pub(super) fn challenge(
+    pub(super) fn suspect_and_report(
         &mut self,
         now: Moment,
         author: AuthorKey,
@@ -52,7 +52,7 @@ impl Presence {
         }
         let counter = self.member(author)?.counter();
         self.schedule.report(author, counter, now);
-        self.enter(author, now, State::Suspect, reason)
+        self.set_state(author, now, State::Suspect, reason)
     }
 
     /// Prompts a member for a heartbeat. Every release responds to a prompt, and none suspects the member because of

@@ -70,11 +70,11 @@ pub(super) struct HeartbeatSchedule {
     /// Set from when another node reports this node lost until this node sends the refuting heartbeat.
     refuting: bool,
     /// Time at which a neighbour's missed heartbeat last triggered an extra one.
-    repeated: Option<Moment>,
+    last_repeat: Option<Moment>,
     /// The charter and document fingerprints in the last heartbeat.
     fingerprints: Option<Holdings>,
     /// Set when an away or left member has returned since this node's last heartbeat. It ends the idle backoff.
-    pub(super) news: bool,
+    pub(super) member_returned: bool,
     /// Number of consecutive heartbeats with no change, which is the backoff exponent.
     idle_backoff: u32,
     /// Pending loss reports: each member with its last known heartbeat counter, or with 0 for a prompt (see `probe`).
@@ -111,9 +111,9 @@ impl HeartbeatSchedule {
             report: None,
             last: None,
             refuting: false,
-            repeated: None,
+            last_repeat: None,
             fingerprints: None,
-            news: false,
+            member_returned: false,
             idle_backoff: 0,
             lost: BTreeMap::new(),
             duplicate: DuplicateIdentity::default(),
@@ -143,7 +143,7 @@ impl HeartbeatSchedule {
 
     /// Ends the idle backoff if `holdings` differ from the last heartbeat or a member has returned.
     pub(super) fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings, members: usize) {
-        if self.idle_backoff == 0 || !(self.news || self.fingerprints != Some(holdings)) {
+        if self.idle_backoff == 0 || !(self.member_returned || self.fingerprints != Some(holdings)) {
             return;
         }
         self.idle_backoff = 0;
@@ -159,9 +159,9 @@ impl HeartbeatSchedule {
         fingerprints: Holdings,
         members: usize,
     ) {
-        let is_idle = self.fingerprints == Some(fingerprints) && !self.news;
+        let is_idle = self.fingerprints == Some(fingerprints) && !self.member_returned;
         self.idle_backoff = if is_idle { CALM_DOUBLINGS_MAX.min(self.idle_backoff + 1) } else { 0 };
-        (self.fingerprints, self.news) = (Some(fingerprints), false);
+        (self.fingerprints, self.member_returned) = (Some(fingerprints), false);
         let period = self.period(members);
         let pause = between(rng, period.mul_f64(0.85), period.mul_f64(1.15));
         let floods = is_planted("talk-without-end");
@@ -187,7 +187,7 @@ impl HeartbeatSchedule {
     }
 
     /// Increments and returns the heartbeat counter.
-    pub(super) fn count(&mut self) -> u64 {
+    pub(super) fn next_counter(&mut self) -> u64 {
         self.duplicate.sent_since = true;
         self.counter = self.counter.saturating_add(1);
         self.counter
@@ -232,8 +232,8 @@ impl HeartbeatSchedule {
     /// Schedules an extra heartbeat for a neighbour that missed the last one, perhaps because this node was
     /// disconnected.
     pub(super) fn repeat(&mut self, now: Moment) {
-        if self.repeated.is_none_or(|at| now.since(at) >= REPEAT_SPACING) {
-            self.repeated = Some(now);
+        if self.last_repeat.is_none_or(|at| now.since(at) >= REPEAT_SPACING) {
+            self.last_repeat = Some(now);
             self.schedule_early(now);
         }
     }

@@ -160,9 +160,9 @@ pub struct Sighting {
     /// Set once the suspicion timeout has been restarted because this node was paused.
     pub(super) timeout_restarted: bool,
     /// Set if the record has changed in any way since it was last stored.
-    pub(super) fresh: bool,
+    pub(super) modified: bool,
     /// Time of the last counter correction sent to the member.
-    pub(super) corrected: Option<Moment>,
+    pub(super) last_correction: Option<Moment>,
     pub(super) recoveries: Recoveries,
     /// Rate limiter for the member's heartbeats.
     pub(super) heartbeats: Bucket,
@@ -192,8 +192,8 @@ impl Sighting {
             deadline: None,
             check_at: None,
             timeout_restarted: false,
-            fresh: false,
-            corrected: None,
+            modified: false,
+            last_correction: None,
             confirmed: None,
             unanswered_since: None,
             second_hand: false,
@@ -210,7 +210,7 @@ impl Sighting {
     }
 
     /// Returns true if no heartbeat with this or a higher counter has arrived by gossip.
-    pub(crate) fn is_news(&self, counter: u64) -> bool {
+    pub(crate) fn is_new_heartbeat(&self, counter: u64) -> bool {
         counter > self.counter() || (self.second_hand && counter == self.counter())
     }
 
@@ -222,7 +222,7 @@ impl Sighting {
                 && heard.at.since(*at) < heard.before + BEACON_PERIOD_MIN
         });
         (self.beacon, self.heard) = (Some(beacon), Some(heard));
-        (self.fresh, self.second_hand, self.unanswered_since) = (true, false, None);
+        (self.modified, self.second_hand, self.unanswered_since) = (true, false, None);
         self.loss_reports = 0;
     }
 

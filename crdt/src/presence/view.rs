@@ -80,8 +80,8 @@ pub(crate) struct Merged {
     pub(crate) reply: Option<View>,
 }
 
-fn liveness(seen: &Sighting) -> Liveness {
-    match (seen.state, seen.reason) {
+fn liveness(sighting: &Sighting) -> Liveness {
+    match (sighting.state, sighting.reason) {
         (State::Alive, _) => Liveness::Up,
         (State::Suspect, _) | (_, Reason::NeverHeard) => Liveness::Unknown,
         (State::Away | State::Left, _) => Liveness::Down,
@@ -90,7 +90,8 @@ fn liveness(seen: &Sighting) -> Liveness {
 
 impl Presence {
     pub(crate) fn view(&self) -> View {
-        let others = self.members().map(|(key, seen)| (key.into(), seen.counter(), liveness(seen)));
+        let others =
+            self.members().map(|(key, sighting)| (key.into(), sighting.counter(), liveness(sighting)));
         let own = std::iter::once((self.own.into(), self.schedule.counter, Liveness::Up));
         View { entries: own.chain(others).take(ENTRIES_MAX).collect(), is_reply: false }
     }
@@ -104,17 +105,17 @@ impl Presence {
         }
         let (mut merged, mut differs) = (Merged::default(), false);
         for author in self.members.keys().copied().collect::<Vec<_>>() {
-            let Some((&(counter, reported), seen)) = theirs.get(&author.into()).zip(self.member(author))
+            let Some((&(counter, reported), sighting)) = theirs.get(&author.into()).zip(self.member(author))
             else {
                 continue;
             };
-            if counter > seen.counter() {
+            if counter > sighting.counter() {
                 differs = true;
-            } else if counter == seen.counter() {
-                differs |= reported != liveness(seen);
+            } else if counter == sighting.counter() {
+                differs |= reported != liveness(sighting);
                 merged.changes.extend(self.merge_liveness(now, from, author, reported));
-            } else if let Some((beacon, heard)) = seen.beacon.clone().zip(seen.heard) {
-                merged.newer.push(Hearsay { beacon, age: heard.age(now), liveness: liveness(seen) });
+            } else if let Some((beacon, heard)) = sighting.beacon.clone().zip(sighting.heard) {
+                merged.newer.push(Hearsay { beacon, age: heard.age(now), liveness: liveness(sighting) });
             }
         }
         merged.reply = (differs && !view.is_reply).then(|| View { is_reply: true, ..self.view() });
@@ -130,23 +131,23 @@ impl Presence {
     ) -> Option<StateChange> {
         let Hearsay { beacon, age, liveness } = hearsay;
         let (author, leaving) = (beacon.author, beacon.leaving);
-        let seen = self.members.get_mut(&author)?;
-        if beacon.space != self.space || beacon.counter <= seen.counter() {
+        let sighting = self.members.get_mut(&author)?;
+        if beacon.space != self.space || beacon.counter <= sighting.counter() {
             return None;
         }
-        seen.store_heartbeat(beacon, Seen { at: now, before: age });
-        seen.second_hand = true;
-        let is_gone = matches!(seen.state, State::Away | State::Left);
-        let is_away = seen.state == State::Away && seen.reason != Reason::NeverHeard;
-        self.news.insert(author);
+        sighting.store_heartbeat(beacon, Seen { at: now, before: age });
+        sighting.second_hand = true;
+        let is_gone = matches!(sighting.state, State::Away | State::Left);
+        let is_away = sighting.state == State::Away && sighting.reason != Reason::NeverHeard;
+        self.dirty.insert(author);
         match liveness {
             // A direct connection is better evidence than a relayed heartbeat.
             _ if self.is_connected(author) && !is_gone => None,
-            _ if leaving => self.enter(author, now, State::Left, Reason::Farewell),
+            _ if leaving => self.set_state(author, now, State::Left, Reason::Farewell),
             Liveness::Up => self.mark_alive(now, author),
             _ if is_away => None,
             // The member had left or was never heard from. It has run since, but the neighbour does not see it up.
-            _ if is_gone => self.enter(author, now, State::Away, Reason::ReportedLost(from)),
+            _ if is_gone => self.set_state(author, now, State::Away, Reason::ReportedLost(from)),
             reported => self.merge_liveness(now, from, author, reported),
         }
     }
@@ -159,14 +160,14 @@ impl Presence {
         author: AuthorKey,
         reported: Liveness,
     ) -> Option<StateChange> {
-        let seen = self.member(author)?;
+        let sighting = self.member(author)?;
         let reason = Reason::ReportedLost(from);
-        match (seen.state, seen.reason, reported) {
+        match (sighting.state, sighting.reason, reported) {
             (State::Suspect, Reason::Remembered, Liveness::Up) => self.mark_alive(now, author),
             (State::Suspect, Reason::Remembered, Liveness::Down) => {
-                self.enter(author, now, State::Away, reason)
+                self.set_state(author, now, State::Away, reason)
             }
-            (State::Alive, _, Liveness::Down) => self.challenge(now, author, reason),
+            (State::Alive, _, Liveness::Down) => self.suspect_and_report(now, author, reason),
             _ => None,
         }
     }
@@ -175,15 +176,16 @@ impl Presence {
     /// below one heartbeat interval, and is capped for a former neighbour.
     fn mark_alive(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         if self.is_connected(author) {
-            return self.enter(author, now, State::Alive, Reason::Connected);
+            return self.set_state(author, now, State::Alive, Reason::Connected);
         }
-        let change = self.enter(author, now, State::Alive, Reason::Heard);
-        let seen = self.members.get_mut(&author)?;
-        let age = seen.heard.map_or(Duration::ZERO, |heard| heard.age(now));
-        let left = (seen.period() * BEACONS_MISSED).saturating_sub(age).max(seen.period());
-        seen.deadline =
-            Some(now + if seen.former_neighbour { left.min(FORMER_NEIGHBOUR_TIMEOUT) } else { left });
-        self.deadlines.ensure_scheduled(author, seen);
+        let change = self.set_state(author, now, State::Alive, Reason::Heard);
+        let sighting = self.members.get_mut(&author)?;
+        let age = sighting.heard.map_or(Duration::ZERO, |heard| heard.age(now));
+        let remaining = (sighting.period() * BEACONS_MISSED).saturating_sub(age).max(sighting.period());
+        sighting.deadline = Some(
+            now + if sighting.former_neighbour { remaining.min(FORMER_NEIGHBOUR_TIMEOUT) } else { remaining },
+        );
+        self.deadlines.ensure_scheduled(author, sighting);
         change
     }
 }

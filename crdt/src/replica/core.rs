@@ -173,7 +173,7 @@ impl Core {
         self.now = now.monotonic;
         self.documents.reload(store, self.spaces.values().map(|space| space.index), &meta, self.now)?;
         for space in self.spaces.values_mut() {
-            for name in std::mem::take(&mut space.uncached) {
+            for name in std::mem::take(&mut space.unsummarised_documents) {
                 self.documents.validation_queue().note(self.now, meta.commit + 1, (space.index, name));
             }
         }

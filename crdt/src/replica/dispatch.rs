@@ -21,7 +21,7 @@ impl Core {
     pub(super) fn work(&mut self, step: &mut Step<'_>, work: Work) {
         match work {
             Work::One(event) => step.attempt(|step| self.handle(step, event)),
-            Work::Increments { each, write } => self.increments(step, &each, *write),
+            Work::Increments { requests, write } => self.increments(step, &requests, *write),
         }
     }
 
@@ -40,7 +40,7 @@ impl Core {
                         None => Verdict::Ignore,
                     },
                     ScreenedMessage::ConfirmRequest(request) => {
-                        self.take_confirm_request(step.now.monotonic, from, space, request)
+                        self.receive_confirm_request(step.now.monotonic, from, space, request)
                     }
                 };
                 step.effects.push(Effect::Verdict { token, verdict });
@@ -53,7 +53,7 @@ impl Core {
             }
             Event::Notice { peer, id, notice } => {
                 self.on_peer_message(step, peer);
-                self.take_notice(step, peer, id, notice);
+                self.receive_notice(step, peer, id, notice);
             }
         }
         Ok(())
@@ -166,7 +166,7 @@ impl Core {
             }
             Command::Readmit { document, change } => self.readmit(step, space, document, change)?,
             Command::PutEntry(put) => {
-                self.check_writer(space, &put.name)?;
+                self.check_write_permission(space, &put.name)?;
                 self.entries.put(step, &self.identity, self.spaces.require(space)?, put)?;
             }
             Command::FormerMembers => {
@@ -212,7 +212,7 @@ impl Core {
     }
 
     /// Notifies the failure detector that a peer's `Hello` named this space.
-    pub(super) fn greeted(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
+    pub(super) fn record_greeting(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
         if let Some(since) = self.anti_entropy.peers().get(&peer).map(|known| known.since) {
             self.membership().on_greeting(step, space, peer, since);
         }

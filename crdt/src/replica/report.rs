@@ -89,13 +89,13 @@ impl Reporter<'_> {
     }
 
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
-        let seen = space.presence.member(member.key);
-        let standing = seen.map(|seen| match space.presence.isolated_since() {
+        let sighting = space.presence.member(member.key);
+        let standing = sighting.map(|sighting| match space.presence.isolated_since() {
             // An isolated node would not learn of a failure, so it reports no member as alive.
-            Some(since) if seen.state == State::Alive => {
+            Some(since) if sighting.state == State::Alive => {
                 (State::Suspect, Reason::Remembered, now.since(since))
             }
-            _ => (seen.state, seen.reason, seen.since.age(now)),
+            _ => (sighting.state, sighting.reason, sighting.since.age(now)),
         });
         MemberReport {
             name: self.name_of(member.key).or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
@@ -103,10 +103,10 @@ impl Reporter<'_> {
             state: standing.map(|(state, ..)| state),
             since: standing.map(|(.., since)| since),
             reason: standing.map(|(_, reason, _)| reason),
-            last_word: seen.and_then(|seen| last_word(space, now, seen)),
+            last_word: sighting.and_then(|sighting| last_word(space, now, sighting)),
             connected: self.connected.contains_key(&member.key),
             round_trip: self.connected.get(&member.key).and_then(|peer| peer.round_trip),
-            clock_offset_ms: seen.and_then(|seen| seen.clock_offset_ms),
+            clock_offset_ms: sighting.and_then(|sighting| sighting.clock_offset_ms),
             member,
         }
     }
@@ -147,7 +147,7 @@ impl Reporter<'_> {
             return Some(self.options.name.as_str().to_owned());
         }
         self.spaces.values().find_map(|space| {
-            let announced = space.presence.member(key).and_then(|seen| seen.beacon.as_ref());
+            let announced = space.presence.member(key).and_then(|sighting| sighting.beacon.as_ref());
             let announced = announced.map(|beacon| beacon.facts.name.as_str().to_owned());
             let named =
                 || space.charter.member(key)?.name.as_ref().map(|name| Label::as_str(name).to_owned());
@@ -156,10 +156,10 @@ impl Reporter<'_> {
     }
 }
 
-fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
-    let facts = &seen.beacon.as_ref()?.facts;
+fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
+    let facts = &sighting.beacon.as_ref()?.facts;
     let heartbeat = LastWord {
-        age: seen.heard?.age(now),
+        age: sighting.heard?.age(now),
         name: facts.name.as_str().to_owned(),
         version: facts.version.as_str().to_owned(),
         addresses: facts.addresses.clone(),
@@ -175,7 +175,7 @@ fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
             && facts.statements == space.charter.fingerprint(),
     };
-    let Some((progress, at)) = seen.confirmed else { return Some(heartbeat) };
+    let Some((progress, at)) = sighting.confirmed else { return Some(heartbeat) };
     let in_sync = progress.fingerprint == space.items.fingerprint();
     let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
     Some(LastWord { age: now.since(at), documents, changes, in_sync, ..heartbeat })

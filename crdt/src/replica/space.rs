@@ -64,7 +64,7 @@ pub(super) struct Space {
     /// Errors for the first few records that were unreadable when the space was loaded.
     pub(super) faults: Vec<StoreError>,
     /// Long histories that had no summary when the space was loaded. They are moved to the validation queue.
-    pub(super) uncached: Vec<DocumentName>,
+    pub(super) unsummarised_documents: Vec<DocumentName>,
     writers: BTreeMap<Actor, Writer>,
 }
 
@@ -150,7 +150,7 @@ impl Space {
             join_refused: None,
             own: None,
             faults: Vec::new(),
-            uncached: Vec::new(),
+            unsummarised_documents: Vec::new(),
             writers: BTreeMap::new(),
         };
         space.members_changed(now.monotonic);
@@ -186,7 +186,7 @@ impl Space {
                     if known.changes >= cache::interval()
                         && Summary::of(Source { store, space: space.index, name: &name })?.is_none()
                     {
-                        space.uncached.push(name);
+                        space.unsummarised_documents.push(name);
                     }
                     space.changes = space.changes.saturating_add(known.changes);
                     space.bytes = space.bytes.saturating_add(known.stored_bytes());
@@ -245,7 +245,7 @@ impl Space {
     }
 
     /// Updates the counters when a document's record is replaced.
-    pub(super) fn recount(&mut self, old: Option<&DocumentRecord>, new: Option<&DocumentRecord>) {
+    pub(super) fn update_counters(&mut self, old: Option<&DocumentRecord>, new: Option<&DocumentRecord>) {
         // Saturate, because a record that was corrupted after it was counted may exceed the totals.
         if let Some(old) = old {
             self.changes = self.changes.saturating_sub(old.changes);
@@ -261,7 +261,7 @@ impl Space {
 
     /// Compares the space's size with the quota `bytes_max`.
     pub(super) fn quota_state(&self, bytes_max: Option<u64>) -> QuotaState {
-        if bytes_max.is_some_and(|most| self.bytes >= most) {
+        if bytes_max.is_some_and(|limit| self.bytes >= limit) {
             QuotaState::Exhausted
         } else {
             QuotaState::Available

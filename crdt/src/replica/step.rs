@@ -26,7 +26,7 @@ pub(super) struct Step<'s> {
     /// Documents whose record must be rewritten.
     pub(super) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
     /// Unsigned local changes. Each document's changes become one delta at the end of the step.
-    pub(super) runs: BTreeMap<(SpaceId, DocumentName), Run>,
+    pub(super) unsigned: BTreeMap<(SpaceId, DocumentName), UnsignedChanges>,
     /// Documents whose quarantine must be reviewed.
     pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
     /// Number of rebuilds of each long document in this step.
@@ -50,13 +50,13 @@ pub(super) struct Touch {
 }
 
 /// Consecutive unsigned local changes to one document.
-pub(super) struct Run {
+pub(super) struct UnsignedChanges {
     pub(super) actor: Actor,
     pub(super) changes: Vec<(ChangeChunk, Vec<u8>)>,
     bytes: usize,
 }
 
-impl Run {
+impl UnsignedChanges {
     pub(super) fn new(actor: Actor) -> Self {
         Self { actor, changes: Vec::new(), bytes: 0 }
     }
@@ -83,7 +83,7 @@ impl<'s> Step<'s> {
             effects: Vec::new(),
             actions: Vec::new(),
             touched: BTreeMap::new(),
-            runs: BTreeMap::new(),
+            unsigned: BTreeMap::new(),
             unreviewed: BTreeSet::new(),
             created: Vec::new(),
             rebuilds: BTreeMap::new(),

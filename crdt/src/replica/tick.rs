@@ -26,7 +26,7 @@ impl Core {
         let (comparisons, mut context) = self.comparing(step);
         comparisons.tick(step, &mut context);
         self.entries.tick(step.now, &self.spaces, &mut self.notices);
-        self.membership().send_views(step);
+        self.membership().send_membership_views(step);
         let is_well_connected = self.peers.policy().is_well_connected();
         let SyncParts { notices, mut sessions, .. } = self.sync_parts();
         notices.send(step, &mut sessions, is_well_connected);

@@ -347,9 +347,9 @@ impl StoreRead for Transaction<'_> {
         let mut end: Option<Vec<u8>> = None;
         loop {
             let bound = end.as_deref().map_or(range.end, Bound::Excluded);
-            let left = KeyRange { start: range.start, end: bound };
-            let stored = self.store.last_row(table, left)?;
-            let written = self.batch.written_in(table, left).last();
+            let remaining = KeyRange { start: range.start, end: bound };
+            let stored = self.store.last_row(table, remaining)?;
+            let written = self.batch.written_in(table, remaining).last();
             match (stored, written) {
                 (Some(stored), Some((key, _))) if stored.0.as_slice() > key => return Ok(Some(stored)),
                 (_, Some((key, Some(value)))) => return Ok(Some((key.to_vec(), value.to_vec()))),
@@ -382,7 +382,7 @@ pub fn walk_prefix(
 ) -> Result<(), StoreError> {
     let end = after_prefix(prefix);
     let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let most = if matches!(table, Table::Deltas | Table::Forks) { WALK_LONG_ROWS } else { WALK_ROWS };
+    let page_rows = if matches!(table, Table::Deltas | Table::Forks) { WALK_LONG_ROWS } else { WALK_ROWS };
     let mut start = Bound::Included(prefix.to_vec());
     loop {
         let from = match &start {
@@ -390,7 +390,7 @@ pub fn walk_prefix(
             Bound::Excluded(key) => Bound::Excluded(key.as_slice()),
             Bound::Unbounded => Bound::Unbounded,
         };
-        let page = store.rows(table, KeyRange { start: from, end }, most)?;
+        let page = store.rows(table, KeyRange { start: from, end }, page_rows)?;
         for (key, value) in &page {
             each(key, value)?;
         }

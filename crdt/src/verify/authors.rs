@@ -18,12 +18,12 @@ struct Author {
 pub(crate) struct Authors {
     pub(super) space: SpaceId,
     pub(super) index: SpaceIndex,
-    known: BTreeMap<Actor, Author>,
+    by_actor: BTreeMap<Actor, Author>,
 }
 
 impl Authors {
     pub(crate) fn new(space: SpaceId, index: SpaceIndex) -> Self {
-        Self { space, index, known: BTreeMap::new() }
+        Self { space, index, by_actor: BTreeMap::new() }
     }
 
     /// Adds an incarnation, with the rights that the charter gives it.
@@ -31,17 +31,17 @@ impl Authors {
         let author = incarnation.author();
         let cited = charter.rights_at(author, incarnation.tips());
         let rights = cited.unwrap_or_else(|_| charter.rights_of(author));
-        self.known.insert(incarnation.actor(), Author { incarnation, rights });
+        self.by_actor.insert(incarnation.actor(), Author { incarnation, rights });
     }
 
     /// The certificate of an actor.
     pub(super) fn incarnation(&self, actor: Actor) -> Option<&VerifiedIncarnation> {
-        self.known.get(&actor).map(|author| &author.incarnation)
+        self.by_actor.get(&actor).map(|author| &author.incarnation)
     }
 
     /// Returns true if the statements that its incarnation cites let the actor write the document.
     pub(super) fn may_write(&self, actor: Actor, document: &DocumentName) -> bool {
-        let author = self.known.get(&actor);
+        let author = self.by_actor.get(&actor);
         author.is_some_and(|author| author.rights.iter().any(|right| right.allows(Role::Writer, document)))
     }
 }

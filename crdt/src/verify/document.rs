@@ -31,7 +31,7 @@ pub(crate) struct Checked {
 }
 
 /// A stored delta that passed verification.
-struct Good {
+struct ValidDelta {
     key: Vec<u8>,
     stored: DeltaRecord,
     delta: VerifiedDelta,
@@ -47,8 +47,8 @@ struct Latest {
 pub(crate) struct DocumentCheck<'c> {
     space: &'c Authors,
     name: DocumentName,
-    done: Checked,
-    good: Vec<Good>,
+    result: Checked,
+    valid: Vec<ValidDelta>,
     history: DocumentHistory,
     latest: Option<Latest>,
 }
@@ -60,8 +60,8 @@ impl<'c> DocumentCheck<'c> {
         Self {
             space,
             name,
-            done: Checked { wrong: Wrong { document, ..Wrong::default() }, ..Checked::default() },
-            good: Vec::new(),
+            result: Checked { wrong: Wrong { document, ..Wrong::default() }, ..Checked::default() },
+            valid: Vec::new(),
             history: DocumentHistory::default(),
             latest: None,
         }
@@ -83,54 +83,57 @@ impl<'c> DocumentCheck<'c> {
         self.forks(store)?;
         self.record(store, meta)?;
         self.caches(store)?;
-        self.done.changes = self.history.changes();
-        Ok(self.done)
+        self.result.changes = self.history.changes();
+        Ok(self.result)
     }
 
-    fn found(&mut self, code: &'static str, what: impl Into<String>) {
+    fn add_finding(&mut self, code: &'static str, what: impl Into<String>) {
         let (space, document) = (Some(self.space.space), Some(self.name.clone()));
-        self.done.wrong.findings.push(Finding { code, space, document, what: what.into(), mendable: true });
+        self.result.wrong.findings.push(Finding { code, space, document, what: what.into(), mendable: true });
     }
 
     /// Verifies every stored delta and sets invalid ones aside.
     fn deltas(&mut self, store: &dyn StoreRead, meta: MetaRecord) -> Result<(), StoreError> {
         let prefix = self.space.index.document_rows(&self.name);
         let (space, name) = (self.space, self.name.clone());
-        let (mut good, mut bad, mut seen) = (Vec::new(), Vec::new(), 0);
+        let (mut valid, mut bad, mut row_count) = (Vec::new(), Vec::new(), 0);
         walk_prefix(store, Table::Deltas, &prefix, |key, value| {
-            seen += 1;
-            match verified(space, &name, key, value) {
-                Ok(delta) => good.push(delta),
+            row_count += 1;
+            match verify_delta_row(space, &name, key, value) {
+                Ok(delta) => valid.push(delta),
                 Err(what) => bad.push((key.to_vec(), value.to_vec(), what)),
             }
             Ok(())
         })?;
-        self.done.deltas = seen;
+        self.result.deltas = row_count;
         for (key, value, what) in bad {
-            self.found("delta", what);
-            self.done.wrong.mend.set_aside(Table::Deltas, &key, &value);
+            self.add_finding("delta", what);
+            self.result.wrong.mend.set_aside(Table::Deltas, &key, &value);
         }
-        let last = good.iter().map(|good: &Good| good.stored.arrival).max().unwrap_or(0);
-        self.done.arrival = last;
+        let last = valid.iter().map(|valid: &ValidDelta| valid.stored.arrival).max().unwrap_or(0);
+        self.result.arrival = last;
         if last > meta.arrival {
-            self.found("arrival", format!("a delta has arrival number {last}, beyond the store's counter"));
+            self.add_finding(
+                "arrival",
+                format!("a delta has arrival number {last}, beyond the store's counter"),
+            );
             let counted = MetaRecord { arrival: last, ..meta };
-            self.done.wrong.mend.put(Table::Meta, crate::store::tables::META_KEY.to_vec(), &counted);
+            self.result.wrong.mend.put(Table::Meta, crate::store::tables::META_KEY.to_vec(), &counted);
         }
-        self.good = good;
+        self.valid = valid;
         Ok(())
     }
 
     /// Rebuilds history from the changes recorded as admitted, in arrival order. A change that precedes its
     /// dependencies waits for them.
     fn admit(&mut self) {
-        self.good.sort_by_key(|good| good.stored.arrival);
+        self.valid.sort_by_key(|valid| valid.stored.arrival);
         let mut waiting: BTreeMap<ChangeHash, Vec<(ChangeChunk, AuthorKey)>> = BTreeMap::new();
         let mut misfits = Vec::new();
-        for good in &self.good {
-            let admitted = usize::try_from(good.stored.admitted).unwrap_or(usize::MAX);
-            for chunk in good.delta.chunks().iter().take(admitted) {
-                let mut ready = vec![(chunk.clone(), good.delta.author())];
+        for valid in &self.valid {
+            let admitted = usize::try_from(valid.stored.admitted).unwrap_or(usize::MAX);
+            for chunk in valid.delta.chunks().iter().take(admitted) {
+                let mut ready = vec![(chunk.clone(), valid.delta.author())];
                 while let Some((chunk, author)) = ready.pop() {
                     match self.history.check(&chunk) {
                         Ok(()) => {
@@ -153,19 +156,19 @@ impl<'c> DocumentCheck<'c> {
         }
         let orphaned: usize = waiting.values().map(Vec::len).sum();
         if orphaned > 0 {
-            self.found("dependency", format!("{orphaned} changes depend on missing changes"));
+            self.add_finding("dependency", format!("{orphaned} changes depend on missing changes"));
         }
-        misfits.into_iter().for_each(|what| self.found("misfit", what));
+        misfits.into_iter().for_each(|what| self.add_finding("misfit", what));
     }
 
     /// Lowers each delta's `admitted` count to the number of its changes that are in history.
     fn fix_admitted_counts(&mut self) {
-        for good in &mut self.good {
-            let leading = good.delta.chunks().iter().take_while(|chunk| self.history.contains(&chunk.hash));
+        for valid in &mut self.valid {
+            let leading = valid.delta.chunks().iter().take_while(|chunk| self.history.contains(&chunk.hash));
             let admitted = leading.count() as u64;
-            if admitted < good.stored.admitted {
-                good.stored.admitted = admitted;
-                self.done.wrong.mend.put(Table::Deltas, good.key.clone(), &good.stored);
+            if admitted < valid.stored.admitted {
+                valid.stored.admitted = admitted;
+                self.result.wrong.mend.put(Table::Deltas, valid.key.clone(), &valid.stored);
             }
         }
     }
@@ -180,7 +183,7 @@ impl<'c> DocumentCheck<'c> {
             Ok(())
         })?;
         let mut actors: BTreeSet<Actor> = rows.keys().copied().collect();
-        actors.extend(self.good.iter().map(|good| good.delta.delta().actor));
+        actors.extend(self.valid.iter().map(|valid| valid.delta.delta().actor));
         for actor in actors {
             let tip = self.history.tip(actor).map(|(seq, hash)| FrontierRecord { seq, hash });
             let stored_tip = rows.get(&actor);
@@ -207,19 +210,19 @@ impl<'c> DocumentCheck<'c> {
                 format!("the frontier of actor {actor} says {}, its changes end at {reached}", stored_tip.seq)
             }
         };
-        self.found("frontier", what);
+        self.add_finding("frontier", what);
         if let Some(Some(stored_tip)) =
             stored_tip.filter(|stored_tip| stored_tip.is_some_and(|stored_tip| stored_tip.seq > reached))
         {
             let author = self.space.incarnation(actor).map(|incarnation| incarnation.author());
             let (first, last) = (reached + 1, stored_tip.seq);
             let (space, document) = (self.space.space, self.name.clone());
-            self.done.wrong.losses.push(Loss { space, document, actor, author, first, last });
+            self.result.wrong.losses.push(Loss { space, document, actor, author, first, last });
         }
         let key = self.space.index.actor_rows(&self.name, actor);
         match tip {
-            Some(tip) => self.done.wrong.mend.put(Table::Frontiers, key, &tip),
-            None => self.done.wrong.mend.batch.remove(Table::Frontiers, key),
+            Some(tip) => self.result.wrong.mend.put(Table::Frontiers, key, &tip),
+            None => self.result.wrong.mend.batch.remove(Table::Frontiers, key),
         }
     }
 
@@ -240,30 +243,30 @@ impl<'c> DocumentCheck<'c> {
         for (known, key, value) in damaged {
             match known {
                 Some(hash) => {
-                    self.found(
+                    self.add_finding(
                         "quarantine",
                         format!("the reason of the quarantined change {hash} cannot be read"),
                     );
                     hashes.insert(hash);
                     let reason = "its reason was lost with a damaged row".to_owned();
                     let row = QuarantineRecord { reason, code: None, since: None, rules: None };
-                    self.done.wrong.mend.put(Table::Quarantine, key, &row);
+                    self.result.wrong.mend.put(Table::Quarantine, key, &row);
                 }
                 None => {
-                    self.found("quarantine", "a quarantined change is missing from history");
-                    self.done.wrong.mend.set_aside(Table::Quarantine, &key, &value);
+                    self.add_finding("quarantine", "a quarantined change is missing from history");
+                    self.result.wrong.mend.set_aside(Table::Quarantine, &key, &value);
                 }
             }
         }
         for hash in self.history.exclude(hashes.clone()) {
             if !hashes.contains(&hash) {
-                self.found(
+                self.add_finding(
                     "quarantine",
                     format!("change {hash} is visible but depends on a quarantined change"),
                 );
                 let row = QuarantineRecord::of_what_rests(None);
                 let key = self.space.index.quarantined(&self.name, hash);
-                self.done.wrong.mend.put(Table::Quarantine, key, &row);
+                self.result.wrong.mend.put(Table::Quarantine, key, &row);
             }
         }
         Ok(())
@@ -273,14 +276,14 @@ impl<'c> DocumentCheck<'c> {
         let mut damaged = Vec::new();
         walk_prefix(store, Table::Forks, &self.space.index.document_rows(&self.name), |key, value| {
             let proof = record::<ForkRecord>(value, "fork record").ok();
-            if !proof.is_some_and(|proof| proves(self.space, &self.name, key, &proof)) {
+            if !proof.is_some_and(|proof| is_valid_proof(self.space, &self.name, key, &proof)) {
                 damaged.push((key.to_vec(), value.to_vec()));
             }
             Ok(())
         })?;
         for (key, value) in damaged {
-            self.found("fork", "a fork proof is invalid");
-            self.done.wrong.mend.set_aside(Table::Forks, &key, &value);
+            self.add_finding("fork", "a fork proof is invalid");
+            self.result.wrong.mend.set_aside(Table::Forks, &key, &value);
         }
         Ok(())
     }
@@ -299,63 +302,72 @@ impl<'c> DocumentCheck<'c> {
             _ => None,
         };
         let changes = self.history.changes();
-        let pending: u64 = self.good.iter().map(|good| good.stored.pending_bytes()).sum();
-        let right = known.filter(|_| changes > 0).map(|(commit, author, time)| {
+        let pending: u64 = self.valid.iter().map(|valid| valid.stored.pending_bytes()).sum();
+        let expected = known.filter(|_| changes > 0).map(|(commit, author, time)| {
             let deleted = self.history.deleted() || heads.is_empty();
             let bytes = Some(self.history.change_bytes());
             let pending = (pending > 0).then_some(pending);
             DocumentRecord { heads, deleted, changes, commit, author, time, bytes, pending }
         });
-        let is_right = match (&old, &right) {
-            (Some(Ok(old)), Some(right)) => old == right,
+        let is_correct = match (&old, &expected) {
+            (Some(Ok(old)), Some(expected)) => old == expected,
             (None, None) => true,
             _ => false,
         };
-        if !is_right {
+        if !is_correct {
             // Byte counts that an earlier release omitted are filled in without a finding.
-            if !matches!((&old, &right), (Some(Ok(old)), Some(right)) if agrees(old, right)) {
-                self.found("document", record_fault(&old, right.as_ref()));
+            if !matches!((&old, &expected), (Some(Ok(old)), Some(expected)) if matches_except_byte_counts(old, expected))
+            {
+                self.add_finding("document", record_fault(&old, expected.as_ref()));
             }
-            match &right {
-                Some(right) => self.done.wrong.mend.put(Table::Documents, key, right),
-                None => self.done.wrong.mend.batch.remove(Table::Documents, key),
+            match &expected {
+                Some(expected) => self.result.wrong.mend.put(Table::Documents, key, expected),
+                None => self.result.wrong.mend.batch.remove(Table::Documents, key),
             }
         }
-        if let Some(right) = &right {
-            let place = index.changed(right.commit, &self.name);
+        if let Some(expected) = &expected {
+            let place = index.changed(expected.commit, &self.name);
             if store.value(Table::Changed, &place)?.is_none() {
-                self.found("order", "the document is missing from the change index");
-                self.done.wrong.mend.put(Table::Changed, place, &());
+                self.add_finding("order", "the document is missing from the change index");
+                self.result.wrong.mend.put(Table::Changed, place, &());
             }
         }
-        self.done.record = right;
+        self.result.record = expected;
         Ok(())
     }
 }
 
 /// Returns true if `old` is correct apart from missing byte counts.
-fn agrees(old: &DocumentRecord, right: &DocumentRecord) -> bool {
-    let (bytes, pending) = (old.bytes.or(right.bytes), old.pending.or(right.pending));
-    DocumentRecord { bytes, pending, ..old.clone() } == *right
+fn matches_except_byte_counts(old: &DocumentRecord, expected: &DocumentRecord) -> bool {
+    let (bytes, pending) = (old.bytes.or(expected.bytes), old.pending.or(expected.pending));
+    DocumentRecord { bytes, pending, ..old.clone() } == *expected
 }
 
-fn record_fault(old: &Option<Result<DocumentRecord, StoreError>>, right: Option<&DocumentRecord>) -> String {
-    match (old, right) {
+fn record_fault(
+    old: &Option<Result<DocumentRecord, StoreError>>,
+    expected: Option<&DocumentRecord>,
+) -> String {
+    match (old, expected) {
         (None, _) => "the document has changes and no record".to_owned(),
         (Some(Err(error)), _) => format!("its record cannot be read: {error}"),
         (Some(Ok(_)), None) => "the document has a record and no change".to_owned(),
-        (Some(Ok(old)), Some(right)) => format!(
+        (Some(Ok(old)), Some(expected)) => format!(
             "its record lists {} changes and {} heads, but its history has {} and {}",
             old.changes,
             old.heads.len(),
-            right.changes,
-            right.heads.len()
+            expected.changes,
+            expected.heads.len()
         ),
     }
 }
 
 /// Decodes and verifies one delta row. The error describes the fault.
-fn verified(space: &Authors, name: &DocumentName, key: &[u8], value: &[u8]) -> Result<Good, String> {
+fn verify_delta_row(
+    space: &Authors,
+    name: &DocumentName,
+    key: &[u8],
+    value: &[u8],
+) -> Result<ValidDelta, String> {
     let (actor, first_seq) = delta_key(key).ok_or("a delta key is malformed")?;
     let place = format!("the delta of actor {actor} from change {first_seq}");
     let stored: DeltaRecord =
@@ -369,11 +381,11 @@ fn verified(space: &Authors, name: &DocumentName, key: &[u8], value: &[u8]) -> R
     if !space.may_write(actor, name) {
         return Err(format!("{place} is by an author without write permission"));
     }
-    Ok(Good { key: key.to_vec(), stored, delta })
+    Ok(ValidDelta { key: key.to_vec(), stored, delta })
 }
 
 /// Returns true if both deltas are validly signed and differ at the key's sequence number.
-fn proves(space: &Authors, name: &DocumentName, key: &[u8], proof: &ForkRecord) -> bool {
+fn is_valid_proof(space: &Authors, name: &DocumentName, key: &[u8], proof: &ForkRecord) -> bool {
     let Some((actor, seq)) = delta_key(key) else { return false };
     let Some(incarnation) = space.incarnation(actor) else { return false };
     let change_at = |bytes: &[u8]| {

@@ -53,12 +53,12 @@ impl NextDocument {
         check: &mut SpaceCheck,
     ) -> Result<Option<DocumentName>, StoreError> {
         for cursor in &mut self.cursors {
-            cursor.look(store, self.index, check)?;
+            cursor.read_next_name(store, self.index, check)?;
         }
         let next = self.cursors.iter().filter_map(|cursor| cursor.next.as_ref()).min().cloned();
         if let Some(name) = &next {
             for cursor in self.cursors.iter_mut().filter(|cursor| cursor.next.as_ref() == Some(name)) {
-                cursor.pass(self.index, name);
+                cursor.skip_document(self.index, name);
             }
         }
         Ok(next)
@@ -66,14 +66,14 @@ impl NextDocument {
 }
 
 impl Cursor {
-    fn look(
+    fn read_next_name(
         &mut self,
         store: &dyn StoreRead,
         index: SpaceIndex,
         check: &mut SpaceCheck,
     ) -> Result<(), StoreError> {
-        let past = after_prefix(&index.all());
-        let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let space_end = after_prefix(&index.all());
+        let end = space_end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         while self.next.is_none() && !self.ended {
             let range = KeyRange { start: Bound::Included(&self.start), end };
             let Some((key, value)) = store.rows(self.table, range, 1)?.pop() else {
@@ -93,7 +93,7 @@ impl Cursor {
     }
 
     /// Advances past all rows of a document.
-    fn pass(&mut self, index: SpaceIndex, name: &DocumentName) {
+    fn skip_document(&mut self, index: SpaceIndex, name: &DocumentName) {
         self.next = None;
         let rows = if self.rest.is_some() {
             after_prefix(&index.document_rows(name)).unwrap_or_default()
@@ -107,7 +107,7 @@ impl Cursor {
 fn name_in(key: &[u8], rest: KeyValidator) -> Option<DocumentName> {
     let name = match rest {
         None => std::str::from_utf8(key.get(4..)?).ok()?,
-        Some(is_sound) => named_key(key).filter(|_| is_sound(key))?.0,
+        Some(is_valid) => named_key(key).filter(|_| is_valid(key))?.0,
     };
     DocumentName::new(name).ok()
 }
@@ -155,11 +155,11 @@ pub(super) fn highest_counters(store: &dyn StoreRead) -> Result<MetaRecord, Stor
 }
 
 /// Checks rows that nothing else depends on: request IDs, known peers and member states. Damaged ones are set aside.
-pub(super) fn small_records(verifier: &mut Verifier<'_, '_>) -> Result<(), StoreError> {
+pub(super) fn check_independent_rows(verifier: &mut Verifier<'_, '_>) -> Result<(), StoreError> {
     let mut wrong = Wrong::default();
     walk_prefix(verifier.store, Table::Requests, &[], |key, value| {
         if let Err(error) = record::<RequestRecord>(value, "request record") {
-            wrong.find("request", format!("a stored request ID: {error}"));
+            wrong.add_finding("request", format!("a stored request ID: {error}"));
             wrong.mend.set_aside(Table::Requests, key, value);
         }
         Ok(())
@@ -167,7 +167,7 @@ pub(super) fn small_records(verifier: &mut Verifier<'_, '_>) -> Result<(), Store
     walk_prefix(verifier.store, Table::Peers, &[], |key, value| {
         let read = record::<PeerRecord>(value, "peer record");
         if AuthorKey::from_slice(key).is_none() || read.is_err() {
-            wrong.find("peer", "a known peer cannot be read");
+            wrong.add_finding("peer", "a known peer cannot be read");
             wrong.mend.set_aside(Table::Peers, key, value);
         }
         Ok(())
@@ -175,7 +175,7 @@ pub(super) fn small_records(verifier: &mut Verifier<'_, '_>) -> Result<(), Store
     walk_prefix(verifier.store, Table::Sightings, &[], |key, value| {
         let member = key.get(4..).and_then(AuthorKey::from_slice);
         if member.is_none() || record::<SightingRecord>(value, "sighting record").is_err() {
-            wrong.find("sighting", "a member's last-seen record cannot be read");
+            wrong.add_finding("sighting", "a member's last-seen record cannot be read");
             wrong.mend.set_aside(Table::Sightings, key, value);
         }
         Ok(())

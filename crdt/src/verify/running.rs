@@ -85,15 +85,15 @@ pub struct Running<'r> {
 pub fn repair_running(spaces: &[SpaceId], mut running: Running<'_>) -> Result<Report, StoreError> {
     // Repair charters first. Without its row a space is invisible in a snapshot, and without its statements no author
     // has write permission.
-    let mut known = Vec::new();
+    let mut charter_findings = Vec::new();
     for space in spaces {
-        known.extend((running.mend)(Damage::Charter(*space), BTreeSet::new())?.findings);
+        charter_findings.extend((running.mend)(Damage::Charter(*space), BTreeSet::new())?.findings);
     }
     let mut report = repeated(|| {
         let snapshot = (running.snapshot)()?;
         verify(snapshot.as_ref(), Some(&mut |wrong| running.repair(wrong)))
     })?;
-    known.into_iter().for_each(|finding| report.find(finding));
+    charter_findings.into_iter().for_each(|finding| report.add_finding(finding));
     Ok(report)
 }
 
@@ -121,16 +121,16 @@ impl Running<'_> {
         space: SpaceId,
         document: DocumentName,
     ) -> Result<(), StoreError> {
-        let mut kept = BTreeSet::new();
+        let mut saved_digests = BTreeSet::new();
         *wrong = Wrong { document: wrong.document.take(), ..Wrong::default() };
         for _ in 0..REPAIR_TRIES_MAX {
-            let asked = (self.mend)(Damage::Document(space, document.clone()), kept.clone());
-            let Mended { findings, losses, keep } = match asked {
+            let response = (self.mend)(Damage::Document(space, document.clone()), saved_digests.clone());
+            let Mended { findings, losses, keep } = match response {
                 Err(error @ StoreError::Corrupt(_)) => Mended {
                     findings: vec![Finding::unreadable(space, document.clone(), &error)],
                     ..Mended::default()
                 },
-                asked => asked?,
+                response => response?,
             };
             wrong.findings.extend(findings);
             wrong.losses.extend(losses);
@@ -138,7 +138,7 @@ impl Running<'_> {
                 return Ok(());
             }
             (self.keep)(&keep)?;
-            kept.extend(keep.iter().map(Aside::digest));
+            saved_digests.extend(keep.iter().map(Aside::digest));
             wrong.mend.aside.extend(keep);
         }
         Ok(())

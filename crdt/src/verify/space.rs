@@ -45,7 +45,7 @@ impl SpaceCheck {
         Ok(check)
     }
 
-    fn found(&mut self, code: &'static str, what: impl Into<String>) {
+    fn add_finding(&mut self, code: &'static str, what: impl Into<String>) {
         let (space, what) = (Some(self.authors.space), what.into());
         self.wrong.findings.push(Finding { code, space, document: None, what, mendable: true });
     }
@@ -56,25 +56,25 @@ impl SpaceCheck {
             rows.push((key.to_vec(), value.to_vec()));
             Ok(())
         })?;
-        let (mut statements, mut fitting) = (BTreeMap::new(), Vec::new());
+        let (mut statements, mut valid_rows) = (BTreeMap::new(), Vec::new());
         for (key, value) in rows {
             match VerifiedStatement::from_bytes(&value) {
                 Ok(statement)
                     if key == self.index.statement(statement.id())
                         && statement.space == self.authors.space =>
                 {
-                    fitting.push((key, value, statement.id()));
+                    valid_rows.push((key, value, statement.id()));
                     statements.insert(statement.id(), statement);
                 }
                 Ok(statement) => {
-                    self.found(
+                    self.add_finding(
                         "statement",
                         format!("statement {} is stored under the wrong key", statement.id()),
                     );
                     self.wrong.mend.set_aside(Table::Statements, &key, &value);
                 }
                 Err(error) => {
-                    self.found("statement", format!("a statement cannot be read: {error}"));
+                    self.add_finding("statement", format!("a statement cannot be read: {error}"));
                     self.wrong.mend.set_aside(Table::Statements, &key, &value);
                 }
             }
@@ -83,11 +83,11 @@ impl SpaceCheck {
             // Statements with missing dependencies are reported below.
             self.charter.restore(statement);
         }
-        for (key, value, id) in fitting {
+        for (key, value, id) in valid_rows {
             let known =
                 self.charter.statement(id).is_some() || self.charter.void().any(|(void, _)| void == id);
             if !known {
-                self.found("statement", format!("statement {id} depends on missing statements"));
+                self.add_finding("statement", format!("statement {id} depends on missing statements"));
                 self.wrong.mend.set_aside(Table::Statements, &key, &value);
             }
         }
@@ -113,7 +113,7 @@ impl SpaceCheck {
         })?;
         for (actor, key, value) in damaged {
             let actor = actor.map_or_else(|| "nobody".to_owned(), |actor| actor.to_string());
-            self.found("incarnation", format!("the incarnation of actor {actor} cannot be read"));
+            self.add_finding("incarnation", format!("the incarnation of actor {actor} cannot be read"));
             self.wrong.mend.set_aside(Table::Incarnations, &key, &value);
         }
         Ok(())
@@ -121,12 +121,12 @@ impl SpaceCheck {
 
     /// Reports and sets aside a row whose key names no document.
     pub(super) fn malformed_key(&mut self, table: Table, key: &[u8], value: &[u8]) {
-        self.found("key", format!("a key in the table {} is malformed", table.name()));
+        self.add_finding("key", format!("a key in the table {} is malformed", table.name()));
         self.wrong.mend.set_aside(table, key, value);
     }
 
     /// Checks that each change feed row matches its document's last commit.
-    pub(super) fn order_of_changes(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+    pub(super) fn check_change_feed(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
         let mut stale = Vec::new();
         walk_prefix(store, Table::Changed, &self.index.all(), |key, value| {
             let of_document = changed_key(key).map(|(commit, name)| {
@@ -140,7 +140,7 @@ impl SpaceCheck {
             Ok(())
         })?;
         for (key, value) in stale {
-            self.found("order", "a change index entry does not match any document's last change");
+            self.add_finding("order", "a change index entry does not match any document's last change");
             self.wrong.mend.set_aside(Table::Changed, &key, &value);
         }
         Ok(())

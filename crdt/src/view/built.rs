@@ -20,7 +20,7 @@ pub struct BuiltView {
     known: BTreeMap<Actor, u64>,
     quarantined: BTreeSet<ChangeHash>,
     /// This node's own actor, whose latest changes may not be in the store yet.
-    writer: Option<Actor>,
+    own_actor: Option<Actor>,
     /// See [`BuiltView::before`].
     before: Option<u64>,
 }
@@ -32,7 +32,7 @@ impl BuiltView {
             document: Document::new(),
             known: BTreeMap::new(),
             quarantined: BTreeSet::new(),
-            writer: None,
+            own_actor: None,
             before: None,
         }
     }
@@ -63,11 +63,11 @@ impl BuiltView {
         let quarantined = quarantined(store, space, name)?;
         let frontier = frontier(store, space, name)?;
         let is_lost = |(actor, seq): (&Actor, &u64)| {
-            self.writer != Some(*actor) && frontier.get(actor).is_none_or(|tip| tip.seq < *seq)
+            self.own_actor != Some(*actor) && frontier.get(actor).is_none_or(|tip| tip.seq < *seq)
         };
-        let shows_the_same = quarantined.is_superset(&self.quarantined)
+        let is_still_valid = quarantined.is_superset(&self.quarantined)
             && !quarantined.iter().any(|hash| self.document.contains(hash));
-        if !shows_the_same || self.trimmed() > 0 || self.known.iter().any(is_lost) {
+        if !is_still_valid || self.trimmed() > 0 || self.known.iter().any(is_lost) {
             *self = Self { quarantined, ..Self::empty() };
         } else {
             self.quarantined = quarantined;
@@ -101,9 +101,10 @@ impl BuiltView {
         if known.and_then(|known| known.bytes).is_none_or(|bytes| bytes <= bytes_max) {
             return Ok(vec![frontier]);
         }
-        let held = |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
+        let has_dependency =
+            |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
         let (mut parts, mut tips, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-        for chunk in chunks_up_to(store, space, name, &frontier, &self.known, &held)? {
+        for chunk in chunks_up_to(store, space, name, &frontier, &self.known, &has_dependency)? {
             tips.insert(chunk.actor, FrontierRecord { seq: chunk.seq, hash: chunk.hash });
             bytes += u64::from(chunk.bytes);
             if bytes >= bytes_max {
@@ -123,8 +124,9 @@ impl BuiltView {
         name: &DocumentName,
         tips: &BTreeMap<Actor, FrontierRecord>,
     ) -> Result<Vec<Poison>, StoreError> {
-        let held = |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
-        let changes = changes_up_to(store, space, name, tips, &self.known, &held)?;
+        let has_dependency =
+            |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
+        let changes = changes_up_to(store, space, name, tips, &self.known, &has_dependency)?;
         let shown: Vec<&[u8]> = changes
             .iter()
             .filter(|change| !self.quarantined.contains(&change.chunk.hash))
@@ -151,7 +153,7 @@ impl BuiltView {
     /// Records that the document already contains this node's own change `seq`.
     pub fn wrote(&mut self, actor: Actor, seq: u64) {
         self.known.insert(actor, seq);
-        self.writer = Some(actor);
+        self.own_actor = Some(actor);
     }
 
     /// Estimated memory, in bytes.

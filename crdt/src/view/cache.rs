@@ -41,35 +41,35 @@ pub struct ViewCache<T> {
     /// A logical clock that counts uses. It orders `by_use`.
     uses: u64,
     /// Value of `uses` at the last idle eviction.
-    aged: u64,
-    dropped: Dropped,
+    uses_at_last_sweep: u64,
+    dropped: Evictions,
 }
 
 /// Recent evictions due to the budget.
 #[derive(Clone, Debug, Default)]
-struct Dropped {
-    known: BTreeSet<DocumentKey>,
+struct Evictions {
+    recent_keys: BTreeSet<DocumentKey>,
     /// The same keys, oldest first. Rebuilt keys stay here until they age out.
     order: VecDeque<DocumentKey>,
     count: u64,
     again: u64,
 }
 
-impl Dropped {
+impl Evictions {
     fn note(&mut self, key: DocumentKey) {
         self.count += 1;
-        if self.known.insert(key.clone()) {
+        if self.recent_keys.insert(key.clone()) {
             self.order.push_back(key);
         }
         while self.order.len() > DROPPED_REMEMBERED_MAX {
-            self.order.pop_front().map(|oldest| self.known.remove(&oldest));
+            self.order.pop_front().map(|oldest| self.recent_keys.remove(&oldest));
         }
     }
 
     fn built(&mut self, key: &DocumentKey) {
         // Counts a rebuild if the key was evicted recently. The key stays in `order` until it is the oldest. If it is
         // evicted again before then, it is forgotten slightly early.
-        self.again += u64::from(self.known.remove(key));
+        self.again += u64::from(self.recent_keys.remove(key));
     }
 }
 
@@ -104,8 +104,8 @@ impl<T> ViewCache<T> {
             bytes: 0,
             bytes_max,
             uses: 0,
-            aged: 0,
-            dropped: Dropped::default(),
+            uses_at_last_sweep: 0,
+            dropped: Evictions::default(),
         }
     }
 
@@ -129,7 +129,7 @@ impl<T> ViewCache<T> {
         let entry = self.entries.get_mut(key)?;
         // A write touches its document several times in a row. Skip the update for the most recent entry, unless an
         // idle eviction has run since.
-        if entry.used != self.uses || self.uses == self.aged {
+        if entry.used != self.uses || self.uses == self.uses_at_last_sweep {
             self.uses += 1;
             if let Some(owned) = self.by_use.remove(&entry.used) {
                 self.by_use.insert(self.uses, owned);
@@ -220,9 +220,9 @@ impl<T> ViewCache<T> {
     /// entries survive extra calls and meanwhile do not count towards `spared`. Periodic calls bound how long idle
     /// entries hold memory.
     pub fn drop_idle(&mut self, spared: usize) {
-        let (mut next, mut outliving) = (0, 0);
-        while self.bytes - outliving > spared
-            && let Some((used, key)) = self.by_use.range(next..self.aged + 1).next()
+        let (mut next, mut retained_bytes) = (0, 0);
+        while self.bytes - retained_bytes > spared
+            && let Some((used, key)) = self.by_use.range(next..self.uses_at_last_sweep + 1).next()
         {
             next = used + 1;
             let key = key.clone();
@@ -230,12 +230,12 @@ impl<T> ViewCache<T> {
                 && entry.idle < entry.bytes / IDLE_BYTES_PER_PASS
             {
                 entry.idle += 1;
-                outliving += entry.bytes;
+                retained_bytes += entry.bytes;
             } else {
                 self.remove(&key);
             }
         }
-        self.aged = self.uses;
+        self.uses_at_last_sweep = self.uses;
     }
 
     /// Drops everything.
@@ -348,7 +348,7 @@ mod tests {
         }
         assert_eq!(cache.built().again, 3);
         assert!(cache.dropped.order.len() <= DROPPED_REMEMBERED_MAX);
-        assert!(cache.dropped.known.len() <= DROPPED_REMEMBERED_MAX);
+        assert!(cache.dropped.recent_keys.len() <= DROPPED_REMEMBERED_MAX);
     }
 
     #[test]

@@ -122,8 +122,8 @@ impl Reader {
         let end = after_prefix(&all);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = KeyRange { start: Bound::Included(&all), end };
-        let most = usize::try_from(KeptOutCounts::MOST).unwrap_or(usize::MAX);
-        let mut quarantined = self.store().rows(Table::Quarantine, range, most)?;
+        let rows_max = usize::try_from(KeptOutCounts::MOST).unwrap_or(usize::MAX);
+        let mut quarantined = self.store().rows(Table::Quarantine, range, rows_max)?;
         quarantined.retain(|(_, row)| {
             !record::<QuarantineRecord>(row, "quarantine record").is_ok_and(|row| row.is_overruled())
         });
@@ -199,7 +199,7 @@ impl Reader {
         chunks: &[ChangeChunk],
     ) -> Result<KeptOutDocument, ReadFault> {
         let kept: BTreeSet<ChangeHash> = rows.keys().copied().collect();
-        let above = above(chunks, &kept);
+        let dependents = dependents(chunks, &kept);
         let mut listed: Vec<&ChangeChunk> =
             chunks.iter().filter(|chunk| kept.contains(&chunk.hash)).collect();
         // The sort is stable, so both groups stay in causal order.
@@ -239,7 +239,7 @@ impl Reader {
                     time_seconds: chunk.time,
                 },
                 rests_on: chunk.dependencies.iter().filter(|hash| kept.contains(*hash)).copied().collect(),
-                holds_back: counted.then(|| descendant_count(&above, chunk.hash)),
+                holds_back: counted.then(|| descendant_count(&dependents, chunk.hash)),
             });
         }
         Ok(KeptOutDocument { document: name.clone(), changes, more: rows.len() as u64 })
@@ -340,21 +340,21 @@ fn evicted(edit: EvictedRecord) -> KeptOut {
 }
 
 /// Maps each quarantined change to its direct quarantined dependents.
-fn above(chunks: &[ChangeChunk], kept: &BTreeSet<ChangeHash>) -> BTreeMap<ChangeHash, Vec<ChangeHash>> {
-    let mut above: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
+fn dependents(chunks: &[ChangeChunk], kept: &BTreeSet<ChangeHash>) -> BTreeMap<ChangeHash, Vec<ChangeHash>> {
+    let mut dependents: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
     for chunk in chunks.iter().filter(|chunk| kept.contains(&chunk.hash)) {
         for below in chunk.dependencies.iter().filter(|below| kept.contains(*below)) {
-            above.entry(*below).or_default().push(chunk.hash);
+            dependents.entry(*below).or_default().push(chunk.hash);
         }
     }
-    above
+    dependents
 }
 
 /// Number of descendants of `from`.
-fn descendant_count(above: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: ChangeHash) -> u64 {
+fn descendant_count(dependents: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: ChangeHash) -> u64 {
     let (mut seen, mut walk) = (BTreeSet::new(), vec![from]);
     while let Some(hash) = walk.pop() {
-        let next = above.get(&hash).into_iter().flatten();
+        let next = dependents.get(&hash).into_iter().flatten();
         walk.extend(next.filter(|hash| seen.insert(**hash)).copied());
     }
     seen.len() as u64

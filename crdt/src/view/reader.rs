@@ -151,11 +151,11 @@ impl Reader {
         let index = self.space(space)?.index;
         let mut large = self.large.lock().unwrap_or_else(PoisonError::into_inner).of(index);
         for (name, objects) in others {
-            let known = large.entry(name.clone()).or_default();
-            *known = (*known).max(*objects);
+            let record = large.entry(name.clone()).or_default();
+            *record = (*record).max(*objects);
         }
         // A failed lookup drops only that document from the result.
-        large.retain(|name, _| self.document(space, name).is_ok_and(|known| !known.deleted));
+        large.retain(|name, _| self.document(space, name).is_ok_and(|record| !record.deleted));
         Ok(large)
     }
 
@@ -183,14 +183,14 @@ impl Reader {
         let mut page = DocumentPage::default();
         let mut last = None;
         for (key, value) in rows {
-            let (name, known) = listed(index, &key, &value)?;
+            let (name, record) = parse_document_row(index, &key, &value)?;
             if page.documents.len() == limit {
                 page.next = last;
                 return Ok(page);
             }
             last = Some(name.as_str().to_owned());
-            if deleted || !known.deleted {
-                page.documents.push((name, known));
+            if deleted || !record.deleted {
+                page.documents.push((name, record));
             }
         }
         page.next = last.filter(|_| full);
@@ -211,17 +211,17 @@ impl Reader {
         let mut rows = self.store.rows(Table::Changed, range, limit)?;
         let mut page = ChangedPage { documents: Vec::new(), reached: since, more: rows.len() >= limit };
         if let Some((last, _)) = rows.last().filter(|_| page.more) {
-            let (start, (commit, _)) = (last.clone(), changed_place(last)?);
+            let (start, (commit, _)) = (last.clone(), parse_changed_key(last)?);
             let end = index.changed_from(commit.saturating_add(1));
             let rest = KeyRange { start: Bound::Excluded(&start), end: Bound::Excluded(&end) };
             // Bounded by the writes of one step.
             rows.extend(self.store.rows(Table::Changed, rest, usize::MAX)?);
         }
         for (key, _) in rows {
-            let (commit, name) = changed_place(&key)?;
+            let (commit, name) = parse_changed_key(&key)?;
             page.reached = commit;
             match self.document(space, &name) {
-                Ok(known) if known.commit == commit => page.documents.push((name, known)),
+                Ok(record) if record.commit == commit => page.documents.push((name, record)),
                 // It changed again since the rows were read, and comes later in the order.
                 Ok(_) | Err(ReadFault::UnknownDocument(_)) => {}
                 Err(fault) => return Err(fault),
@@ -246,7 +246,7 @@ impl Reader {
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = KeyRange { start: Bound::Included(&all), end };
         let Some((key, _)) = self.store.last_row(Table::Changed, range)? else { return Ok(None) };
-        changed_place(&key).map(Some)
+        parse_changed_key(&key).map(Some)
     }
 
     /// Counts the actors that changed a document, without building it.
@@ -262,15 +262,19 @@ fn damaged(what: &str) -> ReadFault {
     ReadFault::Store(StoreError::Corrupt(format!("{what} is malformed")))
 }
 
-fn changed_place(key: &[u8]) -> Result<(u64, DocumentName), ReadFault> {
+fn parse_changed_key(key: &[u8]) -> Result<(u64, DocumentName), ReadFault> {
     changed_key(key).ok_or_else(|| damaged("a key of the change order"))
 }
 
-fn listed(index: SpaceIndex, key: &[u8], value: &[u8]) -> Result<(DocumentName, DocumentRecord), ReadFault> {
+fn parse_document_row(
+    index: SpaceIndex,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(DocumentName, DocumentRecord), ReadFault> {
     let name = key.get(index.all().len()..).and_then(|name| std::str::from_utf8(name).ok());
     let name = name.and_then(|name| DocumentName::new(name).ok()).ok_or_else(|| damaged("a document key"))?;
-    let known = document_record(&name, value)?;
-    Ok((name, known))
+    let record = document_record(&name, value)?;
+    Ok((name, record))
 }
 
 #[cfg(test)]
@@ -286,8 +290,8 @@ mod tests {
         let (space, index) = (SpaceId([1; 32]), SpaceIndex(0));
         let [slow, other] = ["slow", "other"].map(|name| DocumentName::new(name).expect("a sound name"));
         let mut rows = WriteBatch::default();
-        let known = SpaceRecord { index, genesis: Vec::new(), epoch_key: [0; 32], ticket: None };
-        rows.put(Table::Spaces, space.0.to_vec(), encode(&known));
+        let record = SpaceRecord { index, genesis: Vec::new(), epoch_key: [0; 32], ticket: None };
+        rows.put(Table::Spaces, space.0.to_vec(), encode(&record));
         let empty = DocumentRecord {
             heads: Vec::new(),
             deleted: true,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::SnapshotOffer;
 use crate::document::{Compactor, Document, Poison, PoisonReason, Snapshot, percent_used};
-use crate::history::{Frontier, Held, Source, Stream};
+use crate::history::{Frontier, HistoryTotals, Source, Stream};
 use crate::id::ChangeHash;
 use crate::limits::{APPLY_OPS_MAX, CHECK_BYTES_MAX};
 use crate::store::{StoreError, cache};
@@ -64,7 +64,7 @@ impl Replay<'_> {
     fn run(&mut self, mut compactor: Compactor, after: &Frontier, trim_from: u64) -> Result<Replayed, Stop> {
         let (mut stream, recent) =
             (Stream::new(self.source, after, self.until)?, cache::interval() as usize / 16);
-        let (mut poison, mut refused, mut kept) =
+        let (mut poison, mut refused, mut after_last_trim) =
             (Vec::new(), BTreeSet::<ChangeHash>::new(), *compactor.working());
         while let Some(group) = stream.next_group()? {
             let counter = group.first().map_or(0, |change| change.chunk.start_op);
@@ -75,7 +75,7 @@ impl Replay<'_> {
                     Some(culprit) => Some(PoisonReason::Dependency(culprit)),
                     None => match compactor.add(change.chunk, change.bytes) {
                         Ok(()) => None,
-                        Err(reason) if compactor.is_verdict(reason) => Some(reason),
+                        Err(reason) if compactor.is_final_rejection(reason) => Some(reason),
                         // This pass postponed trimming for the change but had to trim anyway: the history before it is
                         // too long to hold.
                         Err(_) if counter < trim_from => Some(PoisonReason::NoRoom),
@@ -89,13 +89,13 @@ impl Replay<'_> {
             }
             let working = compactor.working();
             // Require two points of growth since the last trim, or a nearly full snapshot would be retaken every time.
-            let is_full = percent_used(working) >= FULL_PERCENT.max(percent_used(&kept) + 2);
-            if is_full || (counter >= trim_from && has_doubled(&kept, working)) {
+            let is_full = percent_used(working) >= FULL_PERCENT.max(percent_used(&after_last_trim) + 2);
+            if is_full || (counter >= trim_from && has_doubled(&after_last_trim, working)) {
                 let snapshot = compactor
                     .snapshot(recent, stream.upcoming().map(|chunk| chunk.dependencies.as_slice()))
                     .ok_or(Stop::Defect)?;
                 compactor = Compactor::resume(&snapshot).ok_or(Stop::Defect)?;
-                kept = *compactor.working();
+                after_last_trim = *compactor.working();
                 self.offer.add(self.source, &snapshot);
             }
         }
@@ -104,16 +104,16 @@ impl Replay<'_> {
 }
 
 /// Returns true if enough was added since the last snapshot to justify another.
-fn has_doubled(kept: &Held, working: &Held) -> bool {
-    let added = working.without(kept);
+fn has_doubled(after_last_trim: &HistoryTotals, working: &HistoryTotals) -> bool {
+    let added = working.without(after_last_trim);
     (added.changes >= 4 * cache::interval() || added.ops >= APPLY_OPS_MAX || added.bytes >= CHECK_BYTES_MAX)
-        && added.bytes >= kept.bytes
+        && added.bytes >= after_last_trim.bytes
 }
 
 impl Source<'_> {
     /// The keys of the usable snapshots whose value, conflicts or heads differ from the history's.
     pub(crate) fn wrong_snapshots(self) -> Result<Vec<Vec<u8>>, StoreError> {
-        let shows = |snapshot: &Snapshot| {
+        let contents_of = |snapshot: &Snapshot| {
             Document::restore(snapshot)
                 .map(|document| (document.read(None, None), document.conflicts(), document.heads()))
         };
@@ -130,7 +130,7 @@ impl Source<'_> {
                 Err(Stop::Store(error)) => return Err(error),
                 outcome => outcome.ok().map(|replayed| replayed.snapshot),
             };
-            if last.as_ref().and_then(shows) != shows(&snapshot) {
+            if last.as_ref().and_then(contents_of) != contents_of(&snapshot) {
                 wrong.push(stored.row.0);
             }
         }

@@ -25,20 +25,20 @@ impl SnapshotOffer {
         Self { space, rows: BTreeMap::new(), obsolete: Vec::new() }
     }
 
-    pub(super) fn discard(&mut self, stored: Stored) {
+    pub(super) fn discard(&mut self, stored: StoredSnapshot) {
         self.obsolete.push(stored.row.0);
     }
 
     /// Adds a snapshot in place of any later ones. Skips it if it keeps more than half of both the history's bytes and
     /// its operations, because it then saves too little to be worth its space.
     pub(super) fn add(&mut self, source: Source<'_>, snapshot: &Snapshot) {
-        let (now, working) = (snapshot.held.changes, snapshot.working());
+        let (newest, working) = (snapshot.held.changes, snapshot.working());
         if working.bytes > snapshot.held.bytes / 2 && working.ops > snapshot.held.ops / 2 {
             return;
         }
-        let kept = thinned(&Vec::from_iter(self.rows.range(..now).map(|(changes, _)| *changes)), now);
+        let kept = thinned(&Vec::from_iter(self.rows.range(..newest).map(|(changes, _)| *changes)), newest);
         self.rows.retain(|changes, _| kept.contains(changes));
-        self.rows.insert(now, cache::seal(source.snapshot_key(now), snapshot));
+        self.rows.insert(newest, cache::seal(source.snapshot_key(newest), snapshot));
         while self.rows.values().map(|(_, value)| value.len()).sum::<usize>() > BYTES_MAX {
             self.rows.pop_first();
         }
@@ -46,14 +46,14 @@ impl SnapshotOffer {
 
     /// Marks the older snapshots that `thinned` drops for removal. `None` if there is nothing to store or remove.
     pub(super) fn finish(mut self, source: Source<'_>) -> Result<Option<Self>, StoreError> {
-        if let (Some(&first), Some(&now)) = (self.rows.keys().next(), self.rows.keys().next_back()) {
+        if let (Some(&first), Some(&newest)) = (self.rows.keys().next(), self.rows.keys().next_back()) {
             let mut all = source
                 .snapshots_before(first)
                 .map(|stored| Ok(stored?.changes))
                 .collect::<Result<Vec<_>, StoreError>>()?;
             all.reverse();
-            all.extend(self.rows.range(..now).map(|(changes, _)| changes));
-            let kept = thinned(&all, now);
+            all.extend(self.rows.range(..newest).map(|(changes, _)| changes));
+            let kept = thinned(&all, newest);
             self.obsolete.extend(
                 all.into_iter()
                     .filter(|changes| !kept.contains(changes))
@@ -69,12 +69,12 @@ impl SnapshotOffer {
     }
 }
 
-pub(super) struct Stored {
+pub(super) struct StoredSnapshot {
     pub(super) changes: u64,
     pub(super) row: Row,
 }
 
-impl Stored {
+impl StoredSnapshot {
     /// Decodes the snapshot. `None` unless it is intact, follows the current validation rules and is a prefix of the
     /// history up to `shown`.
     pub(super) fn open(&self, source: Source<'_>, shown: &Frontier) -> Result<Option<Snapshot>, StoreError> {
@@ -91,7 +91,10 @@ impl Source<'_> {
     }
 
     /// The snapshots of fewer than `changes` changes, newest first.
-    pub(super) fn snapshots_before(self, changes: u64) -> impl Iterator<Item = Result<Stored, StoreError>> {
+    pub(super) fn snapshots_before(
+        self,
+        changes: u64,
+    ) -> impl Iterator<Item = Result<StoredSnapshot, StoreError>> {
         let [start, mut end] = [0, changes].map(|changes| self.snapshot_key(changes));
         std::iter::from_fn(move || {
             let row =
@@ -99,7 +102,7 @@ impl Source<'_> {
             Some(row.transpose()?.map(|row| {
                 end.clone_from(&row.0);
                 let changes = row.0.get(start.len() - size_of::<u64>()..).and_then(<[u8]>::first_chunk);
-                Stored { changes: changes.copied().map_or(0, u64::from_be_bytes), row }
+                StoredSnapshot { changes: changes.copied().map_or(0, u64::from_be_bytes), row }
             }))
         })
     }
@@ -132,15 +135,15 @@ impl Source<'_> {
 }
 
 /// Selects the snapshots to keep, so that going back any number of changes replays about twice as many. Snapshots are
-/// identified by their number of changes: `stored` lists the older ones, ascending, and `now` is the one being added.
+/// identified by their number of changes: `stored` lists the older ones, ascending, and `newest` is the one being added.
 ///
 /// A snapshot is dropped if the gap that it leaves is no longer than the age of the next one kept, so gaps grow with
 /// age. For example, of 1 to 7, adding 8 keeps 4, 6 and 7.
-fn thinned(stored: &[u64], now: u64) -> Vec<u64> {
-    let (mut kept, mut newer) = (Vec::new(), now);
+fn thinned(stored: &[u64], newest: u64) -> Vec<u64> {
+    let (mut kept, mut newer) = (Vec::new(), newest);
     for (rank, changes) in stored.iter().enumerate().rev() {
         let older = rank.checked_sub(1).map_or(0, |older| stored[older]);
-        if newer.saturating_sub(older) > now.saturating_sub(newer) {
+        if newer.saturating_sub(older) > newest.saturating_sub(newer) {
             kept.insert(0, *changes);
             newer = *changes;
         }
@@ -155,11 +158,14 @@ mod tests {
     #[test]
     fn few_snapshots_are_kept_and_one_is_never_far() {
         let mut stored = Vec::new();
-        for now in 1..=2_000 {
-            stored = thinned(&stored, now);
-            stored.push(now);
+        for newest in 1..=2_000 {
+            stored = thinned(&stored, newest);
+            stored.push(newest);
             assert!(stored.len() <= 24, "{stored:?}");
-            assert!(stored.windows(2).all(|pair| now - pair[0] <= 2 * (now - pair[1]) + 1), "{stored:?}");
+            assert!(
+                stored.windows(2).all(|pair| newest - pair[0] <= 2 * (newest - pair[1]) + 1),
+                "{stored:?}"
+            );
         }
     }
 }

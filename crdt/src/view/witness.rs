@@ -43,7 +43,7 @@ pub struct Witness<'a> {
 }
 
 /// The most recently read delta.
-struct Open {
+struct CurrentDelta {
     actor: Actor,
     first_seq: u64,
     delta: DeltaRecord,
@@ -134,29 +134,29 @@ impl<'a> Witness<'a> {
         // Newest first for each actor, so that most changes are referenced by one that is already verified.
         wanted.sort_unstable_by_key(|change| (change.actor, std::cmp::Reverse(change.seq)));
         wanted.dedup();
-        let mut open: Option<Open> = None;
-        let mut later: Option<(Actor, u64, Vec<ChangeHash>)> = None;
+        let mut open: Option<CurrentDelta> = None;
+        let mut successor: Option<(Actor, u64, Vec<ChangeHash>)> = None;
         for change in wanted {
-            let named = later.take().is_some_and(|(actor, seq, dependencies)| {
+            let named = successor.take().is_some_and(|(actor, seq, dependencies)| {
                 actor == change.actor && seq == change.seq + 1 && dependencies.contains(&change.hash)
             });
             let proof = if named { Proof::NamedByNext } else { Proof::Wanted };
-            let signed = self.one(document, change, &mut open, proof)?;
-            later = Some((change.actor, change.seq, signed.chunk.dependencies.clone()));
+            let signed = self.verify_change(document, change, &mut open, proof)?;
+            successor = Some((change.actor, change.seq, signed.chunk.dependencies.clone()));
             take(signed);
         }
         Ok(())
     }
 
-    fn one(
+    fn verify_change(
         &mut self,
         document: &DocumentName,
         change: PastChange,
-        open: &mut Option<Open>,
+        open: &mut Option<CurrentDelta>,
         proof: Proof,
     ) -> Result<SignedChange, StoreError> {
         let corrupt = |what: &str| StoreError::Corrupt(format!("document {document:?}: {what}"));
-        let covers = |open: &Open| {
+        let covers = |open: &CurrentDelta| {
             let last = open.delta.last_admitted(open.first_seq);
             open.actor == change.actor && (open.first_seq..=last).contains(&change.seq)
         };
@@ -165,7 +165,7 @@ impl<'a> Witness<'a> {
             None => {
                 let found = stored_delta(self.store, self.index, document, change.actor, change.seq)?;
                 let (first_seq, delta) = found.ok_or_else(|| corrupt("the delta of a change is missing"))?;
-                Open { actor: change.actor, first_seq, delta, verified: false }
+                CurrentDelta { actor: change.actor, first_seq, delta, verified: false }
             }
         };
         let (space, author) = (self.space, self.author(change.actor)?);

@@ -47,7 +47,7 @@ pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Idle timeout of a streamed response, as a multiple of the request timeout. A working node sends data at least once a
 /// minute: a batch line waits half that long for its turn, and an idle batch ends.
-const SILENCE_TIMES: u32 = 4;
+const IDLE_TIMEOUT_FACTOR: u32 = 4;
 
 /// Timeout of a verification or compaction, which reads the whole store.
 const VERIFY_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -86,8 +86,8 @@ impl Client {
     }
 
     /// Idle timeout of a streamed response.
-    const fn silence_max(&self) -> Duration {
-        self.request_time_max.saturating_mul(SILENCE_TIMES)
+    const fn idle_timeout(&self) -> Duration {
+        self.request_time_max.saturating_mul(IDLE_TIMEOUT_FACTOR)
     }
 
     /// Connects to the first of `addresses` that accepts a connection.
@@ -304,7 +304,7 @@ impl Client {
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<Result<(), E>, ClientError> {
         let (response, _connection) = self.accepted(self.request(Method::GET, route::BACKUP)?).await?;
-        let (mut body, limit) = (response.into_body(), self.silence_max());
+        let (mut body, limit) = (response.into_body(), self.idle_timeout());
         while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| self.timed_out(limit))? {
             let frame = frame.map_err(|error| self.connections.lost(error))?;
             if let Some(bytes) = frame.data_ref()
@@ -396,8 +396,8 @@ impl Client {
             address: self.address().clone(),
             body: response.into_body(),
             read: Vec::new(),
-            given: 0,
-            silence_max: self.silence_max(),
+            consumed: 0,
+            idle_timeout: self.idle_timeout(),
             read_by,
             _connection: connection,
         };

@@ -93,7 +93,7 @@ impl ConfigFile {
         for key in table.get_ref().keys() {
             let (line, name) = (line_of(text.as_bytes(), key.span().start), key.get_ref());
             let known = keys().find(|known| *known == name.as_ref());
-            lines.insert(known.ok_or_else(|| wrong(line, &unknown(name)))?, line);
+            lines.insert(known.ok_or_else(|| wrong(line, &unknown_key_message(name)))?, line);
         }
         let mut extras = BTreeMap::new();
         for key in Extras::KEYS {
@@ -112,8 +112,8 @@ impl ConfigFile {
 }
 
 /// The error message for an unknown key, with a suggestion if a known key is close.
-fn unknown(name: &str) -> String {
-    let nearest = keys().map(|key| (edits(name, key), key)).min();
+fn unknown_key_message(name: &str) -> String {
+    let nearest = keys().map(|key| (edit_distance(name, key), key)).min();
     match nearest {
         Some((distance, key)) if distance <= TYPO_EDITS_MAX && distance < name.chars().count() => {
             format!("unknown key `{name}`; did you mean `{key}`?")
@@ -123,7 +123,7 @@ fn unknown(name: &str) -> String {
 }
 
 /// Edit distance between two words (Levenshtein 1965), computed with a single row of the table.
-fn edits(from: &str, to: &str) -> usize {
+fn edit_distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for (above, left) in from.chars().enumerate() {
@@ -151,15 +151,15 @@ mod tests {
         for (from, to, count) in
             [("name", "name", 0), ("nmae", "name", 2), ("", "abc", 3), ("kitten", "sitting", 3)]
         {
-            assert_eq!((edits(from, to), edits(to, from)), (count, count), "{from} {to}");
+            assert_eq!((edit_distance(from, to), edit_distance(to, from)), (count, count), "{from} {to}");
         }
     }
 
     #[test]
     fn only_a_typo_gets_a_suggestion() {
-        assert_eq!(unknown("log_levle"), "unknown key `log_levle`; did you mean `log_level`?");
-        assert_eq!(unknown("lisen"), "unknown key `lisen`; did you mean `listen`?");
-        assert!(unknown("replication_factor").contains("the keys are data_dir, name"));
+        assert_eq!(unknown_key_message("log_levle"), "unknown key `log_levle`; did you mean `log_level`?");
+        assert_eq!(unknown_key_message("lisen"), "unknown key `lisen`; did you mean `listen`?");
+        assert!(unknown_key_message("replication_factor").contains("the keys are data_dir, name"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
 use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Verdict};
 
 use super::report::report;
-use super::screening::Raw;
+use super::screening::Unvalidated;
 use super::{Inbox, Screening};
 use crate::handle::NodeHandle;
 use crate::metrics::{Metrics, Traffic};
@@ -22,7 +22,7 @@ use crate::runtime::BUILDING_STACK_BYTES;
 
 /// Mappings between the core's and the network's identifiers, and other state used in both directions.
 #[derive(Default)]
-struct Names {
+struct SharedState {
     /// The network's token for each gossip message that awaits a verdict, by the core's token.
     messages: BTreeMap<u64, network::MessageToken>,
     next_message: u64,
@@ -31,10 +31,10 @@ struct Names {
     listening: Vec<String>,
     relayed: Vec<String>,
     /// The time of the last document change in each space.
-    changed: BTreeMap<SpaceId, Instant>,
+    last_change_at: BTreeMap<SpaceId, Instant>,
 }
 
-impl Names {
+impl SharedState {
     /// Removes the pending dial that a result belongs to, and returns its target. The addresses alone do not identify
     /// the dial, because members behind NAT often have the same private address. A dial to a specific peer must also
     /// match `peer`.
@@ -48,10 +48,10 @@ impl Names {
 
 /// State shared by `Outlet` and `Intake`.
 #[derive(Clone, Default)]
-pub(crate) struct Shared(Arc<Mutex<Names>>);
+pub(crate) struct Shared(Arc<Mutex<SharedState>>);
 
 impl Shared {
-    fn names(&self) -> MutexGuard<'_, Names> {
+    fn state(&self) -> MutexGuard<'_, SharedState> {
         // Every update is a single insert or removal, so the state is consistent even if the lock is poisoned.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -100,7 +100,7 @@ impl Outlet {
         }
         if !changes.is_empty() {
             let now = Instant::now();
-            self.shared.names().changed.extend(changes.iter().map(|change| (change.space, now)));
+            self.shared.state().last_change_at.extend(changes.iter().map(|change| (change.space, now)));
         }
         self.inbox.reply(replies);
         if must_reread {
@@ -130,7 +130,7 @@ impl Outlet {
                 self.metrics().exchange_bytes(Traffic::Out, body.len() as u64);
                 if let Err(error) = self.network.send(Command::Request { peer, id, body }) {
                     let answer = Err(error.to_string());
-                    self.inbox.put(Input::Answered { peer, id, answer });
+                    self.inbox.push_unchecked(Input::Answered { peer, id, answer });
                 }
             }
             Effect::Answer { peer, id, body } => {
@@ -163,7 +163,7 @@ impl Outlet {
     }
 
     fn send_verdict(&self, token: MessageToken, verdict: Verdict) {
-        let Some(message) = self.shared.names().messages.remove(&token.0) else { return };
+        let Some(message) = self.shared.state().messages.remove(&token.0) else { return };
         let verdict = match verdict {
             Verdict::Accept => network::Verdict::Accept,
             Verdict::Ignore => network::Verdict::Ignore,
@@ -175,7 +175,7 @@ impl Outlet {
     /// Loads a document for the replica on a new thread, or inline if spawning fails.
     pub(super) fn load(&self, load: Load) {
         let (reader, inbox) = (self.handle.reader().clone(), self.inbox.clone());
-        let run = move || inbox.put(load.run(reader.store()));
+        let run = move || inbox.push_unchecked(load.run(reader.store()));
         if thread::Builder::new()
             .name("load".into())
             .stack_size(BUILDING_STACK_BYTES)
@@ -196,19 +196,19 @@ impl Outlet {
             let built =
                 catch_unwind(AssertUnwindSafe(|| reader.recent(space, &name, |_, _| (), |()| true).ok()));
             let poison = built.ok().flatten().map(|((), poison)| poison).unwrap_or_default();
-            inbox.put(Input::Built { space, document: name, poison });
+            inbox.push_unchecked(Input::Built { space, document: name, poison });
         });
         if building.is_err() {
-            self.inbox.put(Input::Built { space, document, poison: Vec::new() });
+            self.inbox.push_unchecked(Input::Built { space, document, poison: Vec::new() });
         }
     }
 
     fn dial(&self, target: DialTarget, peer: Option<AuthorKey>, addresses: &[Address]) {
         let addresses: Vec<String> = addresses.iter().map(|address| address.as_str().to_owned()).collect();
-        self.shared.names().dials.insert(target.clone(), addresses.clone());
+        self.shared.state().dials.insert(target.clone(), addresses.clone());
         if self.network.send(Command::Dial { peer, addresses }).is_err() {
-            self.shared.names().dials.remove(&target);
-            self.inbox.put(Input::DialFailed { target });
+            self.shared.state().dials.remove(&target);
+            self.inbox.push_unchecked(Input::DialFailed { target });
         }
     }
 }
@@ -230,7 +230,7 @@ pub(crate) struct Intake {
     /// Addresses to announce instead of the listen addresses, if not empty.
     pub(crate) advertise: Vec<String>,
     pub(crate) own: AuthorKey,
-    pub(crate) connected: usize,
+    pub(crate) peer_count: usize,
 }
 
 impl Intake {
@@ -238,12 +238,12 @@ impl Intake {
     pub(crate) fn take(&mut self, event: Event) -> Result<(), Box<Event>> {
         match &event {
             Event::Gossip { .. } | Event::Request { .. } | Event::Response { result: Ok(_), .. } => {
-                self.check(event)
+                self.queue_for_validation(event)
             }
             _ if !self.inbox.has_capacity() => Err(Box::new(event)),
             _ => {
                 if let Some(input) = self.input(&event) {
-                    self.inbox.put(input);
+                    self.inbox.push_unchecked(input);
                 }
                 Ok(())
             }
@@ -251,23 +251,23 @@ impl Intake {
     }
 
     /// Queues an event for decryption and validation.
-    fn check(&self, event: Event) -> Result<(), Box<Event>> {
+    fn queue_for_validation(&self, event: Event) -> Result<(), Box<Event>> {
         let mut number = 0;
         match &event {
             Event::Gossip { message, .. } => {
                 self.metrics.gossip_message(Traffic::In);
-                let mut names = self.shared.names();
-                names.next_message += 1;
-                number = names.next_message;
-                names.messages.insert(number, message.clone());
+                let mut state = self.shared.state();
+                state.next_message += 1;
+                number = state.next_message;
+                state.messages.insert(number, message.clone());
             }
             Event::Request { body, .. } | Event::Response { result: Ok(body), .. } => {
                 self.metrics.exchange_bytes(Traffic::In, body.len() as u64);
             }
             _ => {}
         }
-        self.screening.queue(Raw { event, token: MessageToken(number) }).map_err(|raw| {
-            self.shared.names().messages.remove(&number);
+        self.screening.queue(Unvalidated { event, token: MessageToken(number) }).map_err(|raw| {
+            self.shared.state().messages.remove(&number);
             Box::new(raw.event)
         })
     }
@@ -276,15 +276,15 @@ impl Intake {
     fn input(&mut self, event: &Event) -> Option<Input> {
         match event {
             Event::PeerUp { peer, address, inbound } => {
-                self.connected += 1;
-                self.metrics.peers_connected(self.connected);
+                self.peer_count += 1;
+                self.metrics.peers_connected(self.peer_count);
                 tracing::info!(event = "peer_up", %peer, address, inbound, "connected");
                 let address = Address::new(address.clone()).ok()?;
                 Some(Input::PeerUp { peer: *peer, address, inbound: *inbound })
             }
             Event::PeerDown { peer } => {
-                self.connected = self.connected.saturating_sub(1);
-                self.metrics.peers_connected(self.connected);
+                self.peer_count = self.peer_count.saturating_sub(1);
+                self.metrics.peers_connected(self.peer_count);
                 tracing::info!(event = "peer_down", %peer, "disconnected");
                 Some(Input::PeerDown { peer: *peer })
             }
@@ -292,7 +292,7 @@ impl Intake {
                 Some(Input::Answered { peer: *peer, id: *id, answer: Err(failure.to_string()) })
             }
             Event::Dialed { peer, addresses } => {
-                let target = self.shared.names().take_dial(Some(*peer), addresses)?;
+                let target = self.shared.state().take_dial(Some(*peer), addresses)?;
                 Some(Input::Dialled { target, peer: *peer })
             }
             Event::DialFailed { peer, addresses, reason } => self.dial_failed(*peer, addresses, reason),
@@ -311,21 +311,21 @@ impl Intake {
                     address,
                     "this node is behind NAT and reachable through a relay"
                 );
-                self.shared.names().relayed.push(address.clone());
+                self.shared.state().relayed.push(address.clone());
                 Some(self.announced())
             }
             Event::ListenEnded { address } if is_relayed(address) => {
-                self.shared.names().relayed.retain(|held| held != address);
+                self.shared.state().relayed.retain(|held| held != address);
                 Some(self.announced())
             }
             Event::Listening { address } => {
                 tracing::info!(event = "listening", address, "listening");
-                self.shared.names().listening.push(address.clone());
+                self.shared.state().listening.push(address.clone());
                 Some(self.announced())
             }
             Event::ListenEnded { address } => {
                 tracing::warn!(event = "listen_ended", address, "no longer listening");
-                self.shared.names().listening.retain(|held| held != address);
+                self.shared.state().listening.retain(|held| held != address);
                 Some(self.announced())
             }
             Event::ListenFailed { address, reason } => {
@@ -372,12 +372,12 @@ impl Intake {
         addresses: &[String],
         reason: &DialFailure,
     ) -> Option<Input> {
-        let target = self.shared.names().take_dial(peer, addresses)?;
+        let target = self.shared.state().take_dial(peer, addresses)?;
         tracing::debug!(event = "dial_failed", ?addresses, %reason, "dial failed");
         if let DialFailure::WrongPeer { found: Some(peer) } = *reason {
             // The host was replaced or rotated its key, and may be unable to dial this node.
             let (addresses, source) = (core_addresses(addresses), AddressSource::Dialled);
-            self.inbox.put(Input::Discovered { peer, addresses, source });
+            self.inbox.push_unchecked(Input::Discovered { peer, addresses, source });
         }
         let found = match (reason, &target) {
             (DialFailure::AlreadyConnected, _) => peer,
@@ -394,7 +394,7 @@ impl Intake {
     fn announced(&self) -> Input {
         let listening = self.shared.listening();
         let announced = if self.advertise.is_empty() { reachable(listening) } else { self.advertise.clone() };
-        let announced = [self.shared.names().relayed.clone(), announced].concat();
+        let announced = [self.shared.state().relayed.clone(), announced].concat();
         Input::Listening { addresses: core_addresses(&announced) }
     }
 }
@@ -402,12 +402,12 @@ impl Intake {
 impl Shared {
     /// The time since a document of the space last changed; unlimited if none has since the start.
     pub(crate) fn unchanged_for(&self, space: SpaceId) -> Duration {
-        self.names().changed.get(&space).map_or(Duration::MAX, Instant::elapsed)
+        self.state().last_change_at.get(&space).map_or(Duration::MAX, Instant::elapsed)
     }
 
     /// The listen addresses, with loopback addresses last.
     pub(crate) fn listening(&self) -> Vec<String> {
-        let mut listening = self.names().listening.clone();
+        let mut listening = self.state().listening.clone();
         listening.sort_by_key(|address| is_loopback(address));
         listening
     }
@@ -453,7 +453,7 @@ mod tests {
             metrics: metrics.clone(),
             advertise: Vec::new(),
             own,
-            connected: 0,
+            peer_count: 0,
         }
     }
 
@@ -470,7 +470,7 @@ mod tests {
         ];
         for (target, reason, peer, expected) in rows {
             let addresses = vec!["fleet:1".to_owned()];
-            intake.shared.names().dials.insert(target, addresses.clone());
+            intake.shared.state().dials.insert(target, addresses.clone());
             let found = match intake.input(&Event::DialFailed { peer, addresses, reason }) {
                 Some(Input::Dialled { peer, .. }) => Some(peer),
                 Some(Input::DialFailed { .. }) => None,
@@ -482,11 +482,11 @@ mod tests {
 
     #[test]
     fn dials_to_members_with_the_same_private_address_are_distinguished() {
-        let (mut names, addresses) = (Names::default(), vec!["192.168.1.10".to_owned()]);
+        let (mut state, addresses) = (SharedState::default(), vec!["192.168.1.10".to_owned()]);
         let peers = [2, 1].map(|n| AuthorKey([n; 32]));
-        names.dials.extend(peers.map(|peer| (DialTarget::Peer(peer), addresses.clone())));
+        state.dials.extend(peers.map(|peer| (DialTarget::Peer(peer), addresses.clone())));
         for peer in peers {
-            assert_eq!(names.take_dial(Some(peer), &addresses), Some(DialTarget::Peer(peer)));
+            assert_eq!(state.take_dial(Some(peer), &addresses), Some(DialTarget::Peer(peer)));
         }
     }
 

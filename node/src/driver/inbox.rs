@@ -24,8 +24,8 @@ type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
 #[derive(Default)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
-    filled: Condvar,
-    drained: Condvar,
+    not_empty: Condvar,
+    not_full: Condvar,
 }
 
 #[derive(Default)]
@@ -35,8 +35,8 @@ struct State {
     precedence: Precedence,
     replies: BTreeMap<RequestTicket, ReplySender>,
     /// Unanswered writes that were not part of a flood. Each gives its space priority if it succeeds.
-    single_writes: BTreeMap<RequestTicket, SpaceId>,
-    tickets: u64,
+    occasional_writes: BTreeMap<RequestTicket, SpaceId>,
+    last_ticket: u64,
     /// Number of producers blocked on a full queue.
     blocked_producers: usize,
     /// Set while the replica waits for input. Avoids a system call to wake a running thread.
@@ -50,8 +50,8 @@ impl State {
     }
 
     fn register(&mut self, reply: ReplySender) -> RequestTicket {
-        self.tickets += 1;
-        let ticket = RequestTicket(self.tickets);
+        self.last_ticket += 1;
+        let ticket = RequestTicket(self.last_ticket);
         self.replies.insert(ticket, reply);
         ticket
     }
@@ -67,12 +67,12 @@ impl State {
         let (space, writes) = (request.space(), matches!(request, LocalRequest::Write(_)));
         self.local.push(space, Input::Local { ticket, request }, bytes, now);
         match space {
-            Some(space) if self.local.floods(space) => {
-                self.single_writes.retain(|_, other| *other != space);
-                self.precedence.flooded(space);
+            Some(space) if self.local.is_flooded(space) => {
+                self.occasional_writes.retain(|_, other| *other != space);
+                self.precedence.revoke_priority(space);
             }
             Some(space) if writes => {
-                self.single_writes.insert(ticket, space);
+                self.occasional_writes.insert(ticket, space);
             }
             _ => {}
         }
@@ -82,26 +82,26 @@ impl State {
     /// Records a request's outcome. Only a successful write gives its space priority, so that a client whose writes are
     /// refused cannot throttle other spaces.
     fn answered(&mut self, ticket: RequestTicket, reply: &Result<Reply, Refusal>, now: Instant) {
-        let Some(space) = self.single_writes.remove(&ticket) else { return };
+        let Some(space) = self.occasional_writes.remove(&ticket) else { return };
         if reply.is_err() {
             self.local.deactivate(space);
-        } else if !self.closed && !self.local.floods(space) {
-            self.precedence.wrote(space, now);
+        } else if !self.closed && !self.local.is_flooded(space) {
+            self.precedence.record_write(space, now);
         }
     }
 
-    /// Takes up to `most` inputs that throttling allows at `now`, alternating between local and remote.
-    fn due(&mut self, most: usize, now: Instant) -> Vec<Event> {
+    /// Takes up to `inputs_max` inputs that throttling allows at `now`, alternating between local and remote.
+    fn take_due(&mut self, inputs_max: usize, now: Instant) -> Vec<Event> {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
-        let (mut inputs, mut taken) = (Vec::new(), 0);
+        let (mut inputs, mut taken_bytes) = (Vec::new(), 0);
         let mut local_round = local.round(now, Throttle::Pauses);
         let mut remote_round = remote.round(now, Throttle::ShortSteps);
-        while inputs.len() < most && taken < STEP_BYTES_MAX {
+        while inputs.len() < inputs_max && taken_bytes < STEP_BYTES_MAX {
             let next = [local.pop(&mut local_round, precedence), remote.pop(&mut remote_round, precedence)];
             let before = inputs.len();
             for (input, bytes) in next.into_iter().flatten() {
-                taken += bytes;
+                taken_bytes += bytes;
                 inputs.push(input);
             }
             if inputs.len() == before {
@@ -119,7 +119,11 @@ impl Inbox {
     }
 
     /// Queues a local request.
-    pub(crate) fn ask(&self, request: LocalRequest, reply: ReplySender) -> Result<RequestTicket, AskError> {
+    pub(crate) fn push_request(
+        &self,
+        request: LocalRequest,
+        reply: ReplySender,
+    ) -> Result<RequestTicket, AskError> {
         let mut state = self.state();
         if state.closed {
             return Err(AskError::Stopped);
@@ -170,7 +174,7 @@ impl Inbox {
         let space = input.space();
         while !state.closed && !state.remote.has_capacity(space, bytes) {
             state.blocked_producers += 1;
-            state = self.drained.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.not_full.wait(state).unwrap_or_else(PoisonError::into_inner);
             state.blocked_producers -= 1;
         }
         if !state.closed {
@@ -184,7 +188,7 @@ impl Inbox {
         let replica_waiting = std::mem::take(&mut state.replica_waiting);
         drop(state);
         if replica_waiting {
-            self.filled.notify_one();
+            self.not_empty.notify_one();
         }
     }
 
@@ -195,7 +199,7 @@ impl Inbox {
 
     /// Queues a small input without a capacity check. Use it for network events after [`Inbox::has_capacity`], and for
     /// results of effects, which produce at most one input each.
-    pub(crate) fn put(&self, input: impl Into<Event>) {
+    pub(crate) fn push_unchecked(&self, input: impl Into<Event>) {
         let input = input.into();
         let space = input.space();
         let mut state = self.state();
@@ -203,26 +207,26 @@ impl Inbox {
         self.wake(state);
     }
 
-    /// Blocks until an input is due, `wait` elapses or the inbox closes. Returns up to `most` inputs, alternating
+    /// Blocks until an input is due, `wait` elapses or the inbox closes. Returns up to `inputs_max` inputs, alternating
     /// between local and remote, and true if the inbox is closed.
-    pub(crate) fn take(&self, most: usize, wait: Duration) -> (Vec<Event>, bool) {
+    pub(crate) fn take(&self, inputs_max: usize, wait: Duration) -> (Vec<Event>, bool) {
         let until = Instant::now() + wait;
         let mut state = self.state();
         let inputs = loop {
             let now = Instant::now();
-            let inputs = state.due(most, now);
+            let inputs = state.take_due(inputs_max, now);
             if !inputs.is_empty() || state.closed || now >= until {
                 break inputs;
             }
             let left = state.precedence.pause_ends().map_or(until, |end| end.min(until)) - now;
             state.replica_waiting = true;
-            state = self.filled.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            state = self.not_empty.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
             state.replica_waiting = false;
         };
         let (blocked_producers, closed) = (state.blocked_producers, state.closed);
         drop(state);
         if blocked_producers > 0 {
-            self.drained.notify_all();
+            self.not_full.notify_all();
         }
         (inputs, closed)
     }
@@ -249,7 +253,7 @@ impl Inbox {
     pub(crate) fn fail_waiting(&self) {
         let mut state = self.state();
         state.replies.clear();
-        state.single_writes.clear();
+        state.occasional_writes.clear();
     }
 
     /// Stops accepting inputs.
@@ -258,8 +262,8 @@ impl Inbox {
         // No more clients can arrive, so the remaining inputs need no throttling.
         (state.closed, state.precedence) = (true, Precedence::default());
         drop(state);
-        self.filled.notify_all();
-        self.drained.notify_all();
+        self.not_empty.notify_all();
+        self.not_full.notify_all();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -285,8 +289,8 @@ mod tests {
     use starling_crdt::replica::{Condition, MessageToken, Write};
 
     use super::*;
-    use crate::driver::lanes::SHARE;
-    use crate::driver::precedence::{ACTIVE, PAUSE_MAX};
+    use crate::driver::lanes::LANE_SHARE;
+    use crate::driver::precedence::{ACTIVE_PERIOD, PAUSE_MAX};
 
     const FLOODED: SpaceId = SpaceId([1; 32]);
     const OTHER: SpaceId = SpaceId([2; 32]);
@@ -312,7 +316,7 @@ mod tests {
 
     /// Takes one step's inputs and counts them by space.
     fn step(state: &mut State, now: Instant) -> [usize; 2] {
-        let inputs = state.due(usize::MAX, now);
+        let inputs = state.take_due(usize::MAX, now);
         [FLOODED, OTHER].map(|space| inputs.iter().filter(|input| input.space() == Some(space)).count())
     }
 
@@ -321,15 +325,19 @@ mod tests {
         let (mut state, now) = (State::default(), Instant::now());
         (0..FLOOD).for_each(|_| write(&mut state, FLOODED, now));
         write(&mut state, OTHER, now);
-        assert_eq!(step(&mut state, now), [SHARE, 1]);
+        assert_eq!(step(&mut state, now), [LANE_SHARE, 1]);
         assert_eq!(step(&mut state, now + STEP), [0, 0]);
         write(&mut state, OTHER, now + 2 * STEP);
         assert_eq!(step(&mut state, now + 2 * STEP), [0, 1], "the client does not wait for the rest");
-        assert_eq!(step(&mut state, now + 4 * STEP), [SHARE, 0], "nor makes it longer");
-        let hung = now + ACTIVE / 2;
+        assert_eq!(step(&mut state, now + 4 * STEP), [LANE_SHARE, 0], "nor makes it longer");
+        let hung = now + ACTIVE_PERIOD / 2;
         assert_eq!(step(&mut state, hung), [0, 0]);
-        assert_eq!(step(&mut state, hung + PAUSE_MAX), [SHARE, 0]);
-        assert_eq!(step(&mut state, now + 2 * ACTIVE), [FLOOD - 3 * SHARE, 0], "alone it takes all");
+        assert_eq!(step(&mut state, hung + PAUSE_MAX), [LANE_SHARE, 0]);
+        assert_eq!(
+            step(&mut state, now + 2 * ACTIVE_PERIOD),
+            [FLOOD - 3 * LANE_SHARE, 0],
+            "alone it takes all"
+        );
     }
 
     #[test]
@@ -337,7 +345,10 @@ mod tests {
         let (mut state, now) = (State::default(), Instant::now());
         (0..FLOOD).for_each(|_| gossip(&mut state, FLOODED, now));
         write(&mut state, OTHER, now);
-        assert_eq!([0, 1].map(|steps| step(&mut state, now + steps * STEP)), [[SHARE, 1], [SHARE, 0]]);
+        assert_eq!(
+            [0, 1].map(|steps| step(&mut state, now + steps * STEP)),
+            [[LANE_SHARE, 1], [LANE_SHARE, 0]]
+        );
     }
 
     #[test]
@@ -347,7 +358,7 @@ mod tests {
         write(&mut inbox.state(), OTHER, now);
         step(&mut inbox.state(), now);
         inbox.close();
-        assert_eq!(step(&mut inbox.state(), now + STEP), [SHARE, 0]);
+        assert_eq!(step(&mut inbox.state(), now + STEP), [LANE_SHARE, 0]);
     }
 
     #[test]
@@ -359,7 +370,7 @@ mod tests {
         for space in [FLOODED, OTHER] {
             (0..FLOOD).for_each(|_| write(&mut state, space, now));
         }
-        assert_eq!([1, 2].map(|steps| step(&mut state, now + steps * STEP)), [[SHARE; 2]; 2]);
+        assert_eq!([1, 2].map(|steps| step(&mut state, now + steps * STEP)), [[LANE_SHARE; 2]; 2]);
     }
 
     #[test]
@@ -368,7 +379,7 @@ mod tests {
         let mut waiting = Vec::new();
         let refused = loop {
             let (reply, replied) = oneshot::channel();
-            match inbox.ask(LocalRequest::Status, reply) {
+            match inbox.push_request(LocalRequest::Status, reply) {
                 Ok(_) => waiting.push(replied),
                 Err(refused) => break refused,
             }
@@ -377,15 +388,15 @@ mod tests {
         let depth = inbox.depth();
         let (inputs, closed) = inbox.take(10, Duration::ZERO);
         assert_eq!((inputs.len(), closed, inbox.depth()), (10, false, depth - 10));
-        assert!(inbox.ask(LocalRequest::Status, oneshot::channel().0).is_ok());
+        assert!(inbox.push_request(LocalRequest::Status, oneshot::channel().0).is_ok());
     }
 
     #[test]
     fn both_sides_are_taken_in_turns() {
         let inbox = Inbox::default();
         for _ in 0..10 {
-            inbox.ask(LocalRequest::Status, oneshot::channel().0).unwrap();
-            inbox.put(Input::Listening { addresses: Vec::new() });
+            inbox.push_request(LocalRequest::Status, oneshot::channel().0).unwrap();
+            inbox.push_unchecked(Input::Listening { addresses: Vec::new() });
         }
         let (inputs, _) = inbox.take(10, Duration::ZERO);
         let local = inputs.iter().filter(|input| matches!(input, Event::Input(Input::Local { .. }))).count();
@@ -396,11 +407,11 @@ mod tests {
     fn cancellation_is_queued_after_the_request_and_only_if_unanswered() {
         let inbox = Inbox::default();
         let space = Some(SpaceId([1; 32]));
-        let ask = || {
+        let push_request = || {
             let request = LocalRequest::Members { space: SpaceId([1; 32]) };
-            inbox.ask(request, oneshot::channel().0).unwrap()
+            inbox.push_request(request, oneshot::channel().0).unwrap()
         };
-        let (given_up, answered) = (ask(), ask());
+        let (given_up, answered) = (push_request(), push_request());
         inbox.give_up(given_up, space);
         inbox.reply(vec![(answered, Ok(Reply::Done))]);
         inbox.give_up(answered, space);
@@ -417,9 +428,9 @@ mod tests {
     fn closing_the_inbox_wakes_waiters_and_rejects_requests() {
         let inbox = Inbox::default();
         let (reply, mut replied) = oneshot::channel();
-        inbox.ask(LocalRequest::Status, reply).unwrap();
+        inbox.push_request(LocalRequest::Status, reply).unwrap();
         inbox.close();
-        assert_eq!(inbox.ask(LocalRequest::Status, oneshot::channel().0), Err(AskError::Stopped));
+        assert_eq!(inbox.push_request(LocalRequest::Status, oneshot::channel().0), Err(AskError::Stopped));
         assert!(inbox.take(10, Duration::from_secs(60)).1);
         inbox.fail_waiting();
         assert!(replied.try_recv().is_err());
@@ -430,8 +441,8 @@ mod tests {
         let (mut state, now) = (State::default(), Instant::now());
         (0..FLOOD).for_each(|_| write(&mut state, FLOODED, now));
         let ticket = submit(&mut state, OTHER, now);
-        assert_eq!(step(&mut state, now), [SHARE, 1]);
+        assert_eq!(step(&mut state, now), [LANE_SHARE, 1]);
         state.answered(ticket, &Err(Refusal::NotAllowed { action: "write" }), now);
-        assert_eq!(step(&mut state, now + STEP), [FLOOD - SHARE, 0]);
+        assert_eq!(step(&mut state, now + STEP), [FLOOD - LANE_SHARE, 0]);
     }
 }

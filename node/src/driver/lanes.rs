@@ -1,12 +1,12 @@
 //! A fair queue with one lane per space, served round-robin.
 //!
-//! - Each lane is FIFO. It is *flooded* from when it holds more than [`SHARE`] inputs until it is empty again.
+//! - Each lane is FIFO. It is *flooded* from when it holds more than [`LANE_SHARE`] inputs until it is empty again.
 //! - Inputs without a space (connection events, peers' responses, node-level requests) go first in each step, up to
-//!   [`COMMON_BYTES`].
-//! - While several spaces have queued or recent inputs, a step takes at most [`SHARE`] inputs from each, so that a
+//!   [`SPACELESS_BYTES_MAX`].
+//! - While several spaces have queued or recent inputs, a step takes at most [`LANE_SHARE`] inputs from each, so that a
 //!   flood in one space does not lengthen the steps of another.
 //! - The last eighth of the capacity is reserved for spaces with short queues.
-//! - A flood that [`Precedence`] throttles also gets at most [`SHARE`] inputs per step, and none during a pause.
+//! - A flood that [`Precedence`] throttles also gets at most [`LANE_SHARE`] inputs per step, and none during a pause.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -15,14 +15,14 @@ use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use starling_crdt::replica::Event;
 
-use super::precedence::{ACTIVE, Precedence, Throttle};
+use super::precedence::{ACTIVE_PERIOD, Precedence, Throttle};
 
 /// Maximum inputs per space in a step while other spaces are active. Such a step takes about as long as two or three
 /// single writes, and a flood still benefits from group commit.
-pub(super) const SHARE: usize = 16;
+pub(super) const LANE_SHARE: usize = 16;
 /// Maximum bytes of inputs without a space in one step, excluding the last input. This admits one large sync response.
 /// Each holds up to a thousand documents, and several queue up after a partition heals.
-const COMMON_BYTES: usize = 64 * 1024;
+const SPACELESS_BYTES_MAX: usize = 64 * 1024;
 /// Capacity reserved for spaces with short queues.
 const RESERVED_INPUTS: usize = INBOX_INPUTS_MAX / 8;
 const RESERVED_BYTES: usize = INBOX_BYTES_MAX / 8;
@@ -34,8 +34,8 @@ const SHORT_LANE_BYTES: usize = 1024 * 1024;
 struct Lane {
     waiting: VecDeque<(Event, usize)>,
     bytes: usize,
-    /// Set if more than `SHARE` inputs have been queued at once since the lane was last empty.
-    floods: bool,
+    /// Set if more than `LANE_SHARE` inputs have been queued at once since the lane was last empty.
+    is_flooded: bool,
 }
 
 /// The per-space queues.
@@ -46,7 +46,7 @@ pub(super) struct Lanes {
     inputs: usize,
     bytes: usize,
     /// The space served last.
-    served: Option<SpaceId>,
+    last_served: Option<SpaceId>,
     /// The time of each space's last input.
     active: BTreeMap<SpaceId, Instant>,
 }
@@ -64,10 +64,10 @@ impl Lanes {
     /// Returns true if an input of `bytes` fits.
     pub(super) fn has_capacity(&self, space: Option<SpaceId>, bytes: usize) -> bool {
         let fits = |inputs: usize, all: usize| self.inputs < inputs && self.bytes + bytes <= all;
-        let little = self.lanes.get(&space).is_none_or(|lane| {
+        let is_short_lane = self.lanes.get(&space).is_none_or(|lane| {
             lane.waiting.len() < SHORT_LANE_INPUTS && lane.bytes + bytes <= SHORT_LANE_BYTES
         });
-        if little {
+        if is_short_lane {
             fits(INBOX_INPUTS_MAX, INBOX_BYTES_MAX)
         } else {
             fits(INBOX_INPUTS_MAX - RESERVED_INPUTS, INBOX_BYTES_MAX - RESERVED_BYTES)
@@ -85,7 +85,7 @@ impl Lanes {
         let lane = self.lanes.entry(space).or_default();
         lane.waiting.push_back((input.into(), bytes));
         lane.bytes += bytes;
-        lane.floods |= lane.waiting.len() > SHARE;
+        lane.is_flooded |= lane.waiting.len() > LANE_SHARE;
         self.inputs += 1;
         self.bytes += bytes;
         if let Some(space) = space {
@@ -94,8 +94,8 @@ impl Lanes {
     }
 
     /// Returns true if the space's lane exceeded its share and has not drained since.
-    pub(super) fn floods(&self, space: SpaceId) -> bool {
-        self.lanes.get(&Some(space)).is_some_and(|lane| lane.floods)
+    pub(super) fn is_flooded(&self, space: SpaceId) -> bool {
+        self.lanes.get(&Some(space)).is_some_and(|lane| lane.is_flooded)
     }
 
     /// Stops counting a space as active, unless it has queued inputs. It then no longer limits other spaces' steps.
@@ -108,30 +108,31 @@ impl Lanes {
     /// Begins a step at `now`.
     pub(super) fn round(&mut self, now: Instant, throttle: Throttle) -> Round {
         self.active.retain(|space, last| {
-            now.saturating_duration_since(*last) < ACTIVE || self.lanes.contains_key(&Some(*space))
+            now.saturating_duration_since(*last) < ACTIVE_PERIOD || self.lanes.contains_key(&Some(*space))
         });
-        let share = if self.active.len() > 1 { SHARE } else { usize::MAX };
-        Round { now, throttle, share, taken: BTreeMap::new(), common: 0 }
+        let share = if self.active.len() > 1 { LANE_SHARE } else { usize::MAX };
+        Round { now, throttle, share, taken: BTreeMap::new(), spaceless: 0 }
     }
 
     /// Pops the next input and its size. Returns `None` if every lane is empty or has used its share.
     ///
     /// The lane without a space is tried first, then the lanes after the one served last, wrapping around.
     pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Event, usize)> {
-        let is_held_back = |space| self.floods(space) && precedence.holds_back(space);
+        let is_throttled = |space| self.is_flooded(space) && precedence.throttles(space);
         let may_pause = round.throttle == Throttle::Pauses;
-        let held_share = if may_pause && precedence.pause_ends().is_some() { 0 } else { SHARE };
-        let share = |space| if is_held_back(space) { held_share } else { round.share };
-        let open = |space: &Option<SpaceId>| match space {
+        let throttled_share = if may_pause && precedence.pause_ends().is_some() { 0 } else { LANE_SHARE };
+        let share = |space| if is_throttled(space) { throttled_share } else { round.share };
+        let has_share_left = |space: &Option<SpaceId>| match space {
             Some(space) => round.taken.get(space).copied().unwrap_or(0) < share(*space),
-            None => round.common < COMMON_BYTES,
+            None => round.spaceless < SPACELESS_BYTES_MAX,
         };
-        let common = self.lanes.get_key_value(&None).into_iter();
-        let after = self.lanes.range((std::ops::Bound::Excluded(self.served), std::ops::Bound::Unbounded));
-        let mut in_turn = common.chain(after).chain(self.lanes.iter()).map(|(space, _)| *space);
-        let space = in_turn.find(open)?;
-        if may_pause && space.is_some_and(is_held_back) {
-            precedence.serves_flood(round.now);
+        let spaceless = self.lanes.get_key_value(&None).into_iter();
+        let after =
+            self.lanes.range((std::ops::Bound::Excluded(self.last_served), std::ops::Bound::Unbounded));
+        let mut in_turn = spaceless.chain(after).chain(self.lanes.iter()).map(|(space, _)| *space);
+        let space = in_turn.find(has_share_left)?;
+        if may_pause && space.is_some_and(is_throttled) {
+            precedence.record_flood_step(round.now);
         }
         let lane = self.lanes.get_mut(&space)?;
         let (input, bytes) = lane.waiting.pop_front()?;
@@ -143,10 +144,10 @@ impl Lanes {
         self.bytes -= bytes;
         match space {
             Some(space) => {
-                self.served = Some(space);
+                self.last_served = Some(space);
                 *round.taken.entry(space).or_default() += 1;
             }
-            None => round.common += bytes,
+            None => round.spaceless += bytes,
         }
         Some((input, bytes))
     }
@@ -159,7 +160,7 @@ pub(super) struct Round {
     share: usize,
     taken: BTreeMap<SpaceId, usize>,
     /// Bytes taken of inputs without a space.
-    common: usize,
+    spaceless: usize,
 }
 
 #[cfg(test)]
@@ -201,12 +202,12 @@ mod tests {
         assert!(push(&mut lanes, QUIET, quiet, now), "its room is kept");
         let taken = step(&mut lanes, 1_024, now);
         assert!(taken.iter().position(|number| *number == quiet).is_some_and(|at| at < 2), "{taken:?}");
-        assert_eq!(taken.len(), SHARE + 1);
+        assert_eq!(taken.len(), LANE_SHARE + 1);
         let flooded: Vec<u64> = taken.into_iter().filter(|number| *number != quiet).collect();
-        assert_eq!(flooded, (0..SHARE as u64).collect::<Vec<_>>(), "in order");
+        assert_eq!(flooded, (0..LANE_SHARE as u64).collect::<Vec<_>>(), "in order");
         // The next step is short too, because the quiet space is still active.
-        assert_eq!(step(&mut lanes, 1_024, now + ACTIVE / 2).len(), SHARE);
-        assert_eq!(step(&mut lanes, 1_024, now + ACTIVE * 2).len(), 1_024, "alone it takes all");
+        assert_eq!(step(&mut lanes, 1_024, now + ACTIVE_PERIOD / 2).len(), LANE_SHARE);
+        assert_eq!(step(&mut lanes, 1_024, now + ACTIVE_PERIOD * 2).len(), 1_024, "alone it takes all");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use starling_crdt::id::SpaceId;
 
 /// Time for which a space counts as active after its last input.
-pub(super) const ACTIVE: Duration = Duration::from_secs(1);
+pub(super) const ACTIVE_PERIOD: Duration = Duration::from_secs(1);
 /// Ratio of a flood's pause to its step time. A larger value lowers the flood's throughput; a smaller one delays more
 /// writes.
 const PAUSE_PER_STEP: u32 = 3;
@@ -35,28 +35,28 @@ pub(super) enum Throttle {
 #[derive(Default)]
 pub(super) struct Precedence {
     /// Spaces with occasional writers, and the time of the last write.
-    quiet: BTreeMap<SpaceId, Instant>,
+    prioritised: BTreeMap<SpaceId, Instant>,
     /// Start of the current step, if it serves a flood that must pause afterwards.
-    flood_step: Option<Instant>,
+    flood_step_start: Option<Instant>,
     pause_ends: Option<Instant>,
 }
 
 impl Precedence {
     /// Records a write to a space that is not flooded.
-    pub(super) fn wrote(&mut self, space: SpaceId, now: Instant) {
-        self.quiet.insert(space, now);
+    pub(super) fn record_write(&mut self, space: SpaceId, now: Instant) {
+        self.prioritised.insert(space, now);
     }
 
     /// Revokes the priority of a space that clients are flooding.
-    pub(super) fn flooded(&mut self, space: SpaceId) {
-        self.quiet.remove(&space);
+    pub(super) fn revoke_priority(&mut self, space: SpaceId) {
+        self.prioritised.remove(&space);
     }
 
     /// Runs between two steps. Expires priorities, starts a pause if the last step served a flood that must pause, and
     /// ends a pause that has elapsed.
     pub(super) fn advance(&mut self, now: Instant) {
-        self.quiet.retain(|_, last| now.saturating_duration_since(*last) < ACTIVE);
-        if let Some(began) = self.flood_step.take() {
+        self.prioritised.retain(|_, last| now.saturating_duration_since(*last) < ACTIVE_PERIOD);
+        if let Some(began) = self.flood_step_start.take() {
             self.pause_ends =
                 Some(now + (now.saturating_duration_since(began) * PAUSE_PER_STEP).min(PAUSE_MAX));
         }
@@ -64,13 +64,13 @@ impl Precedence {
     }
 
     /// Returns true if another space has priority over a flood in `space`.
-    pub(super) fn holds_back(&self, space: SpaceId) -> bool {
-        self.quiet.keys().any(|quiet| *quiet != space)
+    pub(super) fn throttles(&self, space: SpaceId) -> bool {
+        self.prioritised.keys().any(|prioritised| *prioritised != space)
     }
 
     /// Records that the step starting at `now` serves a flood that must pause afterwards.
-    pub(super) fn serves_flood(&mut self, now: Instant) {
-        self.flood_step = Some(now);
+    pub(super) fn record_flood_step(&mut self, now: Instant) {
+        self.flood_step_start = Some(now);
     }
 
     /// The end of the current pause, if any.

@@ -30,14 +30,14 @@ const QUEUED_MAX: usize = INBOX_INPUTS_MAX / 8 * 5;
 const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// An event awaiting validation. `token` is meaningful only for gossip.
-pub(crate) struct Raw {
+pub(crate) struct Unvalidated {
     pub(crate) event: Event,
     pub(crate) token: MessageToken,
 }
 
-impl Raw {
+impl Unvalidated {
     /// The sender and payload size, or `None` if the event needs no validation.
-    fn origin(&self) -> Option<(AuthorKey, usize)> {
+    fn sender_and_size(&self) -> Option<(AuthorKey, usize)> {
         match &self.event {
             Event::Gossip { from: peer, payload: body, .. }
             | Event::Request { peer, body, .. }
@@ -49,8 +49,8 @@ impl Raw {
 
 /// The validation threads. They exit when this is dropped.
 pub(crate) struct Screening {
-    queues: Vec<SyncSender<Raw>>,
-    waiting: Arc<AtomicUsize>,
+    queues: Vec<SyncSender<Unvalidated>>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 impl Screening {
@@ -66,7 +66,7 @@ impl Screening {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self::start_threads(cores.min(THREADS_MAX), inbox, metrics, {
             let screener = screener.clone();
-            move |raw| screened(raw, &screener)
+            move |raw| validate(raw, &screener)
         })
     }
 
@@ -74,15 +74,15 @@ impl Screening {
         count: usize,
         inbox: &Arc<Inbox>,
         metrics: &Metrics,
-        check: impl Fn(Raw) -> Option<replica::Event> + Clone + Send + 'static,
+        check: impl Fn(Unvalidated) -> Option<replica::Event> + Clone + Send + 'static,
     ) -> std::io::Result<(Self, Vec<JoinHandle<()>>)> {
-        let waiting = Arc::new(AtomicUsize::new(0));
+        let queued_bytes = Arc::new(AtomicUsize::new(0));
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
         for number in 0..count {
             let (queue, queued) = sync_channel(QUEUED_MAX);
-            let screen = Screen {
+            let screen = Worker {
                 inbox: inbox.clone(),
-                waiting: waiting.clone(),
+                queued_bytes: queued_bytes.clone(),
                 metrics: metrics.clone(),
                 check: check.clone(),
             };
@@ -92,21 +92,21 @@ impl Screening {
             queues.push(queue);
             threads.push(thread);
         }
-        Ok((Self { queues, waiting }, threads))
+        Ok((Self { queues, queued_bytes }, threads))
     }
 
     /// Queues an event. Returns it if the queue is full or it needs no validation.
-    pub(crate) fn queue(&self, raw: Raw) -> Result<(), Box<Raw>> {
-        let Some((peer, bytes)) = raw.origin() else { return Err(Box::new(raw)) };
-        let full = self.waiting.load(Ordering::Relaxed) + bytes > QUEUED_BYTES_MAX;
+    pub(crate) fn queue(&self, raw: Unvalidated) -> Result<(), Box<Unvalidated>> {
+        let Some((peer, bytes)) = raw.sender_and_size() else { return Err(Box::new(raw)) };
+        let full = self.queued_bytes.load(Ordering::Relaxed) + bytes > QUEUED_BYTES_MAX;
         let Some(queue) =
             self.queues.get(usize::from(peer.0[0]) % self.queues.len().max(1)).filter(|_| !full)
         else {
             return Err(Box::new(raw));
         };
-        self.waiting.fetch_add(bytes, Ordering::Relaxed);
+        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         queue.try_send(raw).map_err(|error| {
-            self.waiting.fetch_sub(bytes, Ordering::Relaxed);
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
             match error {
                 TrySendError::Full(raw) | TrySendError::Disconnected(raw) => Box::new(raw),
             }
@@ -115,27 +115,27 @@ impl Screening {
 }
 
 /// The state of one validation thread.
-struct Screen<C> {
+struct Worker<C> {
     inbox: Arc<Inbox>,
-    waiting: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
     metrics: Metrics,
     check: C,
 }
 
-impl<C: Fn(Raw) -> Option<replica::Event>> Screen<C> {
+impl<C: Fn(Unvalidated) -> Option<replica::Event>> Worker<C> {
     /// Validates queued events until the channel closes.
-    fn all(&self, queued: &Receiver<Raw>) {
+    fn all(&self, queued: &Receiver<Unvalidated>) {
         for raw in queued {
-            let bytes = raw.origin().map_or(0, |(_, bytes)| bytes);
-            if let Some(input) = self.one(raw) {
+            let bytes = raw.sender_and_size().map_or(0, |(_, bytes)| bytes);
+            if let Some(input) = self.validate_or_fallback(raw) {
                 self.inbox.push_remote(input, bytes);
             }
-            self.waiting.fetch_sub(bytes, Ordering::Relaxed);
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
-    fn one(&self, raw: Raw) -> Option<replica::Event> {
-        let given_up = given_up(&raw).map(Into::into);
+    fn validate_or_fallback(&self, raw: Unvalidated) -> Option<replica::Event> {
+        let fallback = fallback(&raw).map(Into::into);
         // Unwind safe: the screener's maps change by single inserts, and all other state belongs to this event.
         catch_unwind(AssertUnwindSafe(|| (self.check)(raw))).unwrap_or_else(|_| {
             self.metrics.screening_panicked();
@@ -143,14 +143,14 @@ impl<C: Fn(Raw) -> Option<replica::Event>> Screen<C> {
                 event = "screening_panicked",
                 "internal error while validating a peer's message; message dropped"
             );
-            given_up
+            fallback
         })
     }
 }
 
 /// The fallback input for an event whose validation panicked. Gossip still gets a verdict, and an outbound request
 /// fails. An inbound request is left to time out.
-fn given_up(Raw { event, token }: &Raw) -> Option<Input> {
+fn fallback(Unvalidated { event, token }: &Unvalidated) -> Option<Input> {
     match event {
         Event::Gossip { from, .. } => Some(Input::Gossip {
             from: *from,
@@ -165,7 +165,7 @@ fn given_up(Raw { event, token }: &Raw) -> Option<Input> {
     }
 }
 
-fn screened(Raw { event, token }: Raw, screener: &Screener) -> Option<replica::Event> {
+fn validate(Unvalidated { event, token }: Unvalidated, screener: &Screener) -> Option<replica::Event> {
     match event {
         Event::Gossip { topic, from, payload, .. } => {
             Some(replica::Event::gossip(from, token, screener.screen_message(topic, &payload)))
@@ -191,18 +191,21 @@ mod tests {
 
     const PEER: AuthorKey = AuthorKey([7; 32]);
 
-    fn gossip(number: u64, payload: &[u8]) -> Raw {
+    fn gossip(number: u64, payload: &[u8]) -> Unvalidated {
         let event = Event::Gossip {
             topic: Topic([1; 32]),
             from: PEER,
             message: NetworkToken::of(PEER, vec![1]),
             payload: payload.to_vec(),
         };
-        Raw { event, token: MessageToken(number) }
+        Unvalidated { event, token: MessageToken(number) }
     }
 
-    fn answer(id: u64, body: &[u8]) -> Raw {
-        Raw { event: Event::Response { peer: PEER, id, result: Ok(body.to_vec()) }, token: MessageToken(0) }
+    fn answer(id: u64, body: &[u8]) -> Unvalidated {
+        Unvalidated {
+            event: Event::Response { peer: PEER, id, result: Ok(body.to_vec()) },
+            token: MessageToken(0),
+        }
     }
 
     #[test]
@@ -210,7 +213,7 @@ mod tests {
         let (release, held) = channel::<()>();
         let held = Arc::new(Mutex::new(held));
         // Blocks until the test releases it.
-        let check = move |_: Raw| -> Option<replica::Event> {
+        let check = move |_: Unvalidated| -> Option<replica::Event> {
             held.lock().expect("nobody panics").recv().ok();
             None
         };
@@ -227,13 +230,13 @@ mod tests {
     fn a_thread_that_panics_on_a_message_goes_on_with_the_next() {
         let (inbox, metrics) = (Arc::new(Inbox::default()), Metrics::new());
         let screener = Screener::default();
-        let check = move |raw: Raw| match &raw.event {
+        let check = move |raw: Unvalidated| match &raw.event {
             Event::Gossip { payload: body, .. } | Event::Response { result: Ok(body), .. }
                 if body == b"defect" =>
             {
                 panic!("planted")
             }
-            _ => screened(raw, &screener),
+            _ => validate(raw, &screener),
         };
         let (screening, threads) = Screening::start_threads(1, &inbox, &metrics, check).expect("a thread");
         for raw in [gossip(1, b"defect"), answer(2, b"defect"), gossip(3, b"fine"), answer(4, b"fine")] {

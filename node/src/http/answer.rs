@@ -65,17 +65,17 @@ impl IntoResponse for ServiceError {
 }
 
 /// A JSON response.
-pub(super) struct Answer<T>(pub(super) StatusCode, pub(super) T);
+pub(super) struct JsonResponse<T>(pub(super) StatusCode, pub(super) T);
 
 /// The return type of a JSON handler.
-pub(super) type Answered<T> = Result<Answer<T>, ServiceError>;
+pub(super) type JsonResult<T> = Result<JsonResponse<T>, ServiceError>;
 
 /// A JSON response with status 200.
-pub(super) fn ok<T>(value: T) -> Answer<T> {
-    Answer(StatusCode::OK, value)
+pub(super) fn ok<T>(value: T) -> JsonResponse<T> {
+    JsonResponse(StatusCode::OK, value)
 }
 
-impl<T: Serialize> IntoResponse for Answer<T> {
+impl<T: Serialize> IntoResponse for JsonResponse<T> {
     fn into_response(self) -> Response {
         match serde_json::to_vec(&self.1) {
             Ok(body) => json(self.0, body),
@@ -91,9 +91,9 @@ pub(super) fn json(status: StatusCode, text: impl Into<Body>) -> Response {
 }
 
 /// The variable parts of a path, percent-decoded.
-pub(super) struct Names<T>(pub(super) T);
+pub(super) struct PathParams<T>(pub(super) T);
 
-impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T> {
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathParams<T> {
     type Rejection = ServiceError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ServiceError> {

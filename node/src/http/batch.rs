@@ -16,14 +16,14 @@ use starling_crdt::document::body;
 
 use self::lines::Lines;
 use super::{
-    answer::{Names, QueryParams},
+    answer::{PathParams, QueryParams},
     input,
 };
 use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
 
 pub(super) async fn run(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<BatchQuery>,
     request: Request,
 ) -> Result<Response, ServiceError> {

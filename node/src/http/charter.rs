@@ -5,61 +5,67 @@ use starling_api::charter::{
     Readmit, Revoke, Statements, Submitted,
 };
 
-use super::answer::{Answered, JsonBody, Names, QueryParams, ok};
+use super::answer::{JsonBody, JsonResult, PathParams, QueryParams, ok};
 use crate::service::Service;
 
 pub(super) async fn log(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<CharterQuery>,
-) -> Answered<CharterPage> {
+) -> JsonResult<CharterPage> {
     service.charter(&space, query).await.map(ok)
 }
 
-pub(super) async fn invites(service: Service, Names(space): Names<String>) -> Answered<InviteList> {
+pub(super) async fn invites(
+    service: Service,
+    PathParams(space): PathParams<String>,
+) -> JsonResult<InviteList> {
     service.invites(&space).await.map(ok)
 }
 
 pub(super) async fn revoke(
     service: Service,
-    Names(space): Names<String>,
-    JsonBody(asked): JsonBody<Revoke>,
-) -> Answered<CharterChange> {
-    service.revoke(&space, asked).await.map(ok)
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Revoke>,
+) -> JsonResult<CharterChange> {
+    service.revoke(&space, request).await.map(ok)
 }
 
 pub(super) async fn grant(
     service: Service,
-    Names(space): Names<String>,
-    JsonBody(asked): JsonBody<Grant>,
-) -> Answered<CharterChange> {
-    service.grant(&space, asked).await.map(ok)
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Grant>,
+) -> JsonResult<CharterChange> {
+    service.grant(&space, request).await.map(ok)
 }
 
 pub(super) async fn submit(
     service: Service,
-    Names(space): Names<String>,
-    JsonBody(asked): JsonBody<Statements>,
-) -> Answered<Submitted> {
-    service.submit_statements(&space, asked).await.map(ok)
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Statements>,
+) -> JsonResult<Submitted> {
+    service.submit_statements(&space, request).await.map(ok)
 }
 
 pub(super) async fn late_changes(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<LateQuery>,
-) -> Answered<LateChanges> {
+) -> JsonResult<LateChanges> {
     service.late_changes(&space, query).await.map(ok)
 }
 
 pub(super) async fn readmit(
     service: Service,
-    Names(space): Names<String>,
-    JsonBody(asked): JsonBody<Readmit>,
-) -> Answered<Readmit> {
-    service.readmit(&space, asked).await.map(ok)
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Readmit>,
+) -> JsonResult<Readmit> {
+    service.readmit(&space, request).await.map(ok)
 }
 
-pub(super) async fn export(service: Service, Names(space): Names<String>) -> Answered<CharterExport> {
+pub(super) async fn export(
+    service: Service,
+    PathParams(space): PathParams<String>,
+) -> JsonResult<CharterExport> {
     service.export_charter(&space).await.map(ok)
 }

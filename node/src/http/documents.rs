@@ -12,7 +12,7 @@ use starling_api::{
 use starling_crdt::{id::ChangeHash, replica::EntityTag};
 
 use super::{
-    answer::{Answered, Names, QueryParams, json, ok},
+    answer::{JsonResult, PathParams, QueryParams, json, ok},
     input,
     limits::HEADS_HEADER_BYTES_MAX,
 };
@@ -20,15 +20,15 @@ use crate::service::{Service, ServiceError, read::Selection, refused, report};
 
 pub(super) async fn list(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<ListingQuery>,
-) -> Answered<Listing> {
+) -> JsonResult<Listing> {
     service.list(&space, query).await.map(ok)
 }
 
 pub(super) async fn read(
     service: Service,
-    Names((space, name)): Names<(String, String)>,
+    PathParams((space, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<ReadQuery>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {

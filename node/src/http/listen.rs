@@ -17,9 +17,9 @@ use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
 const BACKLOG: u32 = 1_024;
 
 /// Mode bit that lets all users traverse a directory.
-const ALL_PASS: u32 = 0o001;
+const ALL_TRAVERSE: u32 = 0o001;
 /// Mode bit that lets the group traverse a directory.
-const GROUP_PASSES: u32 = 0o010;
+const GROUP_TRAVERSE: u32 = 0o010;
 
 const GROUP_FILE: &str = "/etc/group";
 
@@ -114,7 +114,7 @@ pub(super) fn allow_group_traversal(directory: &Path, group: &str) -> Result<(),
     let failed = |source| ListenError::Directory { path: directory.to_owned(), source };
     let found = fs::metadata(directory).map_err(failed)?;
     let mode = found.mode();
-    if mode & ALL_PASS != 0 {
+    if mode & ALL_TRAVERSE != 0 {
         return Ok(());
     }
     // The directory's mode has protected these files so far. Restrict their own modes before opening it.
@@ -132,11 +132,11 @@ pub(super) fn allow_group_traversal(directory: &Path, group: &str) -> Result<(),
     }
     // Skip the change if the group already has access: this process may not own the directory, and only the owner can
     // change it.
-    if found.gid() == group && mode & GROUP_PASSES != 0 {
+    if found.gid() == group && mode & GROUP_TRAVERSE != 0 {
         return Ok(());
     }
     chown(directory, None, Some(group)).map_err(failed)?;
-    fs::set_permissions(directory, fs::Permissions::from_mode(mode & 0o700 | GROUP_PASSES)).map_err(failed)
+    fs::set_permissions(directory, fs::Permissions::from_mode(mode & 0o700 | GROUP_TRAVERSE)).map_err(failed)
 }
 
 /// Removes a socket that no process listens on.

@@ -10,10 +10,10 @@ use starling_api::{
     status::LogLevel,
 };
 
-use super::answer::{Answered, JsonBody, ok};
+use super::answer::{JsonBody, JsonResult, ok};
 use crate::service::{Service, ServiceError};
 
-pub(super) async fn compact(service: Service) -> Answered<Compacted> {
+pub(super) async fn compact(service: Service) -> JsonResult<Compacted> {
     service.compact().await.map(ok)
 }
 
@@ -22,17 +22,20 @@ pub(super) async fn backup(service: Service) -> Result<Response, ServiceError> {
     Ok(([(header::CONTENT_TYPE, BACKUP_MEDIA_TYPE)], body).into_response())
 }
 
-pub(super) async fn verify(service: Service, JsonBody(asked): JsonBody<Verify>) -> Answered<Verification> {
-    service.verify(asked).await.map(ok)
+pub(super) async fn verify(
+    service: Service,
+    JsonBody(request): JsonBody<Verify>,
+) -> JsonResult<Verification> {
+    service.verify(request).await.map(ok)
 }
 
-pub(super) async fn log_level(service: Service) -> Answered<LogLevel> {
+pub(super) async fn log_level(service: Service) -> JsonResult<LogLevel> {
     service.log_level().map(ok)
 }
 
 pub(super) async fn set_log_level(
     service: Service,
-    JsonBody(asked): JsonBody<LogLevel>,
-) -> Answered<LogLevel> {
-    service.set_log_level(&asked).map(ok)
+    JsonBody(request): JsonBody<LogLevel>,
+) -> JsonResult<LogLevel> {
+    service.set_log_level(&request).map(ok)
 }

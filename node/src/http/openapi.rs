@@ -12,13 +12,13 @@ use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
-use super::answer::Answer;
+use super::answer::JsonResponse;
 
 /// Location of shared schemas in an OpenAPI document.
 const SCHEMAS: &str = "/components/schemas";
 
-pub(super) async fn serve() -> Answer<Value> {
-    Answer(StatusCode::OK, document())
+pub(super) async fn serve() -> JsonResponse<Value> {
+    JsonResponse(StatusCode::OK, document())
 }
 
 /// The whole document.

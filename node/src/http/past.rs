@@ -8,68 +8,68 @@ use starling_api::{
     },
 };
 
-use super::answer::{Answered, Names, QueryParams, ok};
+use super::answer::{JsonResult, PathParams, QueryParams, ok};
 use crate::service::Service;
 
 pub(super) async fn history(
     service: Service,
-    Names((space, name)): Names<(String, String)>,
+    PathParams((space, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<HistoryQuery>,
-) -> Answered<HistoryPage> {
+) -> JsonResult<HistoryPage> {
     service.history(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn blame(
     service: Service,
-    Names((space, name)): Names<(String, String)>,
+    PathParams((space, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<BlameQuery>,
-) -> Answered<BlamePage> {
+) -> JsonResult<BlamePage> {
     service.blame(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn diff(
     service: Service,
-    Names((space, name)): Names<(String, String)>,
+    PathParams((space, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<DiffQuery>,
-) -> Answered<Diff> {
+) -> JsonResult<Diff> {
     service.diff(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn conflicts(
     service: Service,
-    Names((space, name)): Names<(String, String)>,
-) -> Answered<ConflictList> {
+    PathParams((space, name)): PathParams<(String, String)>,
+) -> JsonResult<ConflictList> {
     service.conflicts(&space, &name).await.map(ok)
 }
 
 pub(super) async fn space_history(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<HistoryQuery>,
-) -> Answered<HistoryPage> {
+) -> JsonResult<HistoryPage> {
     service.space_history(&space, query).await.map(ok)
 }
 
 pub(super) async fn space_conflicts(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<ConflictsQuery>,
-) -> Answered<ConflictsPage> {
+) -> JsonResult<ConflictsPage> {
     service.space_conflicts(&space, query).await.map(ok)
 }
 
 pub(super) async fn quarantine(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<QuarantineQuery>,
-) -> Answered<QuarantinePage> {
+) -> JsonResult<QuarantinePage> {
     service.quarantine(&space, query).await.map(ok)
 }
 
 pub(super) async fn forks(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<ForksQuery>,
-) -> Answered<ForksPage> {
+) -> JsonResult<ForksPage> {
     service.forks(&space, query).await.map(ok)
 }

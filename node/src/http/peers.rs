@@ -3,15 +3,15 @@
 use axum::http::StatusCode;
 use starling_api::peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer};
 
-use super::answer::{Answer, Answered, JsonBody, Names, QueryParams, ok};
+use super::answer::{JsonBody, JsonResponse, JsonResult, PathParams, QueryParams, ok};
 use crate::service::{Service, ServiceError};
 
-pub(super) async fn list(service: Service) -> Answered<PeerList> {
+pub(super) async fn list(service: Service) -> JsonResult<PeerList> {
     service.peers().await.map(ok)
 }
 
-pub(super) async fn add(service: Service, JsonBody(asked): JsonBody<AddPeer>) -> Answered<PeerAdded> {
-    Ok(Answer(StatusCode::ACCEPTED, service.add_peer(asked).await?))
+pub(super) async fn add(service: Service, JsonBody(request): JsonBody<AddPeer>) -> JsonResult<PeerAdded> {
+    Ok(JsonResponse(StatusCode::ACCEPTED, service.add_peer(request).await?))
 }
 
 pub(super) async fn remove(
@@ -23,15 +23,15 @@ pub(super) async fn remove(
 
 pub(super) async fn block(
     service: Service,
-    Names(peer): Names<String>,
-    JsonBody(asked): JsonBody<BlockPeer>,
+    PathParams(peer): PathParams<String>,
+    JsonBody(request): JsonBody<BlockPeer>,
 ) -> Result<StatusCode, ServiceError> {
-    service.block_peer(&peer, asked).await.map(|()| StatusCode::NO_CONTENT)
+    service.block_peer(&peer, request).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn unblock(
     service: Service,
-    Names(peer): Names<String>,
+    PathParams(peer): PathParams<String>,
 ) -> Result<StatusCode, ServiceError> {
     service.unblock_peer(&peer).await.map(|()| StatusCode::NO_CONTENT)
 }

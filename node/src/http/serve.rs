@@ -61,7 +61,7 @@ impl Listener for TcpListener {
 /// Serves until shutdown is requested, then gives requests in progress a grace period. A connection above the limit
 /// gets one request, which the guard rejects unless it is for health or metrics.
 pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdown: Shutdown) {
-    let (places, excess) =
+    let (connection_slots, excess) =
         (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Arc::new(Semaphore::new(EXCESS_CONNECTIONS_MAX)));
     let refusing = router.clone().layer(Extension(ExcessConnection));
     let mut protocol = http1::Builder::new();
@@ -72,21 +72,21 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
     loop {
         let next = async {
             // Acquire the permit before accepting: cancellation during this wait must not drop an accepted client.
-            let spare = excess.clone().acquire_owned().await;
-            (listener.accept().await, spare)
+            let excess_slot = excess.clone().acquire_owned().await;
+            (listener.accept().await, excess_slot)
         };
-        let (accepted, spare) = tokio::select! {
+        let (accepted, excess_slot) = tokio::select! {
             () = shutdown.requested() => break,
             next = next => next,
             Some(_) = tasks.join_next(), if !tasks.is_empty() => continue,
         };
         match accepted {
             Ok(stream) => {
-                if let Ok(place) = places.clone().try_acquire_owned() {
+                if let Ok(slot) = connection_slots.clone().try_acquire_owned() {
                     let connection = connection(protocol.clone(), stream, router.clone(), shutdown.clone());
                     tasks.spawn(async move {
                         connection.await;
-                        drop(place);
+                        drop(slot);
                     });
                 } else {
                     let connection =
@@ -94,7 +94,7 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
                     tasks.spawn(async move {
                         // A client that has sent no request by then gets no response.
                         timeout(EXCESS_CONNECTION_TIME_MAX, connection).await.ok();
-                        drop(spare);
+                        drop(excess_slot);
                     });
                 }
             }

@@ -11,71 +11,77 @@ use starling_api::{
 };
 
 use super::{
-    answer::{Answer, Answered, JsonBody, Names, QueryParams, ok},
+    answer::{JsonBody, JsonResponse, JsonResult, PathParams, QueryParams, ok},
     input,
 };
 use crate::service::Service;
 
-pub(super) async fn list(service: Service) -> Answered<SpaceList> {
+pub(super) async fn list(service: Service) -> JsonResult<SpaceList> {
     service.spaces().await.map(ok)
 }
 
-pub(super) async fn show(service: Service, Names(space): Names<String>) -> Answered<Space> {
+pub(super) async fn show(service: Service, PathParams(space): PathParams<String>) -> JsonResult<Space> {
     service.space(&space).await.map(ok)
 }
 
 pub(super) async fn create(
     service: Service,
     parts: Parts,
-    JsonBody(asked): JsonBody<CreateSpace>,
-) -> Answered<Space> {
+    JsonBody(request): JsonBody<CreateSpace>,
+) -> JsonResult<Space> {
     if input::request_id(&parts)?.is_some() {
         let problem = Problem::new(Code::BadRequest, "creating a space does not support Idempotency-Key");
         return Err(problem
             .with_hint("remove the header; after a lost response, list the spaces before retrying")
             .into());
     }
-    Ok(Answer(StatusCode::CREATED, service.create_space(asked).await?))
+    Ok(JsonResponse(StatusCode::CREATED, service.create_space(request).await?))
 }
 
 pub(super) async fn leave(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<LeaveQuery>,
-) -> Answered<SpaceLeft> {
+) -> JsonResult<SpaceLeft> {
     service.leave_space(&space, query).await.map(ok)
 }
 
 pub(super) async fn invite(
     service: Service,
-    Names(space): Names<String>,
-    JsonBody(asked): JsonBody<CreateInvite>,
-) -> Answered<Invite> {
-    Ok(Answer(StatusCode::CREATED, service.invite(&space, asked).await?))
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<CreateInvite>,
+) -> JsonResult<Invite> {
+    Ok(JsonResponse(StatusCode::CREATED, service.invite(&space, request).await?))
 }
 
-pub(super) async fn join(service: Service, JsonBody(asked): JsonBody<Join>) -> Answered<Joined> {
-    let joined = service.join(asked).await?;
-    Ok(Answer(if joined.state == JoinState::Joined { StatusCode::OK } else { StatusCode::ACCEPTED }, joined))
+pub(super) async fn join(service: Service, JsonBody(request): JsonBody<Join>) -> JsonResult<Joined> {
+    let joined = service.join(request).await?;
+    Ok(JsonResponse(
+        if joined.state == JoinState::Joined { StatusCode::OK } else { StatusCode::ACCEPTED },
+        joined,
+    ))
 }
 
-pub(super) async fn members(service: Service, Names(space): Names<String>) -> Answered<MemberList> {
+pub(super) async fn members(
+    service: Service,
+    PathParams(space): PathParams<String>,
+) -> JsonResult<MemberList> {
     service.members(&space).await.map(ok)
 }
 
 pub(super) async fn wait(
     service: Service,
-    Names(space): Names<String>,
-    JsonBody(asked): JsonBody<Wait>,
-) -> Answered<Waited> {
-    let waited = service.wait(&space, asked).await?;
-    Ok(Answer(if waited.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, waited))
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Wait>,
+) -> JsonResult<Waited> {
+    let waited = service.wait(&space, request).await?;
+    Ok(JsonResponse(if waited.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, waited))
 }
 
 pub(super) async fn compare(
     service: Service,
-    Names(space): Names<String>,
-    JsonBody(asked): JsonBody<Compare>,
-) -> Answered<ComparedList> {
-    service.compare(&space, asked).await.map(ok)
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Compare>,
+) -> JsonResult<ComparedList> {
+    service.compare(&space, request).await.map(ok)
 }

@@ -7,21 +7,21 @@ use axum::{
 };
 use starling_api::status::{FullStatus, Health};
 
-use super::answer::{Answer, Answered, ok};
+use super::answer::{JsonResponse, JsonResult, ok};
 use crate::{
     metrics::METRICS_MEDIA_TYPE,
     service::{Service, ServiceError},
 };
 
-pub(super) async fn status(service: Service) -> Answered<FullStatus> {
+pub(super) async fn status(service: Service) -> JsonResult<FullStatus> {
     service.status().await.map(ok)
 }
 
-pub(super) async fn health() -> Answer<Health> {
+pub(super) async fn health() -> JsonResponse<Health> {
     ok(Health { status: "ok".to_owned() })
 }
 
-pub(super) async fn ready(service: Service, RawQuery(query): RawQuery) -> Answered<Health> {
+pub(super) async fn ready(service: Service, RawQuery(query): RawQuery) -> JsonResult<Health> {
     // Other parameters are ignored, since some probes add their own.
     let asks = |pair: &str| pair.split('=').next() == Some("joined") && pair != "joined=false";
     if query.is_some_and(|query| query.split('&').any(asks)) {

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{
-    answer::{Answer, BufferedBody},
+    answer::{BufferedBody, JsonResponse},
     *,
 };
 use crate::{
@@ -64,7 +64,7 @@ impl Running {
 }
 
 fn healthy() -> Router {
-    let ok = || async { Answer(axum::http::StatusCode::OK, Health { status: "ok".into() }) };
+    let ok = || async { JsonResponse(axum::http::StatusCode::OK, Health { status: "ok".into() }) };
     Router::new().route(route::READY, get(ok)).route(route::STATUS, get(ok))
 }
 
@@ -157,7 +157,7 @@ async fn garbage_is_answered_and_the_server_lives_on() {
 
 #[tokio::test]
 async fn a_handler_that_panics_costs_one_request() {
-    async fn fall() -> Answer<Health> {
+    async fn fall() -> JsonResponse<Health> {
         panic!("planted");
     }
     let running = run(healthy().route(route::SPACES, get(fall))).await;
@@ -169,8 +169,8 @@ async fn a_handler_that_panics_costs_one_request() {
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_refused() {
-    async fn swallow(BufferedBody(bytes): BufferedBody) -> Answer<usize> {
-        Answer(axum::http::StatusCode::OK, bytes.len())
+    async fn swallow(BufferedBody(bytes): BufferedBody) -> JsonResponse<usize> {
+        JsonResponse(axum::http::StatusCode::OK, bytes.len())
     }
     let running = run(Router::new().route("/swallow", post(swallow))).await;
     let mut stream =
@@ -189,8 +189,8 @@ async fn a_body_over_the_limit_is_refused() {
 
 #[tokio::test]
 async fn a_client_that_sends_a_whole_oversized_body_receives_the_error() {
-    async fn swallow(BufferedBody(bytes): BufferedBody) -> Answer<usize> {
-        Answer(axum::http::StatusCode::OK, bytes.len())
+    async fn swallow(BufferedBody(bytes): BufferedBody) -> JsonResponse<usize> {
+        JsonResponse(axum::http::StatusCode::OK, bytes.len())
     }
     let running = run(Router::new().route("/swallow", post(swallow))).await;
     // Far more than the socket buffers, sent once with Content-Length and once chunked.
@@ -225,7 +225,7 @@ async fn excess_requests_get_busy_and_health_still_responds() {
     let slow = move || async move {
         count.add_permits(1);
         gate.notified().await;
-        Answer(axum::http::StatusCode::OK, starling_api::space::SpaceList::default())
+        JsonResponse(axum::http::StatusCode::OK, starling_api::space::SpaceList::default())
     };
     let running = run(healthy().route(route::SPACES, get(slow))).await;
     let mut waiting = tokio::task::JoinSet::new();
@@ -256,7 +256,7 @@ async fn a_request_in_progress_is_answered_when_the_node_stops() {
     let slow = move || async move {
         begun.notify_one();
         gate.notified().await;
-        Answer(axum::http::StatusCode::OK, starling_api::space::SpaceList::default())
+        JsonResponse(axum::http::StatusCode::OK, starling_api::space::SpaceList::default())
     };
     let running = run(Router::new().route(route::SPACES, get(slow))).await;
     let client = running.client();

@@ -8,7 +8,7 @@ use axum::{
 };
 use starling_api::token::{CreateToken, Token, TokenList};
 
-use super::answer::{Answer, Answered, JsonBody, Names, ok};
+use super::answer::{JsonBody, JsonResponse, JsonResult, PathParams, ok};
 use crate::service::{Service, ServiceError, unauthenticated};
 
 /// Gives the request a service that is limited to its token's scope.
@@ -27,14 +27,14 @@ pub(super) async fn authenticate(
     Ok(next.run(request).await)
 }
 
-pub(super) async fn create(service: Service, JsonBody(asked): JsonBody<CreateToken>) -> Answered<Token> {
-    Ok(Answer(StatusCode::CREATED, service.create_token(asked).await?))
+pub(super) async fn create(service: Service, JsonBody(asked): JsonBody<CreateToken>) -> JsonResult<Token> {
+    Ok(JsonResponse(StatusCode::CREATED, service.create_token(asked).await?))
 }
 
-pub(super) async fn list(service: Service) -> Answered<TokenList> {
+pub(super) async fn list(service: Service) -> JsonResult<TokenList> {
     service.tokens().map(ok)
 }
 
-pub(super) async fn revoke(service: Service, Names(name): Names<String>) -> Answered<Token> {
+pub(super) async fn revoke(service: Service, PathParams(name): PathParams<String>) -> JsonResult<Token> {
     service.revoke_token(&name).await.map(ok)
 }

@@ -17,7 +17,7 @@ use starling_crdt::id::Position;
 use tokio::time::timeout;
 
 use super::{
-    answer::{Names, QueryParams, header_text},
+    answer::{PathParams, QueryParams, header_text},
     limits::COMMENT_PERIOD,
 };
 use crate::service::{Service, ServiceError, refused};
@@ -28,7 +28,7 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 pub(super) async fn watch(
     service: Service,
-    Names(space): Names<String>,
+    PathParams(space): PathParams<String>,
     QueryParams(mut query): QueryParams<FeedQuery>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {

@@ -18,7 +18,7 @@ use starling_crdt::{
 };
 
 use super::{
-    answer::{Answer, BufferedBody, Names, QueryParams, header_text},
+    answer::{BufferedBody, JsonResponse, PathParams, QueryParams, header_text},
     documents::heads_headers,
     input,
 };
@@ -37,7 +37,7 @@ pub(super) struct PutQuery {
 
 pub(super) async fn put(
     service: Service,
-    Names(place): Names<(String, String)>,
+    PathParams(place): PathParams<(String, String)>,
     QueryParams(PutQuery { base, if_heads, confirm, timeout, ttl }): QueryParams<PutQuery>,
     parts: Parts,
     BufferedBody(sent): BufferedBody,
@@ -45,7 +45,7 @@ pub(super) async fn put(
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
     let query = WriteQuery { base, if_heads, confirm, timeout };
     if let Some(ttl) = ttl {
-        if !is_plain(&query, &parts)? {
+        if !can_apply_to_entry(&query, &parts)? {
             return Err(refused(
                 Code::BadRequest,
                 "ttl cannot be combined with base, confirm or a precondition",
@@ -54,7 +54,7 @@ pub(super) async fn put(
         let ttl = duration::parse(&ttl).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
         let written = service.put_entry(&place.0, &place.1, &value, ttl).await?;
         let status = if written.created { StatusCode::CREATED } else { StatusCode::OK };
-        return Ok(Answer(status, written).into_response());
+        return Ok(JsonResponse(status, written).into_response());
     }
     let base = input::heads(query.base.as_deref())?;
     write(&service, place, &query, &parts, Edit::Put { value, base }).await
@@ -62,7 +62,7 @@ pub(super) async fn put(
 
 pub(super) async fn patch(
     service: Service,
-    Names(place): Names<(String, String)>,
+    PathParams(place): PathParams<(String, String)>,
     QueryParams(query): QueryParams<WriteQuery>,
     parts: Parts,
     BufferedBody(sent): BufferedBody,
@@ -78,22 +78,22 @@ pub(super) async fn patch(
 
 pub(super) async fn delete(
     service: Service,
-    Names(place): Names<(String, String)>,
+    PathParams(place): PathParams<(String, String)>,
     QueryParams(query): QueryParams<WriteQuery>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
-    if is_plain(&query, &parts)?
+    if can_apply_to_entry(&query, &parts)?
         && let Some(written) = service.remove_entry(&place.0, &place.1).await?
     {
-        return Ok(Answer(StatusCode::OK, written).into_response());
+        return Ok(JsonResponse(StatusCode::OK, written).into_response());
     }
     write(&service, place, &query, &parts, Edit::Remove).await
 }
 
 pub(super) async fn operate(
     service: Service,
-    Names(place): Names<(String, String)>,
+    PathParams(place): PathParams<(String, String)>,
     QueryParams(query): QueryParams<WriteQuery>,
     parts: Parts,
     BufferedBody(sent): BufferedBody,
@@ -118,7 +118,7 @@ async fn write(
         condition: input::condition(parts, query)?,
         request_id: input::request_id(parts)?,
     };
-    let unseen = may_hold_more(&edit, &options.condition);
+    let unseen = may_include_unseen_changes(&edit, &options.condition);
     let WriteOutcome { written, confirmed } = service.write(&space, &name, edit, options).await?;
     let status = match &confirmed {
         Some(confirmed) if !confirmed.satisfied => StatusCode::ACCEPTED,
@@ -130,17 +130,17 @@ async fn write(
     if unseen {
         headers.remove(header::ETAG);
     }
-    Ok((headers, Answer(status, answer)).into_response())
+    Ok((headers, JsonResponse(status, answer)).into_response())
 }
 
 /// Returns true if the request can apply to an expiring entry, which has no heads to compare or confirm.
-fn is_plain(query: &WriteQuery, parts: &Parts) -> Result<bool, ServiceError> {
+fn can_apply_to_entry(query: &WriteQuery, parts: &Parts) -> Result<bool, ServiceError> {
     Ok(*query == WriteQuery::default() && input::condition(parts, query)? == Condition::default())
 }
 
 /// Returns true if the result may include concurrent changes since the base, which the client has not seen. The
 /// response then omits the entity tag: a write conditional on that tag would succeed and undo those changes.
-fn may_hold_more(edit: &Edit, condition: &Condition) -> bool {
+fn may_include_unseen_changes(edit: &Edit, condition: &Condition) -> bool {
     matches!(edit, Edit::Put { base, .. } if base.is_some() && *base != condition.heads)
 }
 

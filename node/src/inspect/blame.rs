@@ -14,8 +14,8 @@ use starling_crdt::{
 };
 
 use super::{
-    Inspected, Inspector, PAGE_BYTES_MAX, broken, heads_of, moment, page_items, people::Writers, plain,
-    problem, unread, unreadable,
+    Inspected, Inspector, PAGE_BYTES_MAX, heads_of, load_problem, moment, page_items, people::Writers,
+    problem, read_problem, store_problem, to_api_value,
 };
 
 impl Inspector<'_> {
@@ -27,25 +27,25 @@ impl Inspector<'_> {
         let pointer = query.pointer.as_deref().unwrap_or_default().parse::<Pointer>();
         let pointer = pointer.map_err(|error| problem(Code::BadPointer, error.to_string()))?;
         query.at.as_deref().map_or(Ok(()), moment::check)?;
-        let mut witness = self.reader.witness(self.space).map_err(|fault| unread(&fault))?;
+        let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         if let Some(text) = &query.at
             && let Some((version, heads)) = self.version(name, text)?
         {
             let at = Some(Vec::from_iter(heads.iter().map(ToString::to_string)).join(","));
             let page =
                 self.blame_of(&version, name, &pointer, &BlameQuery { at, ..query.clone() }, &mut witness);
-            if super::suffices(&page) {
+            if super::is_final(&page) {
                 return page;
             }
         }
-        let look = |view: &BuiltView, known: &DocumentRecord| {
-            if known.deleted && query.at.is_none() {
+        let look = |view: &BuiltView, record: &DocumentRecord| {
+            if record.deleted && query.at.is_none() {
                 return Err(super::deleted(name));
             }
             self.blame_of(view.document(), name, &pointer, query, &mut witness)
         };
-        let seen = self.reader.recent(self.space, name, look, super::suffices);
-        let (page, poison) = seen.map_err(|fault| unread(&fault))?;
+        let outcome = self.reader.recent(self.space, name, look, super::is_final);
+        let (page, poison) = outcome.map_err(|fault| load_problem(&fault))?;
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
@@ -66,7 +66,7 @@ impl Inspector<'_> {
             limit: page_items(query.limit),
             weight: PAGE_BYTES_MAX,
         };
-        let page = document.blame(pointer, at.as_deref(), range).map_err(|error| unreadable(&error))?;
+        let page = document.blame(pointer, at.as_deref(), range).map_err(|error| read_problem(&error))?;
         let writers = self.writers(document, name, &page, witness)?;
         let items = page.values.iter().map(|blamed| item(blamed, &writers)).collect::<Inspected<_>>()?;
         let heads = heads_of(&at.unwrap_or_else(|| document.heads()));
@@ -89,7 +89,8 @@ impl Inspector<'_> {
         for hash in values {
             changes.extend(document.change(&hash).map(|change| (hash, change)));
         }
-        let authors = witness.authors(name, changes.values().copied()).map_err(|error| broken(&error))?;
+        let authors =
+            witness.authors(name, changes.values().copied()).map_err(|error| store_problem(&error))?;
         let writer = |(hash, author): (&ChangeHash, &AuthorKey)| {
             Some((*hash, self.writer(changes.get(hash)?, *author)))
         };
@@ -110,6 +111,6 @@ fn item(blamed: &document::Blamed, writers: &Writers) -> Inspected<BlameItem> {
 }
 
 fn written(value: &ConflictValue, writers: &Writers) -> Inspected<WrittenValue> {
-    let json = value.value.as_ref().map_or(Ok(serde_json::Value::Null), plain)?;
+    let json = value.value.as_ref().map_or(Ok(serde_json::Value::Null), to_api_value)?;
     Ok(WrittenValue { value: json, writer: writers.of(&value.change)? })
 }

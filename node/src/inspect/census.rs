@@ -6,10 +6,10 @@ use std::time::Instant;
 use starling_crdt::id::DocumentName;
 use starling_crdt::view::{BuiltView, ReadFault};
 
-use super::{Inspected, Inspector, PAGE_DOCUMENTS_MAX, unread};
+use super::{Inspected, Inspector, PAGE_DOCUMENTS_MAX, load_problem};
 
 /// Bytes of history above which a document is not built only to be counted.
-const UNASKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+const BACKGROUND_BUILD_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// The conflict count of one space, and the progress of its scan.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Inspector<'_> {
                 },
                 None if more => {
                     let page = self.reader.changed_since(self.space, census.reached, PAGE_DOCUMENTS_MAX);
-                    let page = page.map_err(|fault| unread(&fault))?;
+                    let page = page.map_err(|fault| load_problem(&fault))?;
                     (census.reached, more) = (page.reached, page.more);
                     census.waiting.extend(page.documents.into_iter().map(|(name, _)| name));
                 }
@@ -60,15 +60,15 @@ impl Inspector<'_> {
     /// Returns true if the document has open conflicts, or `None` if it is large, is not cached and has no snapshot.
     fn has_conflicts(&mut self, name: &DocumentName) -> Result<Option<bool>, ReadFault> {
         let (reader, space) = (self.reader, self.space);
-        let known = reader.document(space, name)?;
-        if known.deleted || reader.actors(space, name)? < 2 {
+        let record = reader.document(space, name)?;
+        if record.deleted || reader.actors(space, name)? < 2 {
             return Ok(Some(false));
         }
         let any = |view: &BuiltView| view.document().conflicts().is_ok_and(|found| !found.is_empty());
         let index = reader.space(space)?.index;
         let (found, poison) = if reader.is_at_hand(&(index, name.clone())) {
             reader.recent(space, name, |view, _| any(view), |_| true)?
-        } else if known.bytes.is_some_and(|bytes| bytes > UNASKED_BYTES_MAX) {
+        } else if record.bytes.is_some_and(|bytes| bytes > BACKGROUND_BUILD_BYTES_MAX) {
             return Ok(None);
         } else {
             // Build outside the cache, so that counting evicts nothing that readers use.

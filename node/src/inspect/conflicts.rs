@@ -13,8 +13,8 @@ use starling_crdt::{
 };
 
 use super::{
-    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, broken, plain, unread,
-    unreadable,
+    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, load_problem, read_problem,
+    store_problem, to_api_value,
 };
 
 impl Inspector<'_> {
@@ -23,19 +23,19 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document is unknown.
     pub fn conflicts(&mut self, name: &DocumentName) -> Inspected<(Vec<Conflict>, Vec<ChangeHash>)> {
-        let seen = self.with_document(name, |document, _| {
-            let found = document.conflicts().map_err(|error| unreadable(&error))?;
+        let outcome = self.with_document(name, |document, _| {
+            let found = document.conflicts().map_err(|error| read_problem(&error))?;
             let values = found.iter().flat_map(|conflict| &conflict.values);
             let changes: Vec<_> = values.filter_map(|value| document.change(&value.change)).collect();
             Inspected::Ok((found, changes, document.heads()))
         });
-        let (found, changes, heads) = seen??;
+        let (found, changes, heads) = outcome??;
         if found.is_empty() {
             return Ok((Vec::new(), heads));
         }
-        let mut witness = self.reader.witness(self.space).map_err(|fault| unread(&fault))?;
+        let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         // Check that the reported authors signed these changes.
-        witness.authors(name, changes).map_err(|error| broken(&error))?;
+        witness.authors(name, changes).map_err(|error| store_problem(&error))?;
         let reported = found.iter().map(|conflict| self.conflict(conflict, &mut witness));
         Ok((reported.collect::<Inspected<_>>()?, heads))
     }
@@ -47,20 +47,20 @@ impl Inspector<'_> {
     pub fn space_conflicts(&mut self, query: &ConflictsQuery) -> Inspected<ConflictsPage> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
         let listed = self.reader.list(self.space, prefix, query.after.as_deref(), PAGE_DOCUMENTS_MAX, false);
-        let listed = listed.map_err(|fault| unread(&fault))?;
-        let (mut items, mut weight, began) = (Vec::new(), 0, Instant::now());
+        let listed = listed.map_err(|fault| load_problem(&fault))?;
+        let (mut items, mut page_bytes, began) = (Vec::new(), 0, Instant::now());
         for (name, _) in listed.documents {
             // A document with a single actor has no concurrent changes.
-            if self.reader.actors(self.space, &name).map_err(|fault| unread(&fault))? < 2 {
+            if self.reader.actors(self.space, &name).map_err(|fault| load_problem(&fault))? < 2 {
                 continue;
             }
             for conflict in self.conflicts(&name)?.0 {
                 let values = conflict.values.iter().filter_map(|value| value.value.as_ref());
-                weight += conflict.pointer.len();
-                weight += values.map(|value| value.to_string().len()).sum::<usize>();
+                page_bytes += conflict.pointer.len();
+                page_bytes += values.map(|value| value.to_string().len()).sum::<usize>();
                 items.push(DocumentConflict { doc: name.to_string(), conflict });
             }
-            let is_full = items.len() >= PAGE_ITEMS_MAX || weight >= PAGE_BYTES_MAX;
+            let is_full = items.len() >= PAGE_ITEMS_MAX || page_bytes >= PAGE_BYTES_MAX;
             if is_full || began.elapsed() >= self.page_time_max {
                 return Ok(ConflictsPage { items, next: Some(name.to_string()) });
             }
@@ -71,9 +71,9 @@ impl Inspector<'_> {
     fn conflict(&self, conflict: &document::Conflict, witness: &mut Witness<'_>) -> Inspected<Conflict> {
         let mut values = Vec::with_capacity(conflict.values.len());
         for (rank, value) in conflict.values.iter().enumerate() {
-            let author = witness.author(value.actor).map_err(|error| broken(&error))?;
+            let author = witness.author(value.actor).map_err(|error| store_problem(&error))?;
             values.push(ConflictValue {
-                value: value.value.as_ref().map(plain).transpose()?,
+                value: value.value.as_ref().map(to_api_value).transpose()?,
                 actor: value.actor.to_string(),
                 author: author.to_string(),
                 author_name: self.names.get(&author).cloned(),

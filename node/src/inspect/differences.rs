@@ -6,7 +6,7 @@ use starling_crdt::{
     id::DocumentName,
 };
 
-use super::{Inspected, Inspector, heads_of, moment, plain};
+use super::{Inspected, Inspector, heads_of, moment, to_api_value};
 
 impl Inspector<'_> {
     /// Returns a JSON Patch from one version of a document to another.
@@ -29,7 +29,7 @@ fn difference(found: &document::Difference) -> Inspected<Difference> {
         (Some(_), None) => PatchOp::Remove,
         (Some(_), Some(_)) => PatchOp::Replace,
     };
-    let value = |side: &Option<document::Json>| side.as_ref().map(plain).transpose();
+    let value = |side: &Option<document::Json>| side.as_ref().map(to_api_value).transpose();
     Ok(Difference {
         op,
         path: found.pointer.to_string(),

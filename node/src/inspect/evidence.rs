@@ -15,12 +15,12 @@ use starling_crdt::{
 };
 
 use super::{
-    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, cursor_place, cursor_text,
-    moment, problem, unread,
+    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, decode_cursor, encode_cursor,
+    load_problem, moment, problem,
 };
 
 /// Code for a change that is quarantined only because a dependency is.
-const RESTS: &str = "rests-on-quarantined";
+const DEPENDS_ON_QUARANTINED: &str = "rests-on-quarantined";
 /// Code for a change whose quarantine reason was lost in a store repair.
 const LOST: &str = "reason-lost";
 /// Separates the sequence number, actor and document in a fork cursor. Document names cannot contain it.
@@ -32,12 +32,12 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the store fails, a name in the query is invalid, or the document does not exist.
     pub fn quarantine(&mut self, query: &QuarantineQuery) -> Inspected<QuarantinePage> {
-        let doc = query.doc.as_deref().map(name_of).transpose()?;
-        let mut after = query.after.as_deref().map(name_of).transpose()?;
+        let doc = query.doc.as_deref().map(parse_name).transpose()?;
+        let mut after = query.after.as_deref().map(parse_name).transpose()?;
         let (mut page, began) = (QuarantinePage::default(), Instant::now());
         for _ in 0..PAGE_DOCUMENTS_MAX {
             let found = self.reader.kept_out(self.space, doc.as_ref(), after.as_ref());
-            let Some(found) = found.map_err(|fault| unread(&fault))? else {
+            let Some(found) = found.map_err(|fault| load_problem(&fault))? else {
                 if after.is_none() {
                     self.check_exists(doc.as_ref())?;
                 }
@@ -58,7 +58,7 @@ impl Inspector<'_> {
     /// Checks that the document exists, so that an unknown name gives an error instead of an empty page.
     fn check_exists(&self, document: Option<&DocumentName>) -> Inspected<()> {
         let known = document.map(|name| self.reader.document(self.space, name)).transpose();
-        known.map(drop).map_err(|fault| unread(&fault))
+        known.map(drop).map_err(|fault| load_problem(&fault))
     }
 
     fn kept_out(&self, document: &DocumentName, kept: &KeptOut) -> QuarantineItem {
@@ -71,10 +71,9 @@ impl Inspector<'_> {
             step: 0,
             deletes: false,
         };
-        let code = kept
-            .code
-            .clone()
-            .unwrap_or_else(|| if kept.rests_on.is_empty() { LOST.to_owned() } else { RESTS.to_owned() });
+        let code = kept.code.clone().unwrap_or_else(|| {
+            if kept.rests_on.is_empty() { LOST.to_owned() } else { DEPENDS_ON_QUARANTINED.to_owned() }
+        });
         QuarantineItem {
             doc: document.to_string(),
             writer: self.writer(&change, writer.author),
@@ -82,7 +81,7 @@ impl Inspector<'_> {
             advice: advice(&code).to_owned(),
             code,
             reason: kept.reason.clone(),
-            since: kept.since.and_then(found_at),
+            since: kept.since.and_then(format_time),
             rests_on: kept.rests_on.iter().map(ToString::to_string).collect(),
             holds_back: kept.holds_back,
         }
@@ -93,21 +92,21 @@ impl Inspector<'_> {
     /// # Errors
     /// As for [`Inspector::quarantine`].
     pub fn forks(&mut self, query: &ForksQuery) -> Inspected<ForksPage> {
-        let doc = query.doc.as_deref().map(name_of).transpose()?;
-        let mut after = query.after.as_deref().map(place).transpose()?;
-        let (mut items, mut weight) = (Vec::new(), 0);
+        let doc = query.doc.as_deref().map(parse_name).transpose()?;
+        let mut after = query.after.as_deref().map(parse_cursor).transpose()?;
+        let (mut items, mut page_bytes) = (Vec::new(), 0);
         loop {
             let found = self.reader.forks(self.space, doc.as_ref(), after.as_ref());
-            let (forks, next) = found.map_err(|fault| unread(&fault))?;
+            let (forks, next) = found.map_err(|fault| load_problem(&fault))?;
             let count = forks.len();
             for (number, kept) in forks.into_iter().enumerate() {
                 let here = (kept.fork.document.clone(), kept.fork.actor, kept.fork.seq);
                 let item = self.fork(&kept);
-                weight += item.proof.len();
+                page_bytes += item.proof.len();
                 items.push(item);
                 let last = number + 1 == count && next.is_none();
-                if !last && (items.len() >= PAGE_ITEMS_MAX || weight >= PAGE_BYTES_MAX) {
-                    return Ok(ForksPage { items, next: Some(place_text(&here)) });
+                if !last && (items.len() >= PAGE_ITEMS_MAX || page_bytes >= PAGE_BYTES_MAX) {
+                    return Ok(ForksPage { items, next: Some(format_cursor(&here)) });
                 }
             }
             after = next;
@@ -134,7 +133,7 @@ impl Inspector<'_> {
             actor: fork.actor.to_string(),
             seq: fork.seq,
             changes: fork.changes.iter().map(side).collect(),
-            since: kept.since.and_then(found_at),
+            since: kept.since.and_then(format_time),
             advice: FORK_ADVICE.to_owned(),
             proof: Hex(&kept.proof.to_bytes()).to_string(),
         }
@@ -158,7 +157,7 @@ fn advice(code: &str) -> &'static str {
         "no action needed"
     } else if code == NOT_REISSUED {
         "write these values again if you still need them"
-    } else if code == RESTS {
+    } else if code == DEPENDS_ON_QUARANTINED {
         "inspect the change it depends on, and write its values again if you need them"
     } else if code == LOST {
         "no action needed: the reason was lost in a store repair, and the change stays quarantined"
@@ -168,25 +167,25 @@ fn advice(code: &str) -> &'static str {
     }
 }
 
-fn found_at(time: WallTime) -> Option<String> {
+fn format_time(time: WallTime) -> Option<String> {
     moment::rfc3339(time.0.div_euclid(1_000))
 }
 
-fn name_of(text: &str) -> Inspected<DocumentName> {
+fn parse_name(text: &str) -> Inspected<DocumentName> {
     DocumentName::new(text).map_err(|error| problem(Code::BadDocumentName, error.to_string()))
 }
 
-fn place_text((document, actor, seq): &ForkPlace) -> String {
-    cursor_text(&format!("{seq}{CURSOR_SEPARATOR}{actor}{CURSOR_SEPARATOR}{document}"))
+fn format_cursor((document, actor, seq): &ForkPlace) -> String {
+    encode_cursor(&format!("{seq}{CURSOR_SEPARATOR}{actor}{CURSOR_SEPARATOR}{document}"))
 }
 
-fn place(text: &str) -> Inspected<ForkPlace> {
+fn parse_cursor(text: &str) -> Inspected<ForkPlace> {
     let wrong = || problem(Code::BadRequest, "invalid `after`: pass the `next` value of the previous page");
-    let here = cursor_place(text).ok_or_else(wrong)?;
+    let here = decode_cursor(text).ok_or_else(wrong)?;
     let mut parts = here.splitn(3, CURSOR_SEPARATOR);
     let seq = parts.next().and_then(|seq| seq.parse().ok()).ok_or_else(wrong)?;
     let actor = parts.next().and_then(|actor| actor.parse().ok()).ok_or_else(wrong)?;
-    Ok((name_of(parts.next().ok_or_else(wrong)?)?, actor, seq))
+    Ok((parse_name(parts.next().ok_or_else(wrong)?)?, actor, seq))
 }
 
 #[cfg(test)]
@@ -198,12 +197,12 @@ mod tests {
     #[test]
     fn a_cursor_leads_back_to_its_place() {
         let here = (DocumentName::new("a/b &+%ü").expect("a name"), Actor([7; 16]), 9);
-        let text = place_text(&here);
+        let text = format_cursor(&here);
         assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)), "{text}");
-        assert_eq!(place(&text), Ok(here));
+        assert_eq!(parse_cursor(&text), Ok(here));
         for wrong in ["", "9", "9\nzz\na", "x\n07\na"] {
-            assert!(place(&cursor_text(wrong)).is_err(), "{wrong}");
-            assert!(place(wrong).is_err(), "{wrong}");
+            assert!(parse_cursor(&encode_cursor(wrong)).is_err(), "{wrong}");
+            assert!(parse_cursor(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -13,8 +13,8 @@ use starling_crdt::{
 };
 
 use super::{
-    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, broken, cursor_place, cursor_text, moment,
-    page_items, plain, problem, unread, unreadable,
+    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, decode_cursor, encode_cursor, load_problem,
+    moment, page_items, problem, read_problem, store_problem, to_api_value,
 };
 
 /// Separates the commit, name and change in a space history cursor. Document names cannot contain it.
@@ -24,19 +24,19 @@ const CURSOR_SEPARATOR: char = '\n';
 const CHANGES_PER_READ: usize = 128;
 
 /// The filter and page size of a history query.
-struct Wanted {
+struct HistoryFilter {
     author: Option<BTreeSet<AuthorKey>>,
     since: Option<i64>,
     limit: usize,
 }
 
 /// The changes of one document that belong to a page.
-struct Part {
+struct PagePart {
     /// True if the part ends at the snapshot that the document was built from, and older changes may match too.
-    is_short: bool,
+    ends_at_snapshot: bool,
     items: Vec<ChangeItem>,
     /// The last change of the page, if more follow.
-    rest_after: Option<ChangeHash>,
+    resume_after: Option<ChangeHash>,
     bytes: usize,
 }
 
@@ -46,10 +46,10 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document, the author or the cursor is unknown.
     pub fn history(&mut self, name: &DocumentName, query: &HistoryQuery) -> Inspected<HistoryPage> {
-        let wanted = self.wanted(query)?;
-        let after = query.after.as_deref().map(cursor).transpose()?;
-        let part = self.part(name, &wanted, after, PAGE_BYTES_MAX)?;
-        Ok(HistoryPage { items: part.items, next: part.rest_after.map(|hash| hash.to_string()) })
+        let history_filter = self.history_filter(query)?;
+        let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
+        let part = self.part(name, &history_filter, after, PAGE_BYTES_MAX)?;
+        Ok(HistoryPage { items: part.items, next: part.resume_after.map(|hash| hash.to_string()) })
     }
 
     /// Returns one page of a space's changes. Documents are ordered by their last change on this node, and both
@@ -58,40 +58,40 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the author or the cursor is unknown.
     pub fn space_history(&mut self, query: &HistoryQuery) -> Inspected<HistoryPage> {
-        let mut wanted = self.wanted(query)?;
-        let mut place = query.after.as_deref().map(space_cursor).transpose()?.unwrap_or_default();
+        let mut history_filter = self.history_filter(query)?;
+        let mut cursor = query.after.as_deref().map(parse_space_cursor).transpose()?.unwrap_or_default();
         let (mut page, mut bytes, began) = (HistoryPage::default(), 0, Instant::now());
         for _ in 0..PAGE_DOCUMENTS_MAX {
-            let here = match place.inside.take() {
+            let here = match cursor.inside.take() {
                 Some(after) => Some((after.0, after.1, Some(after.2))),
                 None => {
-                    let before = place.before.as_ref().map(|(commit, name)| (*commit, name));
+                    let before = cursor.before.as_ref().map(|(commit, name)| (*commit, name));
                     let found = self.reader.changed_before(self.space, before);
-                    found.map_err(|fault| unread(&fault))?.map(|(commit, name)| (commit, name, None))
+                    found.map_err(|fault| load_problem(&fault))?.map(|(commit, name)| (commit, name, None))
                 }
             };
             let Some((commit, name, after)) = here else {
                 page.next = None;
                 return Ok(page);
             };
-            let part = self.part(&name, &wanted, after, PAGE_BYTES_MAX - bytes)?;
-            wanted.limit -= part.items.len();
+            let part = self.part(&name, &history_filter, after, PAGE_BYTES_MAX - bytes)?;
+            history_filter.limit -= part.items.len();
             bytes += part.bytes;
             page.items.extend(part.items);
-            if let Some(last) = part.rest_after {
-                page.next = Some(place_text(commit, &name, Some(last)));
+            if let Some(last) = part.resume_after {
+                page.next = Some(format_cursor(commit, &name, Some(last)));
                 return Ok(page);
             }
-            page.next = Some(place_text(commit, &name, None));
-            place.before = Some((commit, name));
-            if wanted.limit == 0 || bytes >= PAGE_BYTES_MAX || began.elapsed() >= self.page_time_max {
+            page.next = Some(format_cursor(commit, &name, None));
+            cursor.before = Some((commit, name));
+            if history_filter.limit == 0 || bytes >= PAGE_BYTES_MAX || began.elapsed() >= self.page_time_max {
                 return Ok(page);
             }
         }
         Ok(page)
     }
 
-    fn wanted(&self, query: &HistoryQuery) -> Inspected<Wanted> {
+    fn history_filter(&self, query: &HistoryQuery) -> Inspected<HistoryFilter> {
         let author = query.author.as_deref().map(|text| self.author(text)).transpose()?;
         let since = query.since.as_deref().map(|text| {
             let seconds = moment::seconds(text);
@@ -100,27 +100,27 @@ impl Inspector<'_> {
                 Box::new(problem.with_hint("use the form 2026-01-31 or 2026-01-31T12:00:00Z"))
             })
         });
-        Ok(Wanted { author, since: since.transpose()?, limit: page_items(query.limit) })
+        Ok(HistoryFilter { author, since: since.transpose()?, limit: page_items(query.limit) })
     }
 
     fn part(
         &mut self,
         name: &DocumentName,
-        wanted: &Wanted,
+        history_filter: &HistoryFilter,
         after: Option<ChangeHash>,
         bytes_max: usize,
-    ) -> Inspected<Part> {
-        let mut witness = self.reader.witness(self.space).map_err(|fault| unread(&fault))?;
+    ) -> Inspected<PagePart> {
+        let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         let poison;
         let part = {
             let reader = self.reader;
-            let seen = reader.recent(
+            let outcome = reader.recent(
                 self.space,
                 name,
-                |view, _| self.part_of(view.document(), name, wanted, after, bytes_max, &mut witness),
-                |part| super::suffices(part) && !part.as_ref().is_ok_and(|part| part.is_short),
+                |view, _| self.part_of(view.document(), name, history_filter, after, bytes_max, &mut witness),
+                |part| super::is_final(part) && !part.as_ref().is_ok_and(|part| part.ends_at_snapshot),
             );
-            let (part, found) = seen.map_err(|fault| unread(&fault))?;
+            let (part, found) = outcome.map_err(|fault| load_problem(&fault))?;
             poison = found;
             part?
         };
@@ -134,26 +134,34 @@ impl Inspector<'_> {
         &self,
         document: &Document,
         name: &DocumentName,
-        wanted: &Wanted,
+        history_filter: &HistoryFilter,
         after: Option<ChangeHash>,
         bytes_max: usize,
         witness: &mut Witness<'_>,
-    ) -> Inspected<Part> {
-        let mut chosen = chosen(document, wanted, after, witness)?;
-        let more = chosen.len() > wanted.limit;
-        let is_short = !more
-            && document.trimmed_until().is_some_and(|until| wanted.since.is_none_or(|since| since <= until));
-        if is_short && chosen.is_empty() {
+    ) -> Inspected<PagePart> {
+        let mut matching_changes = matching_changes(document, history_filter, after, witness)?;
+        let more = matching_changes.len() > history_filter.limit;
+        let ends_at_snapshot = !more
+            && document
+                .trimmed_until()
+                .is_some_and(|until| history_filter.since.is_none_or(|since| since <= until));
+        if ends_at_snapshot && matching_changes.is_empty() {
             return Err(moment::too_old());
         }
-        chosen.truncate(wanted.limit);
-        let mut part = Part { items: Vec::with_capacity(chosen.len()), rest_after: None, bytes: 0, is_short };
-        while part.items.len() < chosen.len() && part.bytes < bytes_max {
-            let next = chosen[part.items.len()..].chunks(CHANGES_PER_READ).next().unwrap_or_default();
-            let signed = witness.signed(name, next.iter().copied()).map_err(|error| broken(&error))?;
+        matching_changes.truncate(history_filter.limit);
+        let mut part = PagePart {
+            items: Vec::with_capacity(matching_changes.len()),
+            resume_after: None,
+            bytes: 0,
+            ends_at_snapshot,
+        };
+        while part.items.len() < matching_changes.len() && part.bytes < bytes_max {
+            let next =
+                matching_changes[part.items.len()..].chunks(CHANGES_PER_READ).next().unwrap_or_default();
+            let signed = witness.signed(name, next.iter().copied()).map_err(|error| store_problem(&error))?;
             let bytes: Vec<&[u8]> =
                 next.iter().filter_map(|change| Some(signed.get(&change.hash)?.bytes.as_slice())).collect();
-            let descriptions = document.tell(&bytes).map_err(|error| unreadable(&error))?;
+            let descriptions = document.tell(&bytes).map_err(|error| read_problem(&error))?;
             for (change, description) in next.iter().zip(descriptions) {
                 let signed =
                     signed.get(&change.hash).ok_or_else(|| problem(Code::Internal, "a change was lost"))?;
@@ -166,9 +174,10 @@ impl Inspector<'_> {
                 }
             }
         }
-        let cut = part.items.len() < chosen.len();
-        part.is_short &= !cut;
-        part.rest_after = (more || cut || is_short).then(|| chosen[part.items.len() - 1].hash);
+        let cut = part.items.len() < matching_changes.len();
+        part.ends_at_snapshot &= !cut;
+        part.resume_after =
+            (more || cut || ends_at_snapshot).then(|| matching_changes[part.items.len() - 1].hash);
         Ok(part)
     }
 
@@ -198,23 +207,23 @@ impl Inspector<'_> {
 }
 
 /// Selects the matching changes, up to one more than the limit so that the caller can detect a next page.
-fn chosen(
+fn matching_changes(
     document: &Document,
-    wanted: &Wanted,
+    history_filter: &HistoryFilter,
     after: Option<ChangeHash>,
     witness: &mut Witness<'_>,
 ) -> Inspected<Vec<PastChange>> {
-    let timeline = document.timeline(None).map_err(|error| unreadable(&error))?;
-    let actors = match &wanted.author {
+    let timeline = document.timeline(None).map_err(|error| read_problem(&error))?;
+    let actors = match &history_filter.author {
         None => None,
         Some(keys) => {
-            let mut own = BTreeSet::<Actor>::new();
+            let mut author_actors = BTreeSet::<Actor>::new();
             for actor in BTreeSet::from_iter(timeline.iter().map(|change| change.actor)) {
-                if keys.contains(&witness.author(actor).map_err(|error| broken(&error))?) {
-                    own.insert(actor);
+                if keys.contains(&witness.author(actor).map_err(|error| store_problem(&error))?) {
+                    author_actors.insert(actor);
                 }
             }
-            Some(own)
+            Some(author_actors)
         }
     };
     let start = match after {
@@ -228,56 +237,56 @@ fn chosen(
     let past = |change: &PastChange| {
         start.as_ref().is_none_or(|start| (change.step, change.hash) < (start.step, start.hash))
     };
-    let fits = |change: &PastChange| {
+    let matches_filter = |change: &PastChange| {
         actors.as_ref().is_none_or(|actors| actors.contains(&change.actor))
-            && wanted.since.is_none_or(|since| change.time_seconds >= since)
+            && history_filter.since.is_none_or(|since| change.time_seconds >= since)
     };
-    let kept = timeline.into_iter().filter(|change| past(change) && fits(change));
-    Ok(kept.take(wanted.limit.saturating_add(1)).collect())
+    let kept = timeline.into_iter().filter(|change| past(change) && matches_filter(change));
+    Ok(kept.take(history_filter.limit.saturating_add(1)).collect())
 }
 
 fn deed(operation: &Told) -> Inspected<Deed> {
     let what = match &operation.deed {
-        document::Deed::Set(value) => DeedKind::Set { value: plain(value)? },
+        document::Deed::Set(value) => DeedKind::Set { value: to_api_value(value)? },
         document::Deed::Remove => DeedKind::Remove,
         document::Deed::Increment(by) => DeedKind::Increment { by: *by },
-        document::Deed::Insert(value) => DeedKind::Insert { value: plain(value)? },
+        document::Deed::Insert(value) => DeedKind::Insert { value: to_api_value(value)? },
         document::Deed::InsertText(text) => DeedKind::InsertText { text: text.clone() },
         document::Deed::RemoveText(count) => DeedKind::RemoveText { characters: *count as u64 },
     };
     Ok(Deed { what, pointer: operation.pointer.to_string(), gone: operation.gone })
 }
 
-fn cursor(text: &str) -> Inspected<ChangeHash> {
+fn parse_document_cursor(text: &str) -> Inspected<ChangeHash> {
     text.parse()
         .map_err(|_| problem(Code::BadHeads, "invalid `after`: pass the `next` value of the previous page"))
 }
 
 /// A cursor into a space's history.
 #[derive(Default)]
-struct SpacePlace {
+struct SpaceCursor {
     /// The last document that was returned completely.
     before: Option<(u64, DocumentName)>,
     /// The partly returned document, and its last returned change.
     inside: Option<(u64, DocumentName, ChangeHash)>,
 }
 
-fn place_text(commit: u64, name: &DocumentName, last: Option<ChangeHash>) -> String {
+fn format_cursor(commit: u64, name: &DocumentName, last: Option<ChangeHash>) -> String {
     let last = last.map_or_else(String::new, |hash| format!("{CURSOR_SEPARATOR}{hash}"));
-    cursor_text(&format!("{commit}{CURSOR_SEPARATOR}{name}{last}"))
+    encode_cursor(&format!("{commit}{CURSOR_SEPARATOR}{name}{last}"))
 }
 
-fn space_cursor(text: &str) -> Inspected<SpacePlace> {
+fn parse_space_cursor(text: &str) -> Inspected<SpaceCursor> {
     let wrong = || problem(Code::BadRequest, "invalid `after`: pass the `next` value of the previous page");
-    let place = cursor_place(text).ok_or_else(wrong)?;
-    let mut parts = place.split(CURSOR_SEPARATOR);
+    let cursor = decode_cursor(text).ok_or_else(wrong)?;
+    let mut parts = cursor.split(CURSOR_SEPARATOR);
     let commit = parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong)?;
     let name = parts.next().and_then(|part| DocumentName::new(part).ok()).ok_or_else(wrong)?;
     match parts.next() {
-        None => Ok(SpacePlace { before: Some((commit, name)), inside: None }),
+        None => Ok(SpaceCursor { before: Some((commit, name)), inside: None }),
         Some(hash) => {
             let hash = hash.parse().map_err(|_| wrong())?;
-            Ok(SpacePlace { before: None, inside: Some((commit, name, hash)) })
+            Ok(SpaceCursor { before: None, inside: Some((commit, name, hash)) })
         }
     }
 }

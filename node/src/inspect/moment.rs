@@ -26,9 +26,9 @@ pub(super) fn check(text: &str) -> Inspected<()> {
     if parts.is_empty() || parts.len() > HEADS_MAX {
         return Err(problem(Code::BadHeads, "expected heads, prefixes of heads, or a time"));
     }
-    let spelt = Document::new().heads_named(parts);
-    match spelt {
-        Err(fault @ HeadsFault::NotAHash(_)) => Err(unnamed(&fault)),
+    let parsed = Document::new().heads_named(parts);
+    match parsed {
+        Err(fault @ HeadsFault::NotAHash(_)) => Err(heads_problem(&fault)),
         _ => Ok(()),
     }
 }
@@ -42,7 +42,7 @@ impl super::Inspector<'_> {
         text: &str,
     ) -> Inspected<Option<(Document, Vec<ChangeHash>)>> {
         check(text)?;
-        let (reader, space, failed) = (self.reader, self.space, |fault| super::unread(&fault));
+        let (reader, space, failed) = (self.reader, self.space, |fault| super::load_problem(&fault));
         if text.trim() == NOW {
             return Ok(None);
         }
@@ -64,8 +64,8 @@ impl super::Inspector<'_> {
             };
             heads.insert(match candidates[..] {
                 [only] => only,
-                [] => return Err(unnamed(&HeadsFault::Unknown(digits))),
-                _ => return Err(unnamed(&HeadsFault::Ambiguous { digits, candidates })),
+                [] => return Err(heads_problem(&HeadsFault::Unknown(digits))),
+                _ => return Err(heads_problem(&HeadsFault::Ambiguous { digits, candidates })),
             });
         }
         let heads = Vec::from_iter(heads);
@@ -75,7 +75,9 @@ impl super::Inspector<'_> {
     /// Loads the version at revoked or forked changes. Returns `None` unless `text` names only such changes.
     pub(super) fn quarantined_version(&self, name: &DocumentName, text: &str) -> Inspected<Option<Document>> {
         let prefixes = Vec::from_iter(parts(text).into_iter().map(str::to_ascii_lowercase));
-        self.reader.quarantined_version(self.space, name, &prefixes).map_err(|fault| super::unread(&fault))
+        self.reader
+            .quarantined_version(self.space, name, &prefixes)
+            .map_err(|fault| super::load_problem(&fault))
     }
 }
 
@@ -91,7 +93,7 @@ pub(super) fn heads(document: &Document, text: &str) -> Inspected<Vec<ChangeHash
     check(text)?;
     match seconds(text) {
         Some(seconds) => at_time(document, text, seconds),
-        None => document.heads_named(parts(text)).map_err(|fault| unnamed(&fault)),
+        None => document.heads_named(parts(text)).map_err(|fault| heads_problem(&fault)),
     }
 }
 
@@ -139,7 +141,7 @@ pub(super) fn rfc3339(seconds: i64) -> Option<String> {
     Timestamp::from_second(seconds).ok().map(|time| time.to_string())
 }
 
-fn unnamed(fault: &HeadsFault) -> Box<Problem> {
+fn heads_problem(fault: &HeadsFault) -> Box<Problem> {
     let new = |code| Problem::new(code, fault.to_string());
     Box::new(match fault {
         HeadsFault::NotAHash(_) => {

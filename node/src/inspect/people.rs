@@ -9,7 +9,7 @@ use starling_crdt::{
     id::{AuthorKey, ChangeHash},
 };
 
-use super::{Inspected, Inspector, broken, moment, problem, unread};
+use super::{Inspected, Inspector, load_problem, moment, problem, store_problem};
 
 /// Minimum number of hex digits in a key prefix.
 const PREFIX_DIGITS_MIN: usize = 4;
@@ -17,8 +17,8 @@ const PREFIX_DIGITS_MIN: usize = 4;
 impl Inspector<'_> {
     /// Resolves a name, key or unique key prefix to a key and the keys that it has replaced.
     pub(super) fn author(&self, text: &str) -> Inspected<BTreeSet<AuthorKey>> {
-        let space = self.reader.space(self.space).map_err(|fault| unread(&fault))?;
-        let charter = Charter::load(self.reader.store(), &space).map_err(|error| broken(&error))?;
+        let space = self.reader.space(self.space).map_err(|fault| load_problem(&fault))?;
+        let charter = Charter::load(self.reader.store(), &space).map_err(|error| store_problem(&error))?;
         let keys = |key| charter.lineage(key).into_iter().chain([key]).collect::<BTreeSet<_>>();
         if let Ok(key) = text.parse::<AuthorKey>() {
             return Ok(keys(key));

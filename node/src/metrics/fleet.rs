@@ -25,10 +25,12 @@ impl Metrics {
         let largest = |lag: fn(&LastWord) -> u64| {
             let alive = others.iter().filter(|member| member.state == Some(State::Alive));
             let heartbeats = alive.filter_map(|member| member.last_word.as_ref());
-            gauge(heartbeats.filter(|word| !word.in_sync).map(lag).max().unwrap_or(0))
+            gauge(heartbeats.filter(|heartbeat| !heartbeat.in_sync).map(lag).max().unwrap_or(0))
         };
-        self.0.replication_lag.set(largest(|word| word.changes.saturating_sub(word.own_changes)));
-        self.0.member_lag.set(largest(|word| word.own_changes.saturating_sub(word.changes)));
+        self.0
+            .replication_lag
+            .set(largest(|heartbeat| heartbeat.changes.saturating_sub(heartbeat.own_changes)));
+        self.0.member_lag.set(largest(|heartbeat| heartbeat.own_changes.saturating_sub(heartbeat.changes)));
     }
 
     /// Records whether the replica answered in time for this scrape.

@@ -19,7 +19,7 @@ impl<T> Default for LastEvent<T> {
 
 impl<T: Clone> LastEvent<T> {
     /// Records an occurrence at the current time.
-    pub(super) fn note(&self, what: T) {
+    pub(super) fn record(&self, what: T) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), what));
     }
 
@@ -33,7 +33,7 @@ impl<T: Clone> LastEvent<T> {
 impl Metrics {
     /// Records that a request was rejected as busy. `bound` describes the limit that was reached.
     pub fn busy(&self, bound: &str) {
-        self.0.busy.note(bound.to_owned());
+        self.0.busy.record(bound.to_owned());
     }
 
     /// The age of the last busy rejection and its limit, if any.
@@ -45,7 +45,7 @@ impl Metrics {
     /// Records a duplicate identity: a second process with a connected peer's key is dialling from `address`.
     #[doc(alias = "duplicate_identity")]
     pub fn doubled(&self, peer: AuthorKey, address: &str) {
-        self.0.doubled.note((peer, address.to_owned()));
+        self.0.doubled.record((peer, address.to_owned()));
     }
 
     /// The age, peer and address of the last duplicate identity, if any.
@@ -57,7 +57,7 @@ impl Metrics {
 
     /// Records that a peer keeps closing this node's connections immediately.
     pub fn turned_away(&self, peer: AuthorKey) {
-        self.0.turned_away.note(peer);
+        self.0.turned_away.record(peer);
     }
 
     /// The age and peer of the last such rejection, if any.
@@ -69,7 +69,7 @@ impl Metrics {
     /// Records that a watch fell behind the in-memory buffer and resumed from the store.
     pub fn watch_behind(&self) {
         self.0.watches_behind.inc();
-        self.0.slow_watch.note(());
+        self.0.slow_watch.record(());
     }
 
     /// Time since a watch last fell behind, if ever.
@@ -80,7 +80,7 @@ impl Metrics {
 
     /// Records that gossip to a slow peer was dropped.
     pub fn slow_peer(&self, peer: AuthorKey) {
-        self.0.slow_peer.note(peer);
+        self.0.slow_peer.record(peer);
     }
 
     /// The age and peer of the last such drop, if any.

@@ -3,39 +3,39 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Number of evicted documents rebuilt within [`SPAN`] at which the cache counts as too small. A few rebuilds are
+/// Number of evicted documents rebuilt within [`WINDOW`] at which the cache counts as too small. A few rebuilds are
 /// normal when a long scan wraps around.
 const REBUILDS_THRESHOLD: u64 = 16;
 
 /// The window for [`REBUILDS_THRESHOLD`].
-const SPAN: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_secs(60);
 
 /// The cache thrashing detector. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shortage(Arc<Mutex<Seen>>);
+pub(super) struct ThrashDetector(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct State {
     /// The start of the current window, and the rebuild total at that time.
-    span: Option<(Instant, u64)>,
+    window: Option<(Instant, u64)>,
     last: Option<Instant>,
 }
 
-impl Shortage {
+impl ThrashDetector {
     /// Samples the total number of rebuilds.
-    pub(super) fn sample(&self, again: u64) {
-        self.sample_at(again, Instant::now());
+    pub(super) fn sample(&self, rebuilds_total: u64) {
+        self.sample_at(rebuilds_total, Instant::now());
     }
 
-    fn sample_at(&self, again: u64, now: Instant) {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (since, before) = *seen.span.get_or_insert((now, 0));
-        let many = again.saturating_sub(before) >= REBUILDS_THRESHOLD;
+    fn sample_at(&self, rebuilds_total: u64, now: Instant) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (since, before) = *state.window.get_or_insert((now, 0));
+        let many = rebuilds_total.saturating_sub(before) >= REBUILDS_THRESHOLD;
         if many {
-            seen.last = Some(now);
+            state.last = Some(now);
         }
-        if many || now.saturating_duration_since(since) >= SPAN {
-            seen.span = Some((now, again));
+        if many || now.saturating_duration_since(since) >= WINDOW {
+            state.window = Some((now, rebuilds_total));
         }
     }
 
@@ -52,9 +52,9 @@ mod tests {
     #[test]
     fn memory_is_too_small_where_many_are_built_again_within_a_minute_and_not_where_few_are() {
         let start = Instant::now();
-        let shortage = Shortage::default();
-        let sample = |seconds, again| {
-            shortage.sample_at(again, start + Duration::from_secs(seconds));
+        let shortage = ThrashDetector::default();
+        let sample = |seconds, rebuilds_total| {
+            shortage.sample_at(rebuilds_total, start + Duration::from_secs(seconds));
             shortage.last().is_some()
         };
         for minute in 0..20 {

@@ -138,7 +138,7 @@ pub(super) struct Target {
 
 /// Like [`parse`], but returns libp2p types.
 pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
-    let text = bounded(text)?;
+    let text = trim_and_check_length(text)?;
     if text.starts_with('/') {
         return dialable_multiaddr(text).map(|target| vec![target]);
     }
@@ -149,7 +149,7 @@ pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
 
 /// Parses a listen address. Port 0 picks a free port.
 pub(super) fn listenable(text: &str) -> Result<Multiaddr, AddressError> {
-    let address = read_multiaddr(bounded(text)?)?;
+    let address = read_multiaddr(trim_and_check_length(text)?)?;
     match shape(&address) {
         Some(Shape { host: Protocol::Ip4(_) | Protocol::Ip6(_), peer: None, .. }) => Ok(address),
         _ => Err(AddressError::NotListenable { address: address.to_string() }),
@@ -194,11 +194,11 @@ pub(super) fn scope(address: &Multiaddr) -> Scope {
 }
 
 /// The usable addresses, widest scope first, so that the list can be cut at any length.
-pub(super) fn best<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Vec<Multiaddr> {
-    let mut best: Vec<Multiaddr> =
+pub(super) fn usable_by_scope<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Vec<Multiaddr> {
+    let mut usable_by_scope: Vec<Multiaddr> =
         addresses.into_iter().filter(|address| usable(address).is_some()).cloned().collect();
-    best.sort_by(|a, b| (scope(a), a).cmp(&(scope(b), b)));
-    best
+    usable_by_scope.sort_by(|a, b| (scope(a), a).cmp(&(scope(b), b)));
+    usable_by_scope
 }
 
 /// Returns true if the address goes through a relay.
@@ -207,7 +207,7 @@ pub(super) fn is_relayed(address: &Multiaddr) -> bool {
 }
 
 /// Parses `ADDRESS/p2p/RELAY/p2p-circuit`.
-pub(super) fn relayed(text: &str) -> Option<Multiaddr> {
+pub(super) fn parse_relayed(text: &str) -> Option<Multiaddr> {
     dialable_multiaddr(text.strip_suffix("/p2p-circuit")?).ok()?.peer?;
     text.parse().ok()
 }
@@ -235,7 +235,7 @@ pub(super) fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
 }
 
 /// Trims the text and checks its length.
-fn bounded(text: &str) -> Result<&str, AddressError> {
+fn trim_and_check_length(text: &str) -> Result<&str, AddressError> {
     let text = text.trim();
     match text.len() {
         0 => Err(AddressError::Empty),
@@ -404,7 +404,7 @@ mod tests {
         let others = ["/ip4/127.0.0.1/tcp/1", "/ip4/172.17.0.1/tcp/1", "/ip4/192.0.2.7/tcp/1"];
         let all: Vec<Multiaddr> =
             veths.chain(others.map(str::to_owned)).map(|text| text.parse().expect("a multiaddr")).collect();
-        assert_eq!(best(&all).iter().rev().map(ToString::to_string).collect::<Vec<_>>(), others);
+        assert_eq!(usable_by_scope(&all).iter().rev().map(ToString::to_string).collect::<Vec<_>>(), others);
     }
 
     #[test]

@@ -8,13 +8,13 @@ use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{PeerId, identify, mdns, ping};
 
 use super::direct::DirectOnly;
-use super::directory::{Asking, directory};
+use super::directory::{NonDiallingKademlia, directory};
 use super::exchange::{EXCHANGE_PROTOCOL, FrameCodec};
-use super::gossip::{Followed, Gossip, gossip};
+use super::gossip::{Gossip, SubscribedTopics, gossip};
 use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIMEOUT};
 use super::members::Members;
 use super::nat::Nat;
-use super::places::Places;
+use super::places::ConnectionLimiter;
 use super::{NetworkConfig, NetworkError};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
@@ -24,13 +24,13 @@ pub(super) const PROTOCOL: &str = "/starling/0";
 #[derive(NetworkBehaviour)]
 pub(super) struct Protocols {
     pub(super) blocked: allow_block_list::Behaviour<BlockedPeers>,
-    pub(super) places: Places,
+    pub(super) places: ConnectionLimiter,
     pub(super) gossip: DirectOnly<Gossip>,
     pub(super) exchange: request_response::Behaviour<FrameCodec>,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: ping::Behaviour,
     pub(super) mdns: Toggle<mdns::tokio::Behaviour>,
-    pub(super) directory: Asking,
+    pub(super) directory: NonDiallingKademlia,
     pub(super) nat: Nat,
 }
 
@@ -38,7 +38,7 @@ impl Protocols {
     pub(super) fn new(
         keypair: &Keypair,
         config: &NetworkConfig,
-        followed: Followed,
+        subscribed: SubscribedTopics,
         members: Members,
         nat: Nat,
     ) -> Result<Self, NetworkError> {
@@ -54,8 +54,8 @@ impl Protocols {
             .with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
         Ok(Self {
             blocked: allow_block_list::Behaviour::default(),
-            places: Places::new(&config.connections, keypair.public().to_peer_id(), members),
-            gossip: DirectOnly::new(gossip(followed, config.patience)?),
+            places: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
+            gossip: DirectOnly::new(gossip(subscribed, config.patience)?),
             nat,
             exchange: request_response::Behaviour::new(
                 [(EXCHANGE_PROTOCOL, ProtocolSupport::Full)],

@@ -86,7 +86,7 @@ counts! {
 pub(super) type SharedCounters = Arc<Counters>;
 
 /// Creates the counters and registers them with the node's metrics.
-pub(super) fn counted(registry: &mut Registry) -> SharedCounters {
+pub(super) fn register_counters(registry: &mut Registry) -> SharedCounters {
     let counters = SharedCounters::default();
     let collected = counters.clone();
     register_network_events(registry, move || collected.named().collect());
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn all_counters_are_exported_as_one_metric() {
         let metrics = Metrics::new();
-        let counters = metrics.register(counted);
+        let counters = metrics.register(register_counters);
         counters.connections_refused.increment();
         let text = metrics.render();
         assert!(text.contains("starling_network_events_total{event=\"connections_refused\"} 1\n"), "{text}");

@@ -16,9 +16,9 @@ use super::address::{self, AddressError};
 use super::behaviour::Protocols;
 use super::event::{DialFailure, Event};
 use super::limits::{DIAL_ADDRESSES_MAX, DIALS_MAX};
-use super::listen::explain;
+use super::listen::root_cause;
 use super::peer;
-use super::places::NoPlace;
+use super::places::PeerLimitExceeded;
 
 /// Dials in progress, by connection ID.
 #[derive(Default)]
@@ -32,22 +32,22 @@ struct Attempt {
     /// being dialled.
     unreported: bool,
     peer: Option<AuthorKey>,
-    given: Vec<String>,
+    requested_addresses: Vec<String>,
     /// Addresses still to try. For a known peer, all that have not answered with the wrong key.
-    ahead: VecDeque<Multiaddr>,
+    remaining: VecDeque<Multiaddr>,
     /// One reason per address that failed.
     failures: Vec<String>,
     /// The failure to report if a different peer answered.
-    wrong: Option<DialFailure>,
+    wrong_peer_failure: Option<DialFailure>,
 }
 
 impl Attempt {
     fn failed(self, reason: DialFailure) -> Option<Event> {
         if self.unreported {
-            tracing::debug!(event = "dial_failed", addresses = ?self.given, %reason, "a dial failed");
+            tracing::debug!(event = "dial_failed", addresses = ?self.requested_addresses, %reason, "a dial failed");
             return None;
         }
-        Some(Event::DialFailed { peer: self.peer, addresses: self.given, reason })
+        Some(Event::DialFailed { peer: self.peer, addresses: self.requested_addresses, reason })
     }
 }
 
@@ -57,9 +57,9 @@ impl Dials {
         &mut self,
         swarm: &mut Swarm<Protocols>,
         peer: Option<AuthorKey>,
-        given: Vec<String>,
+        requested_addresses: Vec<String>,
     ) -> Option<Event> {
-        self.start(swarm, Attempt { peer, given, ..Attempt::default() })
+        self.start(swarm, Attempt { peer, requested_addresses, ..Attempt::default() })
     }
 
     /// Starts a dial that emits no result event.
@@ -67,9 +67,12 @@ impl Dials {
         &mut self,
         swarm: &mut Swarm<Protocols>,
         peer: AuthorKey,
-        given: Vec<String>,
+        requested_addresses: Vec<String>,
     ) {
-        self.start(swarm, Attempt { peer: Some(peer), given, unreported: true, ..Attempt::default() });
+        self.start(
+            swarm,
+            Attempt { peer: Some(peer), requested_addresses, unreported: true, ..Attempt::default() },
+        );
     }
 
     /// The peers of unreported dials in progress.
@@ -81,7 +84,7 @@ impl Dials {
         if self.attempts.len() >= DIALS_MAX {
             return attempt.failed(DialFailure::TooMany);
         }
-        if let Err(reason) = read(&mut attempt) {
+        if let Err(reason) = parse_addresses(&mut attempt) {
             return attempt.failed(reason);
         }
         if attempt.peer.is_some() && attempt.peer == peer::author_key(swarm.local_peer_id()) {
@@ -92,7 +95,10 @@ impl Dials {
 
     /// Completes a successful dial. Returns the addresses from its command, unless it is unreported.
     pub(super) fn succeeded(&mut self, connection: ConnectionId) -> Option<Vec<String>> {
-        self.attempts.remove(&connection).filter(|attempt| !attempt.unreported).map(|attempt| attempt.given)
+        self.attempts
+            .remove(&connection)
+            .filter(|attempt| !attempt.unreported)
+            .map(|attempt| attempt.requested_addresses)
     }
 
     /// Handles a connection error. Tries the next address if there is one, and otherwise returns the failure event.
@@ -117,7 +123,7 @@ impl Dials {
 
     fn advance(&mut self, swarm: &mut Swarm<Protocols>, mut attempt: Attempt) -> Option<Event> {
         loop {
-            let Some(options) = next(&mut attempt) else {
+            let Some(options) = next_dial_options(&mut attempt) else {
                 return attempt.failed(DialFailure::NoAddress);
             };
             let connection = options.connection_id();
@@ -134,11 +140,11 @@ impl Dials {
 }
 
 /// Parses a dial's addresses and determines the expected peer.
-fn read(attempt: &mut Attempt) -> Result<(), DialFailure> {
+fn parse_addresses(attempt: &mut Attempt) -> Result<(), DialFailure> {
     let mut bad: Option<AddressError> = None;
-    for text in attempt.given.iter().take(DIAL_ADDRESSES_MAX) {
-        if let Some(circuit) = address::relayed(text).filter(|_| attempt.unreported) {
-            attempt.ahead.push_back(circuit);
+    for text in attempt.requested_addresses.iter().take(DIAL_ADDRESSES_MAX) {
+        if let Some(circuit) = address::parse_relayed(text).filter(|_| attempt.unreported) {
+            attempt.remaining.push_back(circuit);
             continue;
         }
         match address::dialable(text) {
@@ -149,7 +155,7 @@ fn read(attempt: &mut Attempt) -> Result<(), DialFailure> {
                     {
                         return Err(DialFailure::SeveralPeers);
                     }
-                    attempt.ahead.push_back(target.address);
+                    attempt.remaining.push_back(target.address);
                 }
             }
             Err(error) => {
@@ -159,7 +165,7 @@ fn read(attempt: &mut Attempt) -> Result<(), DialFailure> {
         }
     }
     match bad {
-        Some(error) if attempt.ahead.is_empty() => Err(DialFailure::BadAddress(error)),
+        Some(error) if attempt.remaining.is_empty() => Err(DialFailure::BadAddress(error)),
         _ => Ok(()),
     }
 }
@@ -169,22 +175,22 @@ fn read(attempt: &mut Attempt) -> Result<(), DialFailure> {
 /// Each attempt uses a new local port. With the listening port, two nodes that dial each other simultaneously would
 /// share one TCP connection with two dialers. A peer that just went away also could not be redialled until the old
 /// connection timed out.
-fn next(attempt: &mut Attempt) -> Option<DialOpts> {
+fn next_dial_options(attempt: &mut Attempt) -> Option<DialOpts> {
     match attempt.peer {
-        Some(author) if !attempt.ahead.is_empty() => Some(
+        Some(author) if !attempt.remaining.is_empty() => Some(
             DialOpts::peer_id(peer::peer_id(&author))
                 .condition(if attempt.unreported {
                     PeerCondition::Always
                 } else {
                     PeerCondition::DisconnectedAndNotDialing
                 })
-                .addresses(attempt.ahead.iter().cloned().collect())
+                .addresses(attempt.remaining.iter().cloned().collect())
                 .allocate_new_port()
                 .build(),
         ),
         Some(_) => None,
         None => {
-            let address = attempt.ahead.pop_front()?;
+            let address = attempt.remaining.pop_front()?;
             Some(DialOpts::unknown_peer_id().address(address).allocate_new_port().build())
         }
     }
@@ -201,34 +207,34 @@ fn classify_error(attempt: &mut Attempt, swarm: &Swarm<Protocols>, error: DialEr
         }
         DialError::Aborted => Some(DialFailure::Unreachable(vec!["the dial was aborted".to_owned()])),
         DialError::WrongPeerId { obtained, address } => wrong_peer(attempt, &obtained, &address),
-        DialError::Denied { cause } => Some(denied(attempt, &cause)),
+        DialError::Denied { cause } => Some(classify_denial(attempt, &cause)),
         DialError::Transport(errors) => {
             for (address, error) in errors {
-                attempt.failures.push(format!("{address}: {}", explain(&error)));
+                attempt.failures.push(format!("{address}: {}", root_cause(&error)));
             }
-            let more = attempt.peer.is_none() && !attempt.ahead.is_empty();
-            (!more).then(|| unreachable(attempt))
+            let more = attempt.peer.is_none() && !attempt.remaining.is_empty();
+            (!more).then(|| final_failure(attempt))
         }
     }
 }
 
 /// Handles a different peer answering at `address`. The other addresses may still be correct.
 fn wrong_peer(attempt: &mut Attempt, obtained: &PeerId, address: &Multiaddr) -> Option<DialFailure> {
-    let wrong = DialFailure::WrongPeer { found: peer::author_key(obtained) };
-    attempt.failures.push(format!("{address}: {wrong}"));
+    let wrong_peer_failure = DialFailure::WrongPeer { found: peer::author_key(obtained) };
+    attempt.failures.push(format!("{address}: {wrong_peer_failure}"));
     let answered = address::without_peer(address);
-    let before = attempt.ahead.len();
-    attempt.ahead.retain(|ahead| *ahead != answered);
+    let before = attempt.remaining.len();
+    attempt.remaining.retain(|remaining| *remaining != answered);
     // Give up if no address is left. Also give up if none was removed, because a retry would repeat this attempt.
-    if attempt.ahead.is_empty() || attempt.ahead.len() == before {
-        return Some(wrong);
+    if attempt.remaining.is_empty() || attempt.remaining.len() == before {
+        return Some(wrong_peer_failure);
     }
-    attempt.wrong = Some(wrong);
+    attempt.wrong_peer_failure = Some(wrong_peer_failure);
     None
 }
 
-fn denied(attempt: &mut Attempt, cause: &ConnectionDenied) -> DialFailure {
-    if let Some(NoPlace { peer }) = cause.downcast_ref::<NoPlace>() {
+fn classify_denial(attempt: &mut Attempt, cause: &ConnectionDenied) -> DialFailure {
+    if let Some(PeerLimitExceeded { peer }) = cause.downcast_ref::<PeerLimitExceeded>() {
         attempt.peer = peer::author_key(peer);
         return DialFailure::AlreadyConnected;
     }
@@ -237,12 +243,12 @@ fn denied(attempt: &mut Attempt, cause: &ConnectionDenied) -> DialFailure {
     }
     match cause.downcast_ref::<Exceeded>() {
         Some(exceeded) => DialFailure::Limit(exceeded.to_string()),
-        None => DialFailure::Unreachable(vec![explain(cause)]),
+        None => DialFailure::Unreachable(vec![root_cause(cause)]),
     }
 }
 
 /// The final failure. A wrong peer is more informative than unreachable addresses, so it takes priority.
-fn unreachable(attempt: &mut Attempt) -> DialFailure {
+fn final_failure(attempt: &mut Attempt) -> DialFailure {
     let failures = std::mem::take(&mut attempt.failures);
-    attempt.wrong.take().unwrap_or(DialFailure::Unreachable(failures))
+    attempt.wrong_peer_failure.take().unwrap_or(DialFailure::Unreachable(failures))
 }

@@ -23,14 +23,14 @@ use super::limits::{
 };
 
 pub(super) use agenda::{Agenda, DirectoryTask};
-pub(super) use asking::{Asking, Found};
+pub(super) use asking::{FoundPeers, NonDiallingKademlia};
 use registrations::Registrations;
 
 /// The protocol name, which keeps this DHT separate from other Kademlia networks.
 pub(super) const DIRECTORY_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/directory/0");
 
 /// Creates the directory for the node `local`. A node without listen addresses runs in client mode.
-pub(super) fn directory(local: PeerId, listens: bool) -> Asking {
+pub(super) fn directory(local: PeerId, listens: bool) -> NonDiallingKademlia {
     let mut config = Config::new(DIRECTORY_PROTOCOL);
     config
         // Enough to cover a node's neighbours, so that a neighbour shared by two members knows both.
@@ -48,24 +48,24 @@ pub(super) fn directory(local: PeerId, listens: bool) -> Asking {
         .set_kbucket_inserts(BucketInserts::Manual);
     let mut directory = Behaviour::with_config(local, Registrations::new(local), config);
     directory.set_mode(Some(if listens { Mode::Server } else { Mode::Client }));
-    Asking(directory)
+    NonDiallingKademlia(directory)
 }
 
 /// The record key under which subscribers of `topic` register. It is a hash of the topic, although gossip reveals the
 /// topic anyway.
-pub(super) fn place(topic: &Topic) -> RecordKey {
+pub(super) fn record_key(topic: &Topic) -> RecordKey {
     let mut hash = Sha256::new();
     hash.update(b"starling/directory");
     hash.update(topic.0);
     RecordKey::new(&hash.finalize().as_slice())
 }
 
-/// Truncates a peer's addresses to fit in a response. Each address takes an extra `more` bytes on the wire.
-fn truncate_to_fit(addresses: &mut Vec<Multiaddr>, more: usize) {
+/// Truncates a peer's addresses to fit in a response. Each address takes an extra `overhead_bytes` bytes on the wire.
+fn truncate_to_fit(addresses: &mut Vec<Multiaddr>, overhead_bytes: usize) {
     addresses.truncate(ADDRESSES_MAX);
     let mut bytes = 0;
     addresses.retain(|address| {
-        bytes += address.len() + more;
+        bytes += address.len() + overhead_bytes;
         bytes <= DIRECTORY_ADDRESSES_BYTES_MAX
     });
 }

@@ -21,17 +21,17 @@ pub(super) const EXCHANGE_PROTOCOL: StreamProtocol = StreamProtocol::new("/starl
 
 /// The first bytes of a frame are not charged to the budget. Otherwise a peer could reserve budget by sending only a
 /// length.
-const FREE_BYTES: usize = 4 * 1024;
+const UNCHARGED_BYTES: usize = 4 * 1024;
 /// Maximum bytes charged and read in one step.
 const READ_STEP_BYTES: usize = 64 * 1024;
 /// A body up to this size is written together with its length, in one write.
-const JOINED_BYTES_MAX: usize = 16 * 1024;
+const SINGLE_WRITE_BYTES_MAX: usize = 16 * 1024;
 
 /// A frame to send, or the result of reading one.
 #[derive(Debug)]
 pub(super) enum Frame {
     /// The complete body, and the budget that it holds until it is consumed.
-    Whole(Vec<u8>, Share),
+    Whole(Vec<u8>, Reservation),
     /// The announced length exceeds the frame size limit.
     Oversized(usize),
     /// The receive budget is exhausted.
@@ -41,7 +41,7 @@ pub(super) enum Frame {
 impl Frame {
     /// A frame to send.
     pub(super) fn new(body: Vec<u8>) -> Self {
-        Self::Whole(body, Share::default())
+        Self::Whole(body, Reservation::default())
     }
 }
 
@@ -51,50 +51,50 @@ struct Budget {
     used: Arc<AtomicUsize>,
     limit: usize,
     /// The parent budget.
-    whole: Option<Arc<Budget>>,
+    parent: Option<Arc<Budget>>,
 }
 
 impl Budget {
     fn new(limit: usize) -> Self {
-        Self { used: Arc::default(), limit, whole: None }
+        Self { used: Arc::default(), limit, parent: None }
     }
 
     /// Creates a child budget, whose bytes also count against this one.
-    fn part(&self, limit: usize) -> Self {
-        Self { used: Arc::default(), limit, whole: Some(Arc::new(self.clone())) }
+    fn child(&self, limit: usize) -> Self {
+        Self { used: Arc::default(), limit, parent: Some(Arc::new(self.clone())) }
     }
 
     /// Reserves `more` bytes. Returns false and reserves nothing if they are not available.
-    fn take(&self, more: usize) -> bool {
+    fn try_reserve(&self, more: usize) -> bool {
         let taken = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
             used.checked_add(more).filter(|used| *used <= self.limit)
         });
         if taken.is_err() {
             return false;
         }
-        let has_capacity = self.whole.as_ref().is_none_or(|whole| whole.take(more));
+        let has_capacity = self.parent.as_ref().is_none_or(|parent| parent.try_reserve(more));
         if !has_capacity {
             self.used.fetch_sub(more, Ordering::Relaxed);
         }
         has_capacity
     }
 
-    fn give_back(&self, bytes: usize) {
+    fn release(&self, bytes: usize) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
-        if let Some(whole) = &self.whole {
-            whole.give_back(bytes);
+        if let Some(parent) = &self.parent {
+            parent.release(bytes);
         }
     }
 }
 
 /// Bytes reserved from a [`Budget`] and released on drop.
 #[derive(Debug, Default)]
-pub(super) struct Share {
+pub(super) struct Reservation {
     budget: Option<Budget>,
     bytes: usize,
 }
 
-impl Share {
+impl Reservation {
     fn of(budget: &Budget) -> Self {
         Self { budget: Some(budget.clone()), bytes: 0 }
     }
@@ -104,7 +104,7 @@ impl Share {
         let Some(budget) = &self.budget else {
             return true;
         };
-        let taken = budget.take(more);
+        let taken = budget.try_reserve(more);
         if taken {
             self.bytes += more;
         }
@@ -112,10 +112,10 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(budget) = &self.budget {
-            budget.give_back(self.bytes);
+            budget.release(self.bytes);
         }
     }
 }
@@ -131,8 +131,8 @@ pub(super) struct FrameCodec {
 /// gets a per-connection request budget, and its clones share that budget.
 impl Clone for FrameCodec {
     fn clone(&self) -> Self {
-        let requests = match self.requests.whole {
-            None => self.requests.part(REQUEST_BYTES_PER_CONNECTION_MAX),
+        let requests = match self.requests.parent {
+            None => self.requests.child(REQUEST_BYTES_PER_CONNECTION_MAX),
             Some(_) => self.requests.clone(),
         };
         Self { requests, responses: self.responses.clone() }
@@ -155,30 +155,30 @@ where
     if length > EXCHANGE_FRAME_BYTES_MAX {
         return Ok(Frame::Oversized(length));
     }
-    let mut share = Share::of(budget);
+    let mut reservation = Reservation::of(budget);
     let mut body = Vec::new();
     while body.len() < length {
         let start = body.len();
         // Reserve at most as much as has already arrived, so that a stalled frame holds little budget.
-        let step = (length - start).min(start.clamp(FREE_BYTES, READ_STEP_BYTES));
-        if start > 0 && !share.grow(step) {
+        let step = (length - start).min(start.clamp(UNCHARGED_BYTES, READ_STEP_BYTES));
+        if start > 0 && !reservation.grow(step) {
             return Ok(Frame::OverBudget);
         }
         body.resize(start + step, 0);
         io.read_exact(&mut body[start..]).await?;
     }
-    Ok(Frame::Whole(body, share))
+    Ok(Frame::Whole(body, reservation))
 }
 
 async fn write_frame<T>(io: &mut T, frame: Frame) -> io::Result<()>
 where
     T: AsyncWrite + Unpin + Send,
 {
-    let Frame::Whole(body, _share) = frame else {
+    let Frame::Whole(body, _reservation) = frame else {
         return Err(io::Error::other("only whole frames are sent"));
     };
     let length = u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes();
-    if body.len() <= JOINED_BYTES_MAX {
+    if body.len() <= SINGLE_WRITE_BYTES_MAX {
         return io.write_all(&[&length, body.as_slice()].concat()).await;
     }
     io.write_all(&length).await?;
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn frames_of_every_size_round_trip() {
-        let sizes = [0, 1, JOINED_BYTES_MAX, JOINED_BYTES_MAX + 1, EXCHANGE_FRAME_BYTES_MAX];
+        let sizes = [0, 1, SINGLE_WRITE_BYTES_MAX, SINGLE_WRITE_BYTES_MAX + 1, EXCHANGE_FRAME_BYTES_MAX];
         for size in sizes {
             let body: Vec<u8> = (0..size).map(|n| n as u8).collect();
             let frame = read(&sent(body.clone()), REQUEST_BYTES_MAX).expect("whole");
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn a_stalled_frame_holds_budget_in_proportion_to_bytes_received() {
         let budget = Budget::new(REQUEST_BYTES_MAX);
-        for arrived in [0, 1, FREE_BYTES, 10_000, 1_000_000] {
+        for arrived in [0, 1, UNCHARGED_BYTES, 10_000, 1_000_000] {
             let mut wire = sent(vec![7; EXCHANGE_FRAME_BYTES_MAX]);
             wire.truncate(4 + arrived);
             let begun: io::Result<Vec<u8>> = Ok(wire);

@@ -35,7 +35,7 @@ const IDONTWANT_BYTES_MIN: usize = 128;
 const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(30);
 
 /// gossipsub with the filters below.
-pub(super) type Gossip = Behaviour<FollowedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
+pub(super) type Gossip = Behaviour<SubscribedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
 
 /// Converts `topic` to gossipsub's topic hash.
 pub(super) fn topic_hash(topic: &Topic) -> TopicHash {
@@ -53,9 +53,9 @@ fn message_id(message: &Message) -> MessageId {
 
 /// The subscribed topics, shared with the inbound filter.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Followed(Arc<RwLock<BTreeSet<TopicHash>>>);
+pub(super) struct SubscribedTopics(Arc<RwLock<BTreeSet<TopicHash>>>);
 
-impl Followed {
+impl SubscribedTopics {
     /// Adds `topic`. Returns false if the topic limit is reached.
     pub(super) fn insert(&self, topic: TopicHash) -> bool {
         let mut topics = self.0.write().unwrap_or_else(PoisonError::into_inner);
@@ -80,9 +80,9 @@ impl Followed {
 /// The first filter for inbound messages. Without it, gossipsub would cache any peer's messages on unsubscribed topics
 /// for several heartbeats, without validation.
 #[derive(Debug)]
-pub(super) struct FollowedOnly(Followed);
+pub(super) struct SubscribedOnly(SubscribedTopics);
 
-impl DataTransform for FollowedOnly {
+impl DataTransform for SubscribedOnly {
     fn inbound_transform(&self, message: RawMessage) -> Result<Message, io::Error> {
         if message.data.len() > GOSSIP_BYTES_MAX {
             return Err(io::Error::other("exceeds the gossip size limit"));
@@ -108,7 +108,7 @@ impl DataTransform for FollowedOnly {
 /// The mesh size is 6 (5 to 12), so two to seven nodes form a full mesh and 500 nodes are four hops apart. A mesh below
 /// its lower bound grafts a new subscriber immediately, so two new nodes need not wait for a gossipsub heartbeat. A
 /// publisher sends to every subscribed neighbour, in the mesh or not. No timer delays a publish or a forward.
-pub(super) fn gossip(followed: Followed, timeouts: Patience) -> Result<Gossip, NetworkError> {
+pub(super) fn gossip(subscribed: SubscribedTopics, timeouts: Patience) -> Result<Gossip, NetworkError> {
     let fail = |reason: String| NetworkError::Build { part: "gossipsub", reason };
     let config = ConfigBuilder::default()
         .validation_mode(ValidationMode::Anonymous)
@@ -141,7 +141,7 @@ pub(super) fn gossip(followed: Followed, timeouts: Patience) -> Result<Gossip, N
         MessageAuthenticity::Anonymous,
         config,
         filter,
-        FollowedOnly(followed),
+        SubscribedOnly(subscribed),
     )
     .map_err(|error| fail(error.to_owned()))
 }
@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn the_filter_drops_unsubscribed_and_oversized_messages() {
-        let followed = Followed::default();
-        let gate = FollowedOnly(followed.clone());
+        let subscribed = SubscribedTopics::default();
+        let gate = SubscribedOnly(subscribed.clone());
         let topic = topic_hash(&Topic([1; 32]));
         let raw = |bytes: usize| RawMessage {
             source: None,
@@ -193,20 +193,20 @@ mod tests {
             validated: false,
         };
         assert!(gate.inbound_transform(raw(1)).is_err());
-        assert!(followed.insert(topic.clone()));
+        assert!(subscribed.insert(topic.clone()));
         assert!(gate.inbound_transform(raw(GOSSIP_BYTES_MAX)).is_ok());
         assert!(gate.inbound_transform(raw(GOSSIP_BYTES_MAX + 1)).is_err());
-        followed.remove(&topic);
+        subscribed.remove(&topic);
         assert!(gate.inbound_transform(raw(1)).is_err());
     }
 
     #[test]
     fn topics_are_bounded() {
-        let followed = Followed::default();
+        let subscribed = SubscribedTopics::default();
         for n in 0..TOPICS_MAX {
-            assert!(followed.insert(topic_hash(&Topic([n as u8; 32]))));
+            assert!(subscribed.insert(topic_hash(&Topic([n as u8; 32]))));
         }
-        assert!(followed.insert(topic_hash(&Topic([0; 32]))), "followed already");
-        assert!(!followed.insert(topic_hash(&Topic([255; 32]))));
+        assert!(subscribed.insert(topic_hash(&Topic([0; 32]))), "followed already");
+        assert!(!subscribed.insert(topic_hash(&Topic([255; 32]))));
     }
 }

@@ -58,7 +58,7 @@ pub(super) struct CommandQueue {
 
 /// A queued instruction for the task.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum Instruction {
     Command(Command),
     Reach { peer: AuthorKey, addresses: Vec<String> },
 }
@@ -66,8 +66,8 @@ pub(super) enum Order {
 /// A queued command, which holds its share of the quota until it is dequeued.
 #[derive(Debug)]
 pub(super) struct Queued {
-    pub(super) order: Order,
-    _place: Option<Reservation>,
+    pub(super) instruction: Instruction,
+    _reservation: Option<Reservation>,
 }
 
 impl NetworkHandle {
@@ -99,15 +99,15 @@ impl NetworkHandle {
     /// [`SendError`]; the command is dropped. [`Command::Verdict`], [`Command::Respond`] and [`Command::Decline`] never
     /// fail with [`SendError::Full`].
     pub fn send(&self, command: Command) -> Result<(), SendError> {
-        let place = match &command {
+        let reservation = match &command {
             Command::Publish { payload, .. } => {
-                Some(Quota::enter(&self.data, within(payload.len(), GOSSIP_BYTES_MAX)?)?)
+                Some(Quota::reserve(&self.data, check_size(payload.len(), GOSSIP_BYTES_MAX)?)?)
             }
             Command::Request { body, .. } => {
-                Some(Quota::enter(&self.data, within(body.len(), EXCHANGE_FRAME_BYTES_MAX)?)?)
+                Some(Quota::reserve(&self.data, check_size(body.len(), EXCHANGE_FRAME_BYTES_MAX)?)?)
             }
             Command::Respond { body, .. } => {
-                within(body.len(), EXCHANGE_FRAME_BYTES_MAX)?;
+                check_size(body.len(), EXCHANGE_FRAME_BYTES_MAX)?;
                 None
             }
             Command::Verdict { .. } | Command::Decline { .. } => None,
@@ -116,9 +116,9 @@ impl NetworkHandle {
             | Command::Dial { .. }
             | Command::Disconnect { .. }
             | Command::Block { .. }
-            | Command::Unblock { .. } => Some(Quota::enter(&self.control, 0)?),
+            | Command::Unblock { .. } => Some(Quota::reserve(&self.control, 0)?),
         };
-        let queued = Queued { order: Order::Command(command), _place: place };
+        let queued = Queued { instruction: Instruction::Command(command), _reservation: reservation };
         self.commands.send(queued).map_err(|_| SendError::Stopped)
     }
 
@@ -132,8 +132,10 @@ impl NetworkHandle {
     /// # Errors
     /// [`SendError`]; nothing is dialled.
     pub fn reach(&self, peer: AuthorKey, addresses: Vec<String>) -> Result<(), SendError> {
-        let queued =
-            Queued { order: Order::Reach { peer, addresses }, _place: Some(Quota::enter(&self.control, 0)?) };
+        let queued = Queued {
+            instruction: Instruction::Reach { peer, addresses },
+            _reservation: Some(Quota::reserve(&self.control, 0)?),
+        };
         self.commands.send(queued).map_err(|_| SendError::Stopped)
     }
 
@@ -162,7 +164,7 @@ impl NetworkHandle {
     }
 }
 
-fn within(bytes: usize, limit: usize) -> Result<usize, SendError> {
+fn check_size(bytes: usize, limit: usize) -> Result<usize, SendError> {
     if bytes > limit {
         return Err(SendError::TooLong { bytes, limit });
     }
@@ -190,13 +192,13 @@ impl Quota {
         Self { count: 0.into(), bytes: 0.into(), count_limit, bytes_limit }
     }
 
-    fn enter(quota: &Arc<Self>, bytes: usize) -> Result<Reservation, SendError> {
+    fn reserve(quota: &Arc<Self>, bytes: usize) -> Result<Reservation, SendError> {
         add(&quota.count, 1, quota.count_limit)?;
         // Create the guard first, so that the count is released if `?` returns early.
-        let mut place = Reservation { quota: Arc::clone(quota), bytes: 0 };
+        let mut reservation = Reservation { quota: Arc::clone(quota), bytes: 0 };
         add(&quota.bytes, bytes, quota.bytes_limit)?;
-        place.bytes = bytes;
-        Ok(place)
+        reservation.bytes = bytes;
+        Ok(reservation)
     }
 }
 

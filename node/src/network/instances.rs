@@ -34,7 +34,7 @@ struct Connection {
 
 impl Connection {
     /// Returns true if this is a later connection with the same key, to another process.
-    fn succeeds(&self, older: &Self) -> bool {
+    fn supersedes(&self, older: &Self) -> bool {
         self.peer == older.peer
             && self.instance.zip(older.instance).is_some_and(|(one, other)| one != other)
             && self.since >= older.since
@@ -63,8 +63,9 @@ impl Instances {
     /// key, if that process connected before the ping was sent.
     pub(super) fn duplicate(&self, id: ConnectionId, round_trip: Duration, now: Instant) -> Option<String> {
         let older = self.0.get(&id)?;
-        let is_copy = |newer: &&Connection| newer.succeeds(older) && newer.since + MARGIN + round_trip < now;
-        self.0.values().find(is_copy).map(|newer| newer.address.clone())
+        let is_duplicate =
+            |newer: &&Connection| newer.supersedes(older) && newer.since + MARGIN + round_trip < now;
+        self.0.values().find(is_duplicate).map(|newer| newer.address.clone())
     }
 
     /// The connections to earlier processes with the key of this connection's peer.
@@ -72,7 +73,7 @@ impl Instances {
         let newer = self.0.get(&id);
         self.0
             .iter()
-            .filter(move |(_, older)| newer.is_some_and(|newer| newer.succeeds(older)))
+            .filter(move |(_, older)| newer.is_some_and(|newer| newer.supersedes(older)))
             .map(|(id, _)| *id)
     }
 }
@@ -86,7 +87,7 @@ mod tests {
         let (start, id) = (Instant::now(), ConnectionId::new_unchecked);
         let at = |seconds| start + Duration::from_secs(seconds);
         let (first, second) = (with_instance("s/1"), with_instance("s/1"));
-        for (key, agent, is_copy) in
+        for (key, agent, is_duplicate) in
             [(1, &*second, true), (1, &*first, false), (2, &*second, false), (1, "s/1", false)]
         {
             let mut instances = Instances::default();
@@ -97,9 +98,9 @@ mod tests {
             assert_eq!(instances.duplicate(id(1), Duration::from_secs(11), at(20)), None, "a late answer");
             assert_eq!(
                 instances.duplicate(id(1), Duration::ZERO, at(20)).as_deref(),
-                is_copy.then_some("new")
+                is_duplicate.then_some("new")
             );
-            assert_eq!(instances.predecessors(id(2)).next(), is_copy.then_some(id(1)));
+            assert_eq!(instances.predecessors(id(2)).next(), is_duplicate.then_some(id(1)));
             assert_eq!(instances.predecessors(id(1)).next(), None);
             instances.closed(id(2));
             assert_eq!(instances.duplicate(id(1), Duration::ZERO, at(20)), None);

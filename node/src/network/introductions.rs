@@ -17,7 +17,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// The classification of an identify message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Introduction {
+pub(super) enum IdentifyKind {
     /// The first on this connection.
     First,
     /// A later one within the limit.
@@ -28,15 +28,15 @@ pub(super) enum Introduction {
 
 /// Identify counts for each open connection.
 #[derive(Debug, Default)]
-pub(super) struct Introductions(BTreeMap<ConnectionId, Window>);
+pub(super) struct IdentifyLimiter(BTreeMap<ConnectionId, Window>);
 
 #[derive(Debug, Default)]
 struct Window {
     since: Option<Instant>,
-    times: u32,
+    messages: u32,
 }
 
-impl Introductions {
+impl IdentifyLimiter {
     pub(super) fn connected(&mut self, connection: ConnectionId) {
         self.0.insert(connection, Window::default());
     }
@@ -46,21 +46,21 @@ impl Introductions {
     }
 
     /// Counts and classifies an identify message.
-    pub(super) fn received(&mut self, connection: ConnectionId, now: Instant) -> Introduction {
+    pub(super) fn received(&mut self, connection: ConnectionId, now: Instant) -> IdentifyKind {
         let Some(received) = self.0.get_mut(&connection) else {
-            return Introduction::TooMany;
+            return IdentifyKind::TooMany;
         };
         let is_first = received.since.is_none();
         if received.since.is_none_or(|since| now.saturating_duration_since(since) >= WINDOW) {
-            *received = Window { since: Some(now), times: 0 };
+            *received = Window { since: Some(now), messages: 0 };
         }
-        received.times = received.times.saturating_add(1);
+        received.messages = received.messages.saturating_add(1);
         if is_first {
-            Introduction::First
-        } else if received.times <= PER_WINDOW_MAX {
-            Introduction::Further
+            IdentifyKind::First
+        } else if received.messages <= PER_WINDOW_MAX {
+            IdentifyKind::Further
         } else {
-            Introduction::TooMany
+            IdentifyKind::TooMany
         }
     }
 }
@@ -72,17 +72,17 @@ mod tests {
     #[test]
     fn identify_messages_are_rate_limited() {
         let (one, two) = (ConnectionId::new_unchecked(1), ConnectionId::new_unchecked(2));
-        let mut introductions = Introductions::default();
+        let mut introductions = IdentifyLimiter::default();
         introductions.connected(one);
         let start = Instant::now();
         let received: Vec<_> = (0..100).map(|_| introductions.received(one, start)).collect();
-        assert_eq!(received[..2], [Introduction::First, Introduction::Further]);
-        let taken = received.iter().filter(|received| **received != Introduction::TooMany).count();
+        assert_eq!(received[..2], [IdentifyKind::First, IdentifyKind::Further]);
+        let taken = received.iter().filter(|received| **received != IdentifyKind::TooMany).count();
         assert_eq!(taken, PER_WINDOW_MAX as usize);
         introductions.connected(two);
-        assert_eq!(introductions.received(two, start), Introduction::First, "each connection by itself");
-        assert_eq!(introductions.received(one, start + WINDOW), Introduction::Further, "a minute later");
+        assert_eq!(introductions.received(two, start), IdentifyKind::First, "each connection by itself");
+        assert_eq!(introductions.received(one, start + WINDOW), IdentifyKind::Further, "a minute later");
         introductions.closed(one);
-        assert_eq!(introductions.received(one, start + WINDOW), Introduction::TooMany, "nobody is there");
+        assert_eq!(introductions.received(one, start + WINDOW), IdentifyKind::TooMany, "nobody is there");
     }
 }

@@ -13,15 +13,15 @@ use tokio::time::Instant;
 use super::liveness::Patience;
 
 /// Minimum number of occurrences. A single glitch can affect two dials.
-const TIMES_MIN: u32 = 3;
+const OCCURRENCES_MIN: u32 = 3;
 /// A gap longer than this resets the count. Failing dials are at most a minute apart.
-const PAUSE_MAX: Duration = Duration::from_secs(150);
+const GAP_MAX: Duration = Duration::from_secs(150);
 /// Maximum tracked peers. Further peers are not tracked, which only suppresses a warning.
 const PEERS_MAX: usize = CONNECTIONS_MAX;
 
 /// Tracks the repeated occurrences of one condition for each peer.
 #[derive(Debug)]
-pub(super) struct Lasting {
+pub(super) struct PersistenceTracker {
     time_min: Duration,
     episodes: BTreeMap<AuthorKey, Episode>,
 }
@@ -30,28 +30,29 @@ pub(super) struct Lasting {
 struct Episode {
     began: Instant,
     last: Instant,
-    times: u32,
+    occurrences: u32,
 }
 
-impl Lasting {
+impl PersistenceTracker {
     /// Creates an empty tracker. A condition is persistent after twice the connection timeout.
     pub(super) fn new(timeouts: Patience) -> Self {
         Self { time_min: 2 * timeouts.silence_max, episodes: BTreeMap::new() }
     }
 
     /// Records an occurrence. Returns true if the condition is persistent.
-    pub(super) fn again(&mut self, peer: AuthorKey, now: Instant) -> bool {
-        self.episodes.retain(|_, episode| now.saturating_duration_since(episode.last) <= PAUSE_MAX);
+    pub(super) fn record(&mut self, peer: AuthorKey, now: Instant) -> bool {
+        self.episodes.retain(|_, episode| now.saturating_duration_since(episode.last) <= GAP_MAX);
         if self.episodes.len() >= PEERS_MAX && !self.episodes.contains_key(&peer) {
             return false;
         }
-        let episode = self.episodes.entry(peer).or_insert(Episode { began: now, last: now, times: 0 });
-        (episode.last, episode.times) = (now, episode.times.saturating_add(1));
-        episode.times >= TIMES_MIN && now.saturating_duration_since(episode.began) >= self.time_min
+        let episode = self.episodes.entry(peer).or_insert(Episode { began: now, last: now, occurrences: 0 });
+        (episode.last, episode.occurrences) = (now, episode.occurrences.saturating_add(1));
+        episode.occurrences >= OCCURRENCES_MIN
+            && now.saturating_duration_since(episode.began) >= self.time_min
     }
 
     /// Clears the condition for `peer`.
-    pub(super) fn over(&mut self, peer: &AuthorKey) {
+    pub(super) fn clear(&mut self, peer: &AuthorKey) {
         self.episodes.remove(peer);
     }
 }
@@ -65,12 +66,15 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let (ship, dock) = (AuthorKey([1; 32]), AuthorKey([2; 32]));
-        let mut refused = Lasting::new(Patience::SHORT);
-        assert_eq!([0, 4, 8, 9].map(|seconds| refused.again(ship, at(seconds))), [false, false, false, true]);
-        assert!(!refused.again(dock, at(9)), "each peer by itself");
-        refused.over(&ship);
-        assert_eq!([10, 60, 70].map(|seconds| refused.again(ship, at(seconds))), [false, false, true]);
-        assert!(!refused.again(ship, at(300)), "long ago is another time");
-        assert!(!refused.again(ship, at(400)), "twice is no habit");
+        let mut refused = PersistenceTracker::new(Patience::SHORT);
+        assert_eq!(
+            [0, 4, 8, 9].map(|seconds| refused.record(ship, at(seconds))),
+            [false, false, false, true]
+        );
+        assert!(!refused.record(dock, at(9)), "each peer by itself");
+        refused.clear(&ship);
+        assert_eq!([10, 60, 70].map(|seconds| refused.record(ship, at(seconds))), [false, false, true]);
+        assert!(!refused.record(ship, at(300)), "long ago is another time");
+        assert!(!refused.record(ship, at(400)), "twice is no habit");
     }
 }

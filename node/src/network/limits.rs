@@ -86,9 +86,9 @@ pub(super) const REGISTRATIONS_MAX: usize = 4_096;
 /// Lifetime of a registration unless it is renewed.
 pub(super) const REGISTRATION_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Size of a registration's key, which is a SHA-256 hash.
-pub(super) const REGISTRATION_PLACE_BYTES: usize = 32;
+pub(super) const REGISTRATION_KEY_BYTES: usize = 32;
 /// Maximum peers taken from one directory response. An honest node returns at most 20.
-pub(super) const DIRECTORY_NAMED_MAX: usize = 32;
+pub(super) const DIRECTORY_RESPONSE_PEERS_MAX: usize = 32;
 /// Timeout for one directory request to a neighbour.
 pub(super) const DIRECTORY_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a directory response. Only the receiver enforces it: a larger response is sent and then discarded,

@@ -51,7 +51,7 @@ pub(crate) fn probe_listeners(texts: &[String]) -> Result<(), NetworkError> {
             Protocol::Udp(port) => UdpSocket::bind((ip, port)).err()?,
             _ => return None,
         };
-        Some(format!("{address}: {}", explain(&error)))
+        Some(format!("{address}: {}", root_cause(&error)))
     };
     match listen_addresses(texts)?.iter().map(failure).collect::<Option<Vec<_>>>() {
         Some(failures) if !failures.is_empty() => Err(NetworkError::NothingListens(failures)),
@@ -69,9 +69,9 @@ pub(super) fn listen(
     let mut failures = Vec::new();
     for (address, taken) in addresses.iter().zip(taken) {
         let result = if taken {
-            Err(explain(&io::Error::from(io::ErrorKind::AddrInUse)))
+            Err(root_cause(&io::Error::from(io::ErrorKind::AddrInUse)))
         } else {
-            swarm.listen_on(address.clone()).map(drop).map_err(|error| explain(&error))
+            swarm.listen_on(address.clone()).map(drop).map_err(|error| root_cause(&error))
         };
         if let Err(reason) = result {
             failures.push((address.to_string(), reason));
@@ -94,7 +94,7 @@ fn in_use(address: &Multiaddr) -> bool {
 }
 
 /// The message of the root cause of `error`. The outer errors only repeat it.
-pub(super) fn explain(error: &(dyn Error + 'static)) -> String {
+pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;

@@ -41,9 +41,9 @@ impl Patience {
 
 /// The time of a connection's last ping response, or of its creation.
 #[derive(Debug, Clone, Copy)]
-struct Answer {
+struct LastResponse {
     at: Instant,
-    ever: bool,
+    has_responded: bool,
     suspect: bool,
 }
 
@@ -52,7 +52,7 @@ struct Answer {
 pub(super) struct Liveness {
     silence_max: Duration,
     suspect_silence_max: Duration,
-    answered: BTreeMap<ConnectionId, Answer>,
+    answered: BTreeMap<ConnectionId, LastResponse>,
     last_check: Instant,
 }
 
@@ -65,13 +65,13 @@ impl Liveness {
 
     /// Starts tracking a connection.
     pub(super) fn connected(&mut self, connection: ConnectionId, now: Instant) {
-        self.answered.insert(connection, Answer { at: now, ever: false, suspect: false });
+        self.answered.insert(connection, LastResponse { at: now, has_responded: false, suspect: false });
     }
 
     /// Records a ping response. Ignores connections that are not tracked.
     pub(super) fn answered(&mut self, connection: ConnectionId, now: Instant) {
         if let Some(answered) = self.answered.get_mut(&connection) {
-            *answered = Answer { at: now, ever: true, suspect: false };
+            *answered = LastResponse { at: now, has_responded: true, suspect: false };
         }
     }
 
@@ -83,7 +83,7 @@ impl Liveness {
 
     /// Stops tracking a connection. Returns true if it never answered a ping and had not timed out.
     pub(super) fn closed(&mut self, connection: ConnectionId) -> bool {
-        self.answered.remove(&connection).is_some_and(|answer| !answer.ever)
+        self.answered.remove(&connection).is_some_and(|answer| !answer.has_responded)
     }
 
     /// Removes and returns the connections that have timed out. A gap of more than two check periods since the last

@@ -29,7 +29,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Time to wait for another node after connecting to this node itself. A shorter wait misses slow nodes. With a longer
 /// one, an unresponsive node makes the whole dial time out, with a less useful error.
-const OTHERS_TIME_MAX: Duration = Duration::from_secs(3);
+const OTHER_NODE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Resolves a name to its current addresses.
 pub(super) type Lookup = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + Send + Sync>;
@@ -49,13 +49,13 @@ pub(super) fn system_resolver() -> Lookup {
 pub(super) type IsOwn<O> = Arc<dyn Fn(&O) -> bool + Send + Sync>;
 
 /// Adds name resolution to a transport that accepts only IP addresses.
-pub(super) struct Named<T: Transport> {
+pub(super) struct ResolvingTransport<T: Transport> {
     inner: Arc<Mutex<T>>,
     lookup: Lookup,
     is_own: IsOwn<T::Output>,
 }
 
-impl<T: Transport> Named<T> {
+impl<T: Transport> ResolvingTransport<T> {
     pub(super) fn new(inner: T, lookup: Lookup, is_own: IsOwn<T::Output>) -> Self {
         Self { inner: Arc::new(Mutex::new(inner)), lookup, is_own }
     }
@@ -70,10 +70,10 @@ fn lock<T>(inner: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A filter for the requested IP version.
-type Kind = fn(&IpAddr) -> bool;
+type IpFilter = fn(&IpAddr) -> bool;
 
 /// The host name in an address, and the filter for its IP version.
-pub(super) fn name_of(address: &Multiaddr) -> Option<(String, Kind)> {
+pub(super) fn name_of(address: &Multiaddr) -> Option<(String, IpFilter)> {
     match address.iter().next()? {
         Protocol::Dns(name) => Some((name.into_owned(), |_| true)),
         Protocol::Dns4(name) => Some((name.into_owned(), IpAddr::is_ipv4)),
@@ -99,19 +99,19 @@ where
     T::Dial: Send,
     T::Output: Send,
 {
-    let Some((name, counts)) = name_of(&address) else {
+    let Some((name, is_wanted_version)) = name_of(&address) else {
         return Err(io::Error::other("the address has no host name"));
     };
     let found = lookup(name.clone()).await;
     let found = found
         .map_err(|error| io::Error::new(error.kind(), format!("cannot look up the host {name}: {error}")))?;
-    let found = found.into_iter().filter(counts).take(ADDRESSES_OF_NAME_MAX);
+    let found = found.into_iter().filter(is_wanted_version).take(ADDRESSES_OF_NAME_MAX);
     let attempts: Vec<_> = (0..)
         .zip(found.filter_map(|ip| resolved(&address, ip)))
-        .map(|(place, address)| {
+        .map(|(index, address)| {
             let inner = &inner;
             let attempt = async move {
-                tokio::time::sleep(ATTEMPT_DELAY * place).await;
+                tokio::time::sleep(ATTEMPT_DELAY * index).await;
                 let dial = lock(inner).dial(address, options);
                 match dial {
                     Ok(dial) => dial.await,
@@ -123,15 +123,15 @@ where
         })
         .collect();
     if attempts.is_empty() {
-        let why = format!("the host {name} has no address of the requested IP version");
-        return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        let message = format!("the host {name} has no address of the requested IP version");
+        return Err(io::Error::new(io::ErrorKind::NotFound, message));
     }
-    first_other(attempts, is_own, OTHERS_TIME_MAX).await
+    prefer_other_node(attempts, is_own, OTHER_NODE_WAIT_MAX).await
 }
 
 /// Returns the first connection to another node. Falls back to a connection to this node if no other succeeds within
 /// `wait_max` after it.
-async fn first_other<O>(
+async fn prefer_other_node<O>(
     mut attempts: Vec<impl Future<Output = io::Result<O>> + Unpin>,
     is_own: IsOwn<O>,
     wait_max: Duration,
@@ -159,7 +159,7 @@ async fn first_other<O>(
     result
 }
 
-impl<T> Transport for Named<T>
+impl<T> Transport for ResolvingTransport<T>
 where
     T: Transport<Error = io::Error> + Send + Unpin + 'static,
     T::Dial: Send + 'static,
@@ -226,7 +226,10 @@ mod tests {
         })
     }
 
-    async fn dial(transport: &mut Named<tcp::tokio::Transport>, address: &str) -> Result<String, String> {
+    async fn dial(
+        transport: &mut ResolvingTransport<tcp::tokio::Transport>,
+        address: &str,
+    ) -> Result<String, String> {
         let address = address.parse().expect("a multiaddr");
         let dial = transport.dial(address, OPTIONS).expect("an address that can be dialled");
         let stream = tokio::time::timeout(Duration::from_secs(20), dial).await.expect("in time");
@@ -235,11 +238,11 @@ mod tests {
     }
 
     /// A transport that treats 127.0.0.2 as this node.
-    fn transport(lookup: Lookup) -> Named<tcp::tokio::Transport> {
+    fn transport(lookup: Lookup) -> ResolvingTransport<tcp::tokio::Transport> {
         let is_own = |stream: &tcp::tokio::TcpStream| {
             stream.0.peer_addr().is_ok_and(|address| address.ip() == IpAddr::from([127, 0, 0, 2]))
         };
-        Named::new(tcp::tokio::Transport::default(), lookup, Arc::new(is_own))
+        ResolvingTransport::new(tcp::tokio::Transport::default(), lookup, Arc::new(is_own))
     }
 
     #[tokio::test]
@@ -282,7 +285,7 @@ mod tests {
         let own = std::future::ready(io::Result::Ok("this node")).boxed();
         let silent = std::future::pending::<io::Result<&str>>().boxed();
         let is_own: IsOwn<&str> = Arc::new(|_| true);
-        let taken = first_other(vec![silent, own], is_own, Duration::from_millis(1));
+        let taken = prefer_other_node(vec![silent, own], is_own, Duration::from_millis(1));
         let taken = tokio::time::timeout(Duration::from_secs(20), taken).await.expect("in time");
         assert_eq!(taken.expect("a connection"), "this node");
     }
@@ -290,12 +293,12 @@ mod tests {
     #[tokio::test]
     async fn resolution_failures_name_the_host() {
         let mut transport = transport(scripted_lookup(vec![vec!["127.0.0.1"]]));
-        let why = dial(&mut transport, "/dns6/harbour.example/tcp/1").await.expect_err("it has none");
-        assert!(why.contains("harbour.example has no address"), "{why}");
+        let message = dial(&mut transport, "/dns6/harbour.example/tcp/1").await.expect_err("it has none");
+        assert!(message.contains("harbour.example has no address"), "{message}");
         let lost = Arc::new(|_| std::future::ready(Err(io::Error::other("no name server"))).boxed());
         let mut transport = self::transport(lost);
-        let why = dial(&mut transport, "/dns/harbour.example/tcp/1").await.expect_err("nobody knows it");
-        assert_eq!(why, "cannot look up the host harbour.example: no name server");
+        let message = dial(&mut transport, "/dns/harbour.example/tcp/1").await.expect_err("nobody knows it");
+        assert_eq!(message, "cannot look up the host harbour.example: no name server");
     }
 
     #[tokio::test]

@@ -57,7 +57,7 @@ impl Outbox {
     }
 
     /// Returns true if the backlog is not empty.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
     }
 
@@ -105,7 +105,7 @@ mod tests {
         for n in 1..=3 {
             outbox.send_essential(down(n));
         }
-        assert!(outbox.waits());
+        assert!(outbox.has_backlog());
         assert_eq!(driver.try_recv(), Ok(down(1)));
         assert!(!outbox.offer(down(9)), "there is room, but older events wait");
         outbox.send_best_effort(down(8));
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(driver.try_recv(), Ok(down(2)));
         outbox.retry();
         assert_eq!(driver.try_recv(), Ok(down(3)));
-        assert!(!outbox.waits());
+        assert!(!outbox.has_backlog());
         assert!(outbox.offer(down(4)));
         assert_eq!(outbox.counters.read().events_dropped, 1);
     }

@@ -17,8 +17,8 @@ impl PendingGossip {
     /// Returns true if `peer` has quota for another message on `topic`.
     pub(super) fn has_capacity(&self, peer: &AuthorKey, topic: &Topic) -> bool {
         let Some(waiting) = self.0.get(peer) else { return true };
-        let is_little = waiting.get(topic).is_none_or(|count| *count < GOSSIP_PENDING_QUIET_TOPIC_MAX);
-        let reserved = if is_little { GOSSIP_PENDING_RESERVED } else { 0 };
+        let is_quiet_topic = waiting.get(topic).is_none_or(|count| *count < GOSSIP_PENDING_QUIET_TOPIC_MAX);
+        let reserved = if is_quiet_topic { GOSSIP_PENDING_RESERVED } else { 0 };
         waiting.values().sum::<usize>() < GOSSIP_PENDING_PER_PEER_MAX + reserved
     }
 

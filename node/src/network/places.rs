@@ -23,20 +23,20 @@ use super::members::Members;
 /// Error for a connection that exceeds the per-peer limit.
 #[derive(Debug, thiserror::Error)]
 #[error("{peer} has reached the connection limit for one peer")]
-pub(super) struct NoPlace {
+pub(super) struct PeerLimitExceeded {
     /// The remote peer.
     pub(super) peer: PeerId,
 }
 
 /// The connection limit behaviour.
-pub(super) struct Places {
+pub(super) struct ConnectionLimiter {
     /// Enforces the overall limits. It supports per-peer limits too, but never frees a peer's entry.
-    all: connection_limits::Behaviour,
-    /// The placeholder peer under which `all` sees every connection, so that it keeps only one entry.
+    overall: connection_limits::Behaviour,
+    /// The placeholder peer under which `overall` sees every connection, so that it keeps only one entry.
     placeholder_peer: PeerId,
     /// Open connections by peer and by whether they are relayed. Relayed ones are counted separately, to leave slots
     /// for hole punching.
-    taken: BTreeMap<(PeerId, bool), usize>,
+    open_count: BTreeMap<(PeerId, bool), usize>,
     members: Members,
     /// The dial that `Dials` is starting, which may go to any peer. Dials that a libp2p protocol starts by itself may
     /// go only to members.
@@ -44,20 +44,20 @@ pub(super) struct Places {
     per_peer: usize,
 }
 
-impl Places {
+impl ConnectionLimiter {
     /// Creates the limiter. `local` is this node's peer ID.
     pub(super) fn new(limits: &ConnectionLimits, local: PeerId, members: Members) -> Self {
-        let all = connection_limits::ConnectionLimits::default()
+        let overall = connection_limits::ConnectionLimits::default()
             .with_max_pending_incoming(Some(CONNECTIONS_PENDING_MAX))
             .with_max_pending_outgoing(Some(CONNECTIONS_PENDING_MAX))
             .with_max_established(Some(limits.total))
             .with_max_established_incoming(Some(limits.inbound));
         Self {
-            all: connection_limits::Behaviour::new(all),
+            overall: connection_limits::Behaviour::new(overall),
             placeholder_peer: local,
             members,
             permitted: None,
-            taken: BTreeMap::new(),
+            open_count: BTreeMap::new(),
             per_peer: limits.per_peer as usize,
         }
     }
@@ -68,20 +68,24 @@ impl Places {
     }
 
     fn admit(&self, peer: PeerId, address: &Multiaddr) -> Result<(), ConnectionDenied> {
-        if self.taken.get(&(peer, is_relayed(address))).is_some_and(|taken| *taken >= self.per_peer) {
-            return Err(ConnectionDenied::new(NoPlace { peer }));
+        if self
+            .open_count
+            .get(&(peer, is_relayed(address)))
+            .is_some_and(|open_count| *open_count >= self.per_peer)
+        {
+            return Err(ConnectionDenied::new(PeerLimitExceeded { peer }));
         }
         Ok(())
     }
 
-    fn release(&mut self, place: (PeerId, bool)) {
-        if let Some(taken) = self.taken.remove(&place).filter(|taken| *taken > 1) {
-            self.taken.insert(place, taken - 1);
+    fn release(&mut self, key: (PeerId, bool)) {
+        if let Some(open_count) = self.open_count.remove(&key).filter(|open_count| *open_count > 1) {
+            self.open_count.insert(key, open_count - 1);
         }
     }
 }
 
-impl NetworkBehaviour for Places {
+impl NetworkBehaviour for ConnectionLimiter {
     type ConnectionHandler = <connection_limits::Behaviour as NetworkBehaviour>::ConnectionHandler;
     type ToSwarm = <connection_limits::Behaviour as NetworkBehaviour>::ToSwarm;
 
@@ -91,7 +95,7 @@ impl NetworkBehaviour for Places {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<(), ConnectionDenied> {
-        self.all.handle_pending_inbound_connection(connection, local, remote)
+        self.overall.handle_pending_inbound_connection(connection, local, remote)
     }
 
     fn handle_established_inbound_connection(
@@ -102,7 +106,7 @@ impl NetworkBehaviour for Places {
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
         self.admit(peer, local)?;
-        self.all.handle_established_inbound_connection(connection, peer, local, remote)
+        self.overall.handle_established_inbound_connection(connection, peer, local, remote)
     }
 
     fn handle_pending_outbound_connection(
@@ -115,7 +119,7 @@ impl NetworkBehaviour for Places {
         if self.permitted != Some(connection) && !peer.is_some_and(|peer| self.members.contains(&peer)) {
             return Err(ConnectionDenied::new("the peer is not a member"));
         }
-        self.all.handle_pending_outbound_connection(connection, peer, addresses, role)
+        self.overall.handle_pending_outbound_connection(connection, peer, addresses, role)
     }
 
     fn handle_established_outbound_connection(
@@ -127,14 +131,14 @@ impl NetworkBehaviour for Places {
         port: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
         self.admit(peer, address)?;
-        self.all.handle_established_outbound_connection(connection, peer, address, role, port)
+        self.overall.handle_established_outbound_connection(connection, peer, address, role, port)
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         let peer_id = self.placeholder_peer;
         let event = match event {
             FromSwarm::ConnectionEstablished(made) => {
-                *self.taken.entry((made.peer_id, made.endpoint.is_relayed())).or_default() += 1;
+                *self.open_count.entry((made.peer_id, made.endpoint.is_relayed())).or_default() += 1;
                 FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, ..made })
             }
             FromSwarm::ConnectionClosed(closed) => {
@@ -143,7 +147,7 @@ impl NetworkBehaviour for Places {
             }
             other => other,
         };
-        self.all.on_swarm_event(event);
+        self.overall.on_swarm_event(event);
     }
 
     fn on_connection_handler_event(
@@ -152,11 +156,11 @@ impl NetworkBehaviour for Places {
         connection: ConnectionId,
         event: THandlerOutEvent<Self>,
     ) {
-        self.all.on_connection_handler_event(peer, connection, event);
+        self.overall.on_connection_handler_event(peer, connection, event);
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        self.all.poll(context)
+        self.overall.poll(context)
     }
 }
 
@@ -170,7 +174,7 @@ mod tests {
     fn protocols_may_dial_members_only() {
         let (members, member) = (Members::default(), starling_crdt::id::AuthorKey([1; 32]));
         members.replace(&[member]);
-        let mut places = Places::new(&ConnectionLimits::default(), PeerId::random(), members);
+        let mut places = ConnectionLimiter::new(&ConnectionLimits::default(), PeerId::random(), members);
         places.permit(ConnectionId::new_unchecked(1));
         let mut may_dial = |number, peer| {
             let connection = ConnectionId::new_unchecked(number);
@@ -184,7 +188,7 @@ mod tests {
     #[test]
     fn closing_a_connection_frees_its_slot_and_state() {
         let limits = ConnectionLimits { total: 2, inbound: 2, per_peer: 1 };
-        let mut places = Places::new(&limits, PeerId::random(), Members::default());
+        let mut places = ConnectionLimiter::new(&limits, PeerId::random(), Members::default());
         let address = Multiaddr::empty();
         let endpoint =
             ConnectedPoint::Listener { local_addr: address.clone(), send_back_addr: address.clone() };
@@ -210,7 +214,7 @@ mod tests {
                 cause: None,
                 remaining_established: 0,
             }));
-            assert!(places.taken.is_empty());
+            assert!(places.open_count.is_empty());
         }
     }
 }

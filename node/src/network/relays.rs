@@ -35,9 +35,9 @@ pub(super) struct Relays {
     dialled: BTreeMap<PeerId, Relay>,
     /// False if the operator has configured advertised addresses.
     may_probe: bool,
-    probed: BTreeSet<PeerId>,
+    autonat_servers: BTreeSet<PeerId>,
     /// Peers asked to dial back. The flag is set once a connection attempt that may be theirs has arrived.
-    awaited: BTreeMap<PeerId, bool>,
+    awaiting_dial_back: BTreeMap<PeerId, bool>,
     /// Peers that reported a failed dial-back of which no connection attempt arrived here.
     unreachable_from: BTreeSet<PeerId>,
 }
@@ -84,8 +84,8 @@ impl Relays {
             members,
             dialled: BTreeMap::new(),
             may_probe: advertised.is_empty(),
-            probed: BTreeSet::new(),
-            awaited: BTreeMap::new(),
+            autonat_servers: BTreeSet::new(),
+            awaiting_dial_back: BTreeMap::new(),
             unreachable_from: BTreeSet::new(),
         }
     }
@@ -131,20 +131,20 @@ impl Relays {
 
     pub(super) fn on_disconnected(&mut self, peer: &PeerId) {
         self.dialled.remove(peer);
-        self.awaited.remove(peer);
+        self.awaiting_dial_back.remove(peer);
     }
 
     /// Handles an inbound connection that this node refused. Returns true if it was an awaited dial-back. The peer
     /// reports that as a failure, but it shows that this node is reachable.
     pub(super) fn on_refused(&mut self, peer: &PeerId) -> bool {
         self.unreachable_from.remove(peer);
-        self.awaited.remove(peer).is_some()
+        self.awaiting_dial_back.remove(peer).is_some()
     }
 
     /// Records an inbound connection attempt, which may be a dial-back. A relay at its connection limit for this node
     /// drops the dial-back before identifying itself, and reports a failure.
     pub(super) fn on_incoming(&mut self, from: &Multiaddr) {
-        for (peer, arrived) in &mut self.awaited {
+        for (peer, arrived) in &mut self.awaiting_dial_back {
             let relay = self.dialled.get(peer);
             *arrived |= relay.is_some_and(|relay| relay.may_dial_from(from));
         }
@@ -153,13 +153,13 @@ impl Relays {
     pub(super) fn on_probe(&mut self, event: &OutboundProbeEvent) {
         match event {
             OutboundProbeEvent::Request { peer, .. } => {
-                self.awaited.insert(*peer, false);
+                self.awaiting_dial_back.insert(*peer, false);
             }
             OutboundProbeEvent::Response { peer, .. } => {
                 if let Some(relay) = self.dialled.get_mut(peer) {
                     relay.dialled_back = true;
                 }
-                self.awaited.remove(peer);
+                self.awaiting_dial_back.remove(peer);
                 self.unreachable_from.remove(peer);
             }
             OutboundProbeEvent::Error {
@@ -172,7 +172,7 @@ impl Relays {
     }
 
     fn on_dial_back_failed(&mut self, peer: PeerId) {
-        if self.awaited.remove(&peer) == Some(false) {
+        if self.awaiting_dial_back.remove(&peer) == Some(false) {
             self.unreachable_from.insert(peer);
         }
     }
@@ -185,31 +185,32 @@ impl Relays {
             }
         }
         let needs_probe = self.may_probe && !self.is_reachable();
-        let remote = self.used().filter(|(_, relay)| needs_probe && !address::is_loopback(&relay.address));
-        let probed: BTreeSet<PeerId> = remote.map(|(peer, _)| peer).collect();
+        let remote =
+            self.relays_in_use().filter(|(_, relay)| needs_probe && !address::is_loopback(&relay.address));
+        let autonat_servers: BTreeSet<PeerId> = remote.map(|(peer, _)| peer).collect();
         let autonat = &mut swarm.behaviour_mut().nat.autonat;
-        self.probed.difference(&probed).for_each(|peer| autonat.remove_server(peer));
-        probed.difference(&self.probed).for_each(|peer| autonat.add_server(*peer, None));
-        self.probed = probed;
+        self.autonat_servers.difference(&autonat_servers).for_each(|peer| autonat.remove_server(peer));
+        autonat_servers.difference(&self.autonat_servers).for_each(|peer| autonat.add_server(*peer, None));
+        self.autonat_servers = autonat_servers;
         self.unreachable_from.retain(|peer| self.members.contains(peer));
     }
 
     /// Addresses that lead through this node's relays, to any member with a slot there.
     pub(super) fn circuits(&self) -> impl Iterator<Item = String> {
-        self.used().map(|(peer, relay)| relay.circuit(peer).to_string())
+        self.relays_in_use().map(|(peer, relay)| relay.circuit(peer).to_string())
     }
 
     /// The relayed addresses to announce.
     pub(super) fn announced(&self) -> BTreeSet<String> {
-        let is_behind_nat =
-            !self.is_reachable() && self.used().any(|(peer, _)| self.unreachable_from.contains(&peer));
+        let is_behind_nat = !self.is_reachable()
+            && self.relays_in_use().any(|(peer, _)| self.unreachable_from.contains(&peer));
         self.circuits().filter(|_| is_behind_nat).collect()
     }
 
     /// Returns true if a relay has dialled back whose address scope is the widest among the relays in use. That
     /// overrides failed probes, which also occur when two nodes are at their per-peer connection limit.
     fn is_reachable(&self) -> bool {
-        let widest = self.used().next().map(|(_, relay)| address::scope(&relay.address));
+        let widest = self.relays_in_use().next().map(|(_, relay)| address::scope(&relay.address));
         self.dialled
             .values()
             .any(|relay| relay.dialled_back && Some(address::scope(&relay.address)) == widest)
@@ -217,7 +218,7 @@ impl Relays {
 
     /// The best `RELAYS_USED` members at which this node holds a reservation. Relays at public addresses come first,
     /// because the others may be behind the same NAT as this node.
-    fn used(&self) -> impl Iterator<Item = (PeerId, &Relay)> {
+    fn relays_in_use(&self) -> impl Iterator<Item = (PeerId, &Relay)> {
         let reserved = self
             .dialled
             .iter()
@@ -244,7 +245,7 @@ mod tests {
         ] {
             let (mut relays, peer) = (Relays::new(Members::default(), &[]), PeerId::random());
             relays.on_dialled(peer, address(relay));
-            relays.awaited.insert(peer, false);
+            relays.awaiting_dial_back.insert(peer, false);
             relays.on_incoming(&address(from));
             relays.on_dial_back_failed(peer);
             assert_eq!(relays.unreachable_from.contains(&peer), is_unreachable, "{relay}, {from}");

@@ -26,21 +26,21 @@ type Exchange = Behaviour<FrameCodec>;
 
 /// The requests in flight.
 pub(super) struct Requests {
-    asked: BTreeMap<OutboundRequestId, Asked>,
-    answerable: BTreeMap<u64, Answerable>,
-    numbers: BTreeMap<InboundRequestId, u64>,
-    next_number: u64,
+    outbound: BTreeMap<OutboundRequestId, OutboundRequest>,
+    inbound: BTreeMap<u64, InboundRequest>,
+    inbound_ids: BTreeMap<InboundRequestId, u64>,
+    next_inbound_id: u64,
     counters: SharedCounters,
 }
 
 /// An outbound request.
-struct Asked {
+struct OutboundRequest {
     peer: AuthorKey,
     id: u64,
 }
 
 /// An inbound request.
-struct Answerable {
+struct InboundRequest {
     peer: AuthorKey,
     /// `None` once the response is being sent or the request is declined.
     channel: Option<ResponseChannel<Frame>>,
@@ -49,16 +49,16 @@ struct Answerable {
 impl Requests {
     pub(super) fn new(counters: SharedCounters) -> Self {
         Self {
-            asked: BTreeMap::new(),
-            answerable: BTreeMap::new(),
-            numbers: BTreeMap::new(),
-            next_number: 1,
+            outbound: BTreeMap::new(),
+            inbound: BTreeMap::new(),
+            inbound_ids: BTreeMap::new(),
+            next_inbound_id: 1,
             counters,
         }
     }
 
     /// Sends a request. Returns the response event if it fails immediately.
-    pub(super) fn ask(
+    pub(super) fn send(
         &mut self,
         exchange: &mut Exchange,
         peer: AuthorKey,
@@ -70,19 +70,19 @@ impl Requests {
         if !exchange.is_connected(&target) {
             return fail(RequestFailure::NotConnected);
         }
-        let with_peer = self.asked.values().filter(|asked| asked.peer == peer).count();
-        if self.asked.len() >= OUTBOUND_REQUESTS_MAX || with_peer >= OUTBOUND_REQUESTS_PER_PEER_MAX {
+        let with_peer = self.outbound.values().filter(|outbound| outbound.peer == peer).count();
+        if self.outbound.len() >= OUTBOUND_REQUESTS_MAX || with_peer >= OUTBOUND_REQUESTS_PER_PEER_MAX {
             return fail(RequestFailure::Busy);
         }
         let request = exchange.send_request(&target, Frame::new(body));
-        self.asked.insert(request, Asked { peer, id });
+        self.outbound.insert(request, OutboundRequest { peer, id });
         None
     }
 
     /// Responds to request `id` from `peer`, if it is still pending.
     pub(super) fn respond(&mut self, exchange: &mut Exchange, peer: AuthorKey, id: u64, body: Vec<u8>) {
-        let waiting = self.answerable.get_mut(&id).filter(|answerable| answerable.peer == peer);
-        let Some(channel) = waiting.and_then(|answerable| answerable.channel.take()) else {
+        let waiting = self.inbound.get_mut(&id).filter(|inbound| inbound.peer == peer);
+        let Some(channel) = waiting.and_then(|inbound| inbound.channel.take()) else {
             tracing::debug!(event = "answer_late", %peer, id, "a response was too late to send");
             return;
         };
@@ -93,39 +93,42 @@ impl Requests {
 
     /// Drops request `id` from `peer` without a response. Its slot is freed when the stream closes.
     pub(super) fn decline(&mut self, peer: AuthorKey, id: u64) {
-        let waiting = self.answerable.get_mut(&id).filter(|answerable| answerable.peer == peer);
-        if let Some(answerable) = waiting {
-            answerable.channel = None;
+        let waiting = self.inbound.get_mut(&id).filter(|inbound| inbound.peer == peer);
+        if let Some(inbound) = waiting {
+            inbound.channel = None;
         }
     }
 
     /// Fails all outbound requests, at shutdown.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = Event> + use<> {
-        let failed =
-            |Asked { peer, id }| Event::Response { peer, id, result: Err(RequestFailure::Disconnected) };
-        std::mem::take(&mut self.asked).into_values().map(failed)
+        let failed = |OutboundRequest { peer, id }| Event::Response {
+            peer,
+            id,
+            result: Err(RequestFailure::Disconnected),
+        };
+        std::mem::take(&mut self.outbound).into_values().map(failed)
     }
 
     /// Handles an event from the sync streams.
-    pub(super) fn happened(&mut self, event: ExchangeEvent<Frame, Frame>, outbox: &mut Outbox) {
+    pub(super) fn handle_event(&mut self, event: ExchangeEvent<Frame, Frame>, outbox: &mut Outbox) {
         match event {
             ExchangeEvent::Message { peer, message, .. } => match message {
                 Message::Request { request_id, request, channel } => {
-                    self.requested(&peer, request_id, request, channel, outbox);
+                    self.on_request(&peer, request_id, request, channel, outbox);
                 }
                 Message::Response { request_id, response } => {
-                    self.answered(request_id, response, outbox);
+                    self.on_response(request_id, response, outbox);
                 }
             },
             ExchangeEvent::OutboundFailure { request_id, error, .. } => {
-                self.settle(request_id, Err(failure(error)), outbox);
+                self.finish_outbound(request_id, Err(failure(error)), outbox);
             }
             ExchangeEvent::InboundFailure { request_id, .. }
-            | ExchangeEvent::ResponseSent { request_id, .. } => self.free(request_id),
+            | ExchangeEvent::ResponseSent { request_id, .. } => self.release_inbound(request_id),
         }
     }
 
-    fn requested(
+    fn on_request(
         &mut self,
         peer: &PeerId,
         request: InboundRequestId,
@@ -137,58 +140,58 @@ impl Requests {
             return;
         };
         let body = match frame {
-            Frame::Whole(body, _share) => body,
-            Frame::Oversized(bytes) => return self.oversized(peer, bytes, outbox),
+            Frame::Whole(body, _reservation) => body,
+            Frame::Oversized(bytes) => return self.report_oversized(peer, bytes, outbox),
             Frame::OverBudget => return self.counters.requests_no_room.increment(),
         };
-        let of_peer = self.answerable.values().filter(|waiting| waiting.peer == peer).count();
-        if self.answerable.len() >= INBOUND_REQUESTS_MAX || of_peer >= INBOUND_REQUESTS_PER_PEER_MAX {
+        let of_peer = self.inbound.values().filter(|waiting| waiting.peer == peer).count();
+        if self.inbound.len() >= INBOUND_REQUESTS_MAX || of_peer >= INBOUND_REQUESTS_PER_PEER_MAX {
             return self.counters.requests_no_room.increment();
         }
-        let id = self.next_number;
-        self.next_number += 1;
+        let id = self.next_inbound_id;
+        self.next_inbound_id += 1;
         if !outbox.offer(Event::Request { peer, id, body }) {
             return self.counters.requests_no_room.increment();
         }
         self.counters.requests_delivered.increment();
-        self.answerable.insert(id, Answerable { peer, channel: Some(channel) });
-        self.numbers.insert(request, id);
+        self.inbound.insert(id, InboundRequest { peer, channel: Some(channel) });
+        self.inbound_ids.insert(request, id);
     }
 
-    fn answered(&mut self, request: OutboundRequestId, frame: Frame, outbox: &mut Outbox) {
+    fn on_response(&mut self, request: OutboundRequestId, frame: Frame, outbox: &mut Outbox) {
         let result = match frame {
-            Frame::Whole(body, _share) => Ok(body),
+            Frame::Whole(body, _reservation) => Ok(body),
             Frame::OverBudget => Err(RequestFailure::Overloaded),
             Frame::Oversized(bytes) => {
-                if let Some(asked) = self.asked.get(&request) {
-                    self.oversized(asked.peer, bytes, outbox);
+                if let Some(outbound) = self.outbound.get(&request) {
+                    self.report_oversized(outbound.peer, bytes, outbox);
                 }
                 Err(RequestFailure::Oversized(bytes))
             }
         };
-        self.settle(request, result, outbox);
+        self.finish_outbound(request, result, outbox);
     }
 
-    fn settle(
+    fn finish_outbound(
         &mut self,
         request: OutboundRequestId,
         result: Result<Vec<u8>, RequestFailure>,
         outbox: &mut Outbox,
     ) {
-        if let Some(Asked { peer, id }) = self.asked.remove(&request) {
+        if let Some(OutboundRequest { peer, id }) = self.outbound.remove(&request) {
             outbox.send_essential(Event::Response { peer, id, result });
         }
     }
 
-    fn oversized(&self, peer: AuthorKey, bytes: usize, outbox: &mut Outbox) {
+    fn report_oversized(&self, peer: AuthorKey, bytes: usize, outbox: &mut Outbox) {
         self.counters.frames_oversized.increment();
         tracing::debug!(event = "oversized_frame", %peer, bytes, "a peer sent an oversized frame");
         outbox.send_best_effort(Event::Offence { peer, offence: Offence::OversizedFrame { bytes } });
     }
 
-    fn free(&mut self, request: InboundRequestId) {
-        if let Some(id) = self.numbers.remove(&request) {
-            self.answerable.remove(&id);
+    fn release_inbound(&mut self, request: InboundRequestId) {
+        if let Some(id) = self.inbound_ids.remove(&request) {
+            self.inbound.remove(&id);
         }
     }
 }

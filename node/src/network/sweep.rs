@@ -21,27 +21,28 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs
 const PROBES_MAX: usize = 8;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Dials each host behind the seeds once, unless `known` lists its address. Never returns.
+/// Dials each host behind the seeds once, unless `member_addresses` lists its address. Never returns.
 pub(crate) async fn sweep_seeds<F: Future<Output = Vec<String>>>(
     network: &NetworkHandle,
     seeds: &[String],
-    known: impl Fn() -> F,
+    member_addresses: impl Fn() -> F,
 ) {
-    let (mut pause, mut met, mut queue) = (PAUSE.0, BTreeSet::new(), VecDeque::new());
+    let (mut pause, mut dialled, mut queue) = (PAUSE.0, BTreeSet::new(), VecDeque::new());
     loop {
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE.1);
         if queue.is_empty() {
             queue.extend(resolve(seeds).await);
-            met.retain(|socket| queue.contains(socket));
+            dialled.retain(|socket| queue.contains(socket));
         }
-        let known: BTreeSet<_> =
-            targets(&known().await).filter_map(|target| address::tcp_socket(&target.address)).collect();
-        queue.retain(|socket| !met.contains(socket) && !known.contains(socket));
+        let member_addresses: BTreeSet<_> = targets(&member_addresses().await)
+            .filter_map(|target| address::tcp_socket(&target.address))
+            .collect();
+        queue.retain(|socket| !dialled.contains(socket) && !member_addresses.contains(socket));
         let probes = Vec::from_iter(queue.drain(..queue.len().min(PROBES_MAX)).map(if_listening));
         for socket in join_all(probes).await.into_iter().flatten() {
             if network.send(Command::Dial { peer: None, addresses: vec![socket.to_string()] }).is_ok() {
-                met.insert(socket);
+                dialled.insert(socket);
             }
         }
     }

@@ -22,14 +22,14 @@ use zeroize::Zeroizing;
 use super::behaviour::Protocols;
 use super::canary::{self, Canaries};
 use super::command::{Command, MessageToken, Verdict};
-use super::counters::{SharedCounters, counted};
+use super::counters::{SharedCounters, register_counters};
 use super::dials::Dials;
-use super::directory::{Agenda, DirectoryTask, place};
-use super::gossip::{Followed, accept, topic_hash};
-use super::handle::{CommandQueue, NetworkHandle, Order};
+use super::directory::{Agenda, DirectoryTask, record_key};
+use super::gossip::{SubscribedTopics, accept, topic_hash};
+use super::handle::{CommandQueue, Instruction, NetworkHandle};
 use super::instances::Instances;
-use super::introductions::Introductions;
-use super::lasting::Lasting;
+use super::introductions::IdentifyLimiter;
+use super::lasting::PersistenceTracker;
 use super::limits::{
     BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, IDLE_TIMEOUT, STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
 };
@@ -51,25 +51,25 @@ pub(super) struct SwarmTask {
     outbox: Outbox,
     dials: Dials,
     requests: Requests,
-    followed: Followed,
+    subscribed: SubscribedTopics,
     agenda: Agenda,
     /// The connections to each peer that has been reported as up, oldest first.
-    up: BTreeMap<AuthorKey, Vec<Link>>,
+    connections_by_peer: BTreeMap<AuthorKey, Vec<PeerConnection>>,
     advertised: Vec<Multiaddr>,
     relays: Relays,
     /// The relayed addresses reported to the driver.
     announced: BTreeSet<String>,
     /// Members that are waiting for a dial by every route, including relays, and their addresses.
-    to_reach: BTreeMap<AuthorKey, Vec<String>>,
+    reach_queue: BTreeMap<AuthorKey, Vec<String>>,
     /// Planned canary dials (see the `canary` module). `None` if the connection timeout is short enough without them.
     canaries: Option<Canaries>,
     liveness: Liveness,
-    introductions: Introductions,
+    introductions: IdentifyLimiter,
     /// Tracks connected peers whose further connections are refused, which suggests two processes with one key.
-    doubled: Lasting,
+    refused_redials: PersistenceTracker,
     instances: Instances,
     /// Tracks peers that close every connection before it answers a ping.
-    closed_to_us: Lasting,
+    early_closes: PersistenceTracker,
     pending_gossip: PendingGossip,
     /// Number of inbound connections refused at the connection limit.
     refusals_at_limit: u64,
@@ -77,7 +77,7 @@ pub(super) struct SwarmTask {
 }
 
 /// One connection with a peer.
-struct Link {
+struct PeerConnection {
     id: ConnectionId,
     relayed: bool,
 }
@@ -90,7 +90,7 @@ pub(super) fn keypair(seed: &Zeroizing<[u8; 32]>) -> Result<Keypair, NetworkErro
 }
 
 /// A random number from 0 to 1. Falls back to 0.5 if the system's random source fails, which only loses jitter.
-fn chance() -> f64 {
+fn random_fraction() -> f64 {
     let mut bytes = [0; 4];
     match getrandom::fill(&mut bytes) {
         Ok(()) => f64::from(u32::from_ne_bytes(bytes)) / f64::from(u32::MAX),
@@ -112,11 +112,11 @@ impl SwarmTask {
         let addresses = listen_addresses(&config.listen)?;
         let external = advertised(&config.advertise, local)?;
 
-        let followed = Followed::default();
-        let counters = counted(registry);
+        let subscribed = SubscribedTopics::default();
+        let counters = register_counters(registry);
         let (handle, queue) = NetworkHandle::new(author, counters.clone());
         let (nat, circuits) = Nat::new(local, config, &queue.members);
-        let protocols = Protocols::new(&keypair, config, followed.clone(), queue.members.clone(), nat)?;
+        let protocols = Protocols::new(&keypair, config, subscribed.clone(), queue.members.clone(), nat)?;
         let settings = Config::with_tokio_executor()
             // Sends a request with the name of its protocol, which saves a round trip.
             .with_substream_upgrade_protocol_override(Version::V1Lazy)
@@ -136,21 +136,21 @@ impl SwarmTask {
             relays: Relays::new(queue.members.clone(), &external),
             advertised: external,
             announced: BTreeSet::new(),
-            to_reach: BTreeMap::new(),
+            reach_queue: BTreeMap::new(),
             canaries: (config.patience.silence_max > canary::SILENCE_MAX).then(Canaries::default),
             swarm,
             queue,
             outbox,
             dials: Dials::default(),
             requests: Requests::new(counters.clone()),
-            followed,
+            subscribed,
             agenda: Agenda::default(),
-            up: BTreeMap::new(),
+            connections_by_peer: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
-            introductions: Introductions::default(),
+            introductions: IdentifyLimiter::default(),
             instances: Instances::default(),
-            doubled: Lasting::new(config.patience),
-            closed_to_us: Lasting::new(config.patience),
+            refused_redials: PersistenceTracker::new(config.patience),
+            early_closes: PersistenceTracker::new(config.patience),
             pending_gossip: PendingGossip::default(),
             refusals_at_limit: 0,
             counters,
@@ -164,24 +164,24 @@ impl SwarmTask {
         let mut ticks = interval(CHECK_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            if self.outbox.waits() {
+            if self.outbox.has_backlog() {
                 self.outbox.retry();
             }
             let paused = self.outbox.is_full();
             tokio::select! {
                 _ = self.queue.stop.changed() => break,
-                queued = self.queue.commands.recv(), if !paused => match queued.map(|queued| queued.order) {
-                    Some(Order::Command(command)) => self.execute(command),
-                    Some(Order::Reach { peer, addresses }) => self.reach(peer, addresses),
+                queued = self.queue.commands.recv(), if !paused => match queued.map(|queued| queued.instruction) {
+                    Some(Instruction::Command(command)) => self.execute(command),
+                    Some(Instruction::Reach { peer, addresses }) => self.reach(peer, addresses),
                     None => break,
                 },
-                event = self.swarm.select_next_some(), if !paused => self.happened(event),
+                event = self.swarm.select_next_some(), if !paused => self.handle_event(event),
                 _ = ticks.tick(), if !paused => {
                     self.close_silent();
                     self.run_directory_tasks();
                     self.maintain_reachability();
                 }
-                () = sleep(BACKLOG_RETRY), if self.outbox.waits() => {}
+                () = sleep(BACKLOG_RETRY), if self.outbox.has_backlog() => {}
             }
         }
         self.stop().await;
@@ -197,7 +197,7 @@ impl SwarmTask {
         }
         while self.swarm.network_info().num_peers() > 0 {
             match timeout_at(deadline, self.swarm.select_next_some()).await {
-                Ok(event) => self.happened(event),
+                Ok(event) => self.handle_event(event),
                 Err(_) => break,
             }
         }
@@ -221,22 +221,22 @@ impl SwarmTask {
     /// are rescheduled when one connects.
     fn run_directory_tasks(&mut self) {
         let gossip = &self.swarm.behaviour().gossip.inner;
-        let lacks = |topic: &Topic| {
+        let needs_subscribers = |topic: &Topic| {
             let topic = topic_hash(topic);
             gossip.all_peers().filter(|(_, topics)| topics.contains(&&topic)).count() < DEGREE_TARGET
         };
-        let due_tasks = self.agenda.due(Instant::now(), lacks, chance);
+        let due_tasks = self.agenda.due(Instant::now(), needs_subscribers, random_fraction);
         let directory = &mut self.swarm.behaviour_mut().directory.0;
         for due_task in due_tasks {
             match due_task {
                 DirectoryTask::Register(topic) => {
-                    if let Err(error) = directory.start_providing(place(&topic)) {
+                    if let Err(error) = directory.start_providing(record_key(&topic)) {
                         tracing::debug!(event = "register_failed", %error, "cannot register in the directory");
                     }
                 }
                 DirectoryTask::Search(topic) => {
                     self.counters.directory_searches.increment();
-                    directory.get_providers(place(&topic));
+                    directory.get_providers(record_key(&topic));
                 }
             }
         }
@@ -250,7 +250,7 @@ impl SwarmTask {
             Command::Verdict { message, verdict } => self.apply_verdict(&message, verdict),
             Command::Request { peer, id, body } => {
                 let exchange = &mut self.swarm.behaviour_mut().exchange;
-                if let Some(event) = self.requests.ask(exchange, peer, id, body) {
+                if let Some(event) = self.requests.send(exchange, peer, id, body) {
                     self.outbox.send_essential(event);
                 }
             }
@@ -275,7 +275,7 @@ impl SwarmTask {
     }
 
     fn subscribe(&mut self, topic: &Topic) {
-        if !self.followed.insert(topic_hash(topic)) {
+        if !self.subscribed.insert(topic_hash(topic)) {
             tracing::warn!(event = "too_many_topics", %topic, "too many gossip topics; this space syncs by anti-entropy only");
             return;
         }
@@ -283,15 +283,15 @@ impl SwarmTask {
         if let Err(error) = gossip.subscribe(&IdentTopic::new(topic.to_string())) {
             tracing::warn!(event = "subscribe_failed", %topic, ?error, "cannot subscribe to a gossip topic");
         }
-        self.agenda.follow(*topic, Instant::now());
+        self.agenda.add_topic(*topic, Instant::now());
     }
 
     fn unsubscribe(&mut self, topic: &Topic) {
-        self.followed.remove(&topic_hash(topic));
-        self.agenda.unfollow(topic);
+        self.subscribed.remove(&topic_hash(topic));
+        self.agenda.remove_topic(topic);
         let protocols = self.swarm.behaviour_mut();
         protocols.gossip.inner.unsubscribe(&IdentTopic::new(topic.to_string()));
-        protocols.directory.0.stop_providing(&place(topic));
+        protocols.directory.0.stop_providing(&record_key(topic));
     }
 
     fn publish(&mut self, topic: &Topic, payload: Vec<u8>) {
@@ -316,12 +316,12 @@ impl SwarmTask {
             Verdict::Ignore => MessageAcceptance::Ignore,
             Verdict::Reject => MessageAcceptance::Reject,
         };
-        if !self.report(&MessageId::new(&message.id), &peer::peer_id(&message.from), acceptance) {
+        if !self.report_validation(&MessageId::new(&message.id), &peer::peer_id(&message.from), acceptance) {
             self.counters.verdicts_late.increment();
         }
     }
 
-    fn report(&mut self, id: &MessageId, from: &PeerId, acceptance: MessageAcceptance) -> bool {
+    fn report_validation(&mut self, id: &MessageId, from: &PeerId, acceptance: MessageAcceptance) -> bool {
         let gossip = &mut self.swarm.behaviour_mut().gossip.inner;
         match acceptance {
             MessageAcceptance::Accept => accept(gossip, &self.queue.members, id, from),

@@ -13,7 +13,7 @@ use libp2p::metrics::BandwidthTransport;
 use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
 
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
-use super::names::{Named, system_resolver};
+use super::names::{ResolvingTransport, system_resolver};
 use super::quic::Quic;
 use super::{NetworkConfig, NetworkError, Patience};
 use crate::metrics::Registry;
@@ -30,14 +30,15 @@ pub(super) fn transport(
 ) -> Result<Boxed<Connection>, NetworkError> {
     let own = keypair.public().to_peer_id();
     let is_own = Arc::new(move |(peer, _): &Connection| *peer == own);
-    let named = Named::new(links(keypair, config.patience, circuits)?, system_resolver(), is_own);
+    let resolving =
+        ResolvingTransport::new(ip_transport(keypair, config.patience, circuits)?, system_resolver(), is_own);
     let traffic = config.traffic.clone();
-    let counted = BandwidthTransport::new(named, registry)
+    let counted = BandwidthTransport::new(resolving, registry)
         .map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(traffic.counted(peer, muxer))));
     Ok(TransportTimeout::new(counted, DIAL_TIMEOUT).boxed())
 }
 
-fn links(
+fn ip_transport(
     keypair: &Keypair,
     timeouts: Patience,
     circuits: relay::client::Transport,
@@ -47,14 +48,14 @@ fn links(
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(STREAMS_MAX);
     let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-    let streams = OrTransport::new(circuits, tcp)
+    let tcp_and_relayed = OrTransport::new(circuits, tcp)
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(yamux)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     let config = quic_config(keypair, timeouts);
     let quic = Quic::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    Ok(OrTransport::new(streams, quic).map(|either, _| either.into_inner()).boxed())
+    Ok(OrTransport::new(tcp_and_relayed, quic).map(|either, _| either.into_inner()).boxed())
 }
 
 fn quic_config(keypair: &Keypair, timeouts: Patience) -> quic::Config {

@@ -46,7 +46,7 @@ use crate::{
     identity,
     network::PeerBytes,
 };
-use turns::Turns;
+use turns::ReadPermits;
 
 /// The service's connection to the node. Clones share one `Arc`.
 #[derive(Clone)]
@@ -72,7 +72,7 @@ pub(super) struct Shared {
     pub(super) unsafe_names: Arc<dot_segments::Scanner>,
     pub(super) conflicts: ConflictCounts,
     names: SpaceNames,
-    turns: Turns,
+    turns: ReadPermits,
 }
 
 /// Limits how many long-running requests of one kind run at once.
@@ -105,12 +105,12 @@ pub(super) enum RepairError {
 }
 
 /// A pending reply.
-type Waiting = oneshot::Receiver<Result<Reply, Refusal>>;
+type PendingReply = oneshot::Receiver<Result<Reply, Refusal>>;
 
 /// A write that the driver has queued and not yet answered.
-pub(super) struct Pending(Waiting);
+pub(super) struct PendingWrite(PendingReply);
 
-impl Pending {
+impl PendingWrite {
     /// Waits until the write is durable, or refused.
     pub(super) async fn written(self) -> Result<Written, ServiceError> {
         match self.0.await.map_err(|_| stopped())?? {
@@ -133,7 +133,7 @@ impl Backend {
             unsafe_names: Arc::default(),
             conflicts: ConflictCounts::default(),
             names: SpaceNames::default(),
-            turns: Turns::default(),
+            turns: ReadPermits::default(),
         }))
     }
 
@@ -171,7 +171,7 @@ impl Backend {
     }
 
     async fn ask(&self, request: LocalRequest) -> Result<Reply, ServiceError> {
-        self.handle.request(request).await.map_err(not_taken)
+        self.handle.request(request).await.map_err(to_service_error)
     }
 
     /// Queues a write, retrying until the timeout while the queue is full.
@@ -179,25 +179,25 @@ impl Backend {
         &self,
         write: Write,
         submit_timeout: Duration,
-    ) -> Result<Pending, ServiceError> {
+    ) -> Result<PendingWrite, ServiceError> {
         dot_segments::check(self.reader(), &write)?;
         self.submit_with_retry(submit_timeout, || LocalRequest::Write(Box::new(write.clone())))
             .await
-            .map(Pending)
+            .map(PendingWrite)
     }
 
     async fn submit_with_retry(
         &self,
         submit_timeout: Duration,
         request: impl Fn() -> LocalRequest,
-    ) -> Result<Waiting, ServiceError> {
+    ) -> Result<PendingReply, ServiceError> {
         let give_up = tokio::time::Instant::now() + submit_timeout;
         loop {
             match self.handle.submit(request()) {
                 Ok(answer) => return Ok(answer),
                 Err(AskError::Busy) if tokio::time::Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
-                    let refused = not_taken(error);
+                    let refused = to_service_error(error);
                     // A rejected batch line is inside a 200 response, so the HTTP guard does not count it.
                     if refused.0.code == Code::Busy {
                         self.handle.metrics().busy(&refused.0.detail);
@@ -212,7 +212,7 @@ impl Backend {
         dot_segments::check(self.reader(), &write)?;
         let space = write.space;
         let reply = self.ask(LocalRequest::Write(Box::new(write))).await;
-        match reply.map_err(|error| self.host.readiness.explain(space, error))? {
+        match reply.map_err(|error| self.host.readiness.note_unfinished_join(space, error))? {
             Reply::Written(written) => Ok(written),
             other => Err(unexpected(&other)),
         }
@@ -254,7 +254,7 @@ impl Backend {
     /// Joins a space. The flag is true if this node is already a member.
     pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), ServiceError> {
         let (node, space) = (self.clone(), ticket.genesis.space_id());
-        self.aside(move |_| node.expect_first_sync(space)).await??;
+        self.run_blocking(move |_| node.expect_first_sync(space)).await??;
         match self.ask(LocalRequest::Join { ticket: Box::new(ticket) }).await? {
             Reply::Joining { space, joined } => Ok((space, joined)),
             other => Err(unexpected(&other)),
@@ -329,7 +329,7 @@ impl Backend {
 
     pub(super) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, ServiceError> {
         let reply = self.handle.command(space, command).await;
-        reply.map_err(|error| self.host.readiness.explain(space, not_taken(error)))
+        reply.map_err(|error| self.host.readiness.note_unfinished_join(space, to_service_error(error)))
     }
 
     pub(super) async fn wait(
@@ -423,7 +423,7 @@ pub(super) fn random(bytes: &mut [u8]) -> Result<(), ServiceError> {
     })
 }
 
-fn not_taken(error: AskError) -> ServiceError {
+fn to_service_error(error: AskError) -> ServiceError {
     match error {
         AskError::Refused(refusal) => refusal.into(),
         AskError::Busy => refused(Code::Busy, "request queue is full"),

@@ -28,7 +28,7 @@ use starling_crdt::{
 };
 use tokio::sync::OwnedSemaphorePermit;
 
-use self::turns::Turns;
+use self::turns::RoundRobinQueue;
 use super::{
     Service, ServiceError,
     access::{Part, Target},
@@ -112,7 +112,7 @@ impl Service {
             options,
             lines: lines.boxed().fuse(),
             read: 0,
-            waiting: Turns::default(),
+            waiting: RoundRobinQueue::default(),
             in_flight: FuturesUnordered::new(),
             answers: BTreeMap::new(),
             answered: 0,
@@ -133,7 +133,7 @@ pub struct Batch {
     lines: Fuse<BoxStream<'static, BatchItem>>,
     /// Lines read.
     read: u64,
-    waiting: Turns,
+    waiting: RoundRobinQueue,
     in_flight: FuturesUnordered<BoxFuture<'static, Answer>>,
     /// Results held back until those of earlier lines are ready. They span at most `turns::LINES_MAX` lines.
     answers: BTreeMap<u64, BatchResult>,
@@ -150,7 +150,7 @@ impl Batch {
         loop {
             self.read_arrived().await;
             let submitted_in_time = self.submit().await;
-            let results = self.in_order();
+            let results = self.take_ordered_results();
             if !results.is_empty() {
                 return Some(results);
             }
@@ -182,14 +182,14 @@ impl Batch {
     }
 
     async fn read_arrived(&mut self) {
-        let mut stretch = 0;
+        let mut lines_since_yield = 0;
         while self.has_capacity()
             && let Some(Some(line)) = self.lines.next().now_or_never()
         {
             self.take_line(line);
-            stretch += 1;
-            if stretch == LINES_PER_YIELD {
-                stretch = 0;
+            lines_since_yield += 1;
+            if lines_since_yield == LINES_PER_YIELD {
+                lines_since_yield = 0;
                 yield_to_ready_tasks().await;
             }
         }
@@ -214,13 +214,13 @@ impl Batch {
     /// Submits lines up to the in-flight limit. Returns false if that took longer than the timeout, so that ready
     /// results are sent before the client times out.
     async fn submit(&mut self) -> bool {
-        let (began, mut stretch) = (Instant::now(), 0);
+        let (began, mut lines_since_yield) = (Instant::now(), 0);
         while self.in_flight.len() < LINES_IN_FLIGHT_MAX
             && let Some((number, write)) = self.waiting.pop()
         {
-            stretch += 1;
-            if stretch == LINES_PER_YIELD {
-                stretch = 0;
+            lines_since_yield += 1;
+            if lines_since_yield == LINES_PER_YIELD {
+                lines_since_yield = 0;
                 yield_to_ready_tasks().await;
             }
             let doc = Some(write.document.as_str().to_owned());
@@ -254,7 +254,7 @@ impl Batch {
         self.answers.insert(number, answer);
     }
 
-    fn in_order(&mut self) -> Vec<BatchResult> {
+    fn take_ordered_results(&mut self) -> Vec<BatchResult> {
         let mut results = Vec::new();
         for _ in 0..RESULTS_TOGETHER_MAX {
             let Some(answer) = self.answers.remove(&self.answered) else { break };
@@ -288,7 +288,7 @@ async fn submit(
     let node =
         service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
     let pending = node.submit(write, timeout).await?;
-    Ok(pending.written().map_err(move |error| node.host.readiness.explain(space, error)))
+    Ok(pending.written().map_err(move |error| node.host.readiness.note_unfinished_join(space, error)))
 }
 
 fn result(doc: Option<String>, outcome: Result<Written, ServiceError>) -> BatchResult {
@@ -320,7 +320,7 @@ mod tests {
         inbox.fail_waiting();
         for space in 0..=u8::MAX {
             let space = SpaceId([space; 32]);
-            while inbox.ask(LocalRequest::Members { space }, oneshot::channel().0).is_ok() {}
+            while inbox.push_request(LocalRequest::Members { space }, oneshot::channel().0).is_ok() {}
         }
         (1..4).for_each(|number| wait(&mut batch, number));
         let results = batch.results().await.expect("two lines were answered");

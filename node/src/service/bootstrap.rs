@@ -23,7 +23,7 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let mut addresses = node.status().await?.addresses;
         addresses.iter_mut().for_each(Address::strip_circuit);
-        node.aside(move |reader| {
+        node.run_blocking(move |reader| {
             let record = reader.space(space)?;
             let charter = Charter::load(&*reader.store().snapshot()?, &record)?;
             let (key, nobody) = (EpochKey::from_bytes(record.epoch_key), Identity::from_seed(&[0; 32]));

@@ -35,7 +35,7 @@ pub(super) async fn run(node: &Backend) {
     let (mut censuses, mut pause) = (BTreeMap::<SpaceId, Census>::new(), PERIOD);
     loop {
         tokio::time::sleep(pause).await;
-        let Ok(Some(spaces)) = node.aside(spaces).await else { continue };
+        let Ok(Some(spaces)) = node.run_blocking(spaces).await else { continue };
         let (mut before, mut worked) = (std::mem::take(&mut censuses), Duration::ZERO);
         for space in spaces {
             let mut census = before.remove(&space).unwrap_or_default();

@@ -39,32 +39,37 @@ type Planned = Result<(CharterChange, Vec<Draft>), ServiceError>;
 
 impl Service {
     /// Revokes members and closes invites. Their changes that are visible on this node at this moment remain accepted.
-    pub async fn revoke(&self, space: &str, asked: Revoke) -> Result<CharterChange, ServiceError> {
+    pub async fn revoke(&self, space: &str, request: Revoke) -> Result<CharterChange, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
-        if asked.members.is_empty() && asked.invites.is_empty() && asked.away_for_s.is_none() {
+        if request.members.is_empty() && request.invites.is_empty() && request.away_for_s.is_none() {
             return Err(refused(Code::BadRequest, "give members, away_for_s or invites"));
         }
         let signing =
-            Signing { issuer: asked.issuer.as_deref().map(key).transpose()?, dry_run: asked.dry_run };
-        signing.run(node, space, move |planner, roster| plan_removal(planner, roster, &asked)).await
+            Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
+        signing.run(node, space, move |planner, roster| plan_removal(planner, roster, &request)).await
     }
 
     /// Gives a key a right, in addition to those it has. This also readmits a revoked key.
-    pub async fn grant(&self, space: &str, asked: Grant) -> Result<CharterChange, ServiceError> {
+    pub async fn grant(&self, space: &str, request: Grant) -> Result<CharterChange, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
-            Signing { issuer: asked.issuer.as_deref().map(key).transpose()?, dry_run: asked.dry_run };
-        signing.run(node, space, move |planner, roster| plan_grant(planner, roster, asked)).await
+            Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
+        signing.run(node, space, move |planner, roster| plan_grant(planner, roster, request)).await
     }
 
     /// Adds statements that were signed elsewhere, up to the first one that is not authorised.
-    pub async fn submit_statements(&self, space: &str, asked: Statements) -> Result<Submitted, ServiceError> {
+    pub async fn submit_statements(
+        &self,
+        space: &str,
+        request: Statements,
+    ) -> Result<Submitted, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let verify = |text: &String| {
             VerifiedStatement::from_bytes(&STANDARD.decode(text).map_err(malformed)?).map_err(malformed)
         };
-        let statements =
-            node.aside(move |_| asked.statements.iter().map(verify).collect::<Result<Vec<_>, _>>()).await??;
+        let statements = node
+            .run_blocking(move |_| request.statements.iter().map(verify).collect::<Result<Vec<_>, _>>())
+            .await??;
         for chunk in statements.rchunks(STEP_STATEMENTS).rev() {
             node.command(space, Command::Submit(chunk.to_vec())).await?;
         }
@@ -91,7 +96,7 @@ impl Signing {
         let roster = Roster::load(node, space).await?;
         let (issuer, now) = (self.issuer.unwrap_or(node.key()), node.handle.clock().now().wall);
         let own = node.key();
-        let planned = node.aside(move |reader| {
+        let planned = node.run_blocking(move |reader| {
             let store = reader.store().snapshot()?;
             let planner = Planner::new(&*store, &reader.space(space)?, issuer, now)?;
             if !planner.charter().is_member(own) {
@@ -121,49 +126,49 @@ impl Signing {
     }
 }
 
-fn plan_grant(planner: &Planner<'_>, roster: &Roster, asked: Grant) -> Planned {
-    let prefix = asked.prefix.map(Prefix::new).transpose().map_err(malformed)?;
-    let name = asked.name.map(Label::new).transpose().map_err(malformed)?;
-    let role = report::role_for_core(asked.role.unwrap_or(Role::Writer));
-    let member = find_member(planner.charter(), roster, &asked.member)?;
+fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned {
+    let prefix = request.prefix.map(Prefix::new).transpose().map_err(malformed)?;
+    let name = request.name.map(Label::new).transpose().map_err(malformed)?;
+    let role = report::role_for_core(request.role.unwrap_or(Role::Writer));
+    let member = find_member(planner.charter(), roster, &request.member)?;
     let plan = planner.grant(charter::Grant { member, role, prefix, name })?;
     let mut change = describe(&plan, roster, [member]);
     // Older releases understand a grant, unless it cites a revocation or a rotation.
-    let would_wait = !plan.drafts.is_empty()
+    let stalls_old_releases = !plan.drafts.is_empty()
         && planner.charter().statements().any(|statement| statement.amendment().is_some());
-    change.outdated = roster.holders(roster.outdated().filter(|_| would_wait));
-    if change.outdated.is_empty() || asked.force || asked.dry_run {
+    change.outdated = roster.holders(roster.outdated().filter(|_| stalls_old_releases));
+    if change.outdated.is_empty() || request.force || request.dry_run {
         return Ok((change, plan.drafts));
     }
     Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
 }
 
-fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Planned {
+fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Planned {
     let charter = planner.charter();
     let mut removal = Removal::default();
     removal.members =
-        asked.members.iter().map(|text| find_member(charter, roster, text)).collect::<Result<_, _>>()?;
+        request.members.iter().map(|text| find_member(charter, roster, text)).collect::<Result<_, _>>()?;
     removal
         .members
-        .extend(asked.away_for_s.iter().flat_map(|seconds| roster.away_for(Duration::from_secs(*seconds))));
+        .extend(request.away_for_s.iter().flat_map(|seconds| roster.away_for(Duration::from_secs(*seconds))));
     let invite =
         |text: &String| find_statement(charter.invites().map(InviteState::statement), "invite", text);
-    removal.invites = asked.invites.iter().map(invite).collect::<Result<_, _>>()?;
-    removal.scope = asked.prefix.clone().map(Prefix::new).transpose().map_err(malformed)?;
-    removal.keep_invites = asked.keep_invites;
-    removal.reject_from = asked
+    removal.invites = request.invites.iter().map(invite).collect::<Result<_, _>>()?;
+    removal.scope = request.prefix.clone().map(Prefix::new).transpose().map_err(malformed)?;
+    removal.keep_invites = request.keep_invites;
+    removal.reject_from = request
         .reject_from
         .as_ref()
         .map(|text| find_statement(charter.ids(), "statement", text))
         .transpose()?;
-    let named = removal.members.clone();
+    let requested_members = removal.members.clone();
     let is_revoked =
         |key| matches!(removed_by(charter, key), Some(StatementKind::Revoke(revoke)) if revoke.member == key);
     // Revoke an already revoked key again only to reject some of its statements.
-    removal.members.retain(|key| asked.reject_from.is_some() || !is_revoked(*key));
+    removal.members.retain(|key| request.reject_from.is_some() || !is_revoked(*key));
 
     let plan = planner.remove(&removal)?;
-    let mut change = describe(&plan, roster, named);
+    let mut change = describe(&plan, roster, requested_members);
     name_bootstrap_keys(charter, &mut change);
     let remains = |key: &AuthorKey| plan.removed.binary_search(key).is_err();
     // Report the remaining members that a revoked one granted, invited or approved, for the operator to review.
@@ -177,7 +182,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Plann
     change.admitted = roster.holders(admitted.map(|member| member.key).filter(remains));
     // Ignore the members being revoked, so that they cannot block their revocation by claiming an old version.
     change.outdated = roster.holders(roster.outdated().filter(|key| remains(key) && !plan.drafts.is_empty()));
-    if change.outdated.is_empty() || asked.force || asked.dry_run {
+    if change.outdated.is_empty() || request.force || request.dry_run {
         return Ok((change, plan.drafts));
     }
     Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
@@ -209,11 +214,15 @@ pub fn would_stall(members: impl IntoIterator<Item = String>) -> ServiceError {
         .into()
 }
 
-fn describe(plan: &Plan, roster: &Roster, named: impl IntoIterator<Item = AuthorKey>) -> CharterChange {
+fn describe(
+    plan: &Plan,
+    roster: &Roster,
+    requested_members: impl IntoIterator<Item = AuthorKey>,
+) -> CharterChange {
     let mut change = CharterChange::default();
     let listed = plan.drafts.iter().filter(|draft| !draft.is_frontier());
     change.statements = listed.map(|draft| draft.id().to_string()).collect();
-    change.members = roster.holders(named);
+    change.members = roster.holders(requested_members);
     change.revoked = roster.holders(plan.removed.iter().copied());
     change.granted = roster.holders(plan.granted.iter().copied());
     change.closed_invites = plan.closed.iter().map(ToString::to_string).collect();
@@ -235,7 +244,7 @@ fn find_member(charter: &Charter, roster: &Roster, text: &str) -> Result<AuthorK
         !charter.is_member(key)
             && own.any(|statement| matches!(statement.kind(), StatementKind::Succession(_)))
     };
-    roster.exactly(text, has_rotated)
+    roster.resolve_unique(text, has_rotated)
 }
 
 fn find_statement(
@@ -301,21 +310,21 @@ mod tests {
         };
         let member = reports.into_iter().find(|report| report.member.key == mesh.nodes[1].key).unwrap();
         let outdated = |mesh: &Mesh, version: &str, adjust: fn(&mut Grant)| {
-            let (node, mut report, mut asked) = (&mesh.nodes[0], member.clone(), Grant::default());
+            let (node, mut report, mut request) = (&mesh.nodes[0], member.clone(), Grant::default());
             version.clone_into(&mut report.last_word.as_mut().unwrap().version);
-            asked.member = AuthorKey([9; 32]).to_string();
-            adjust(&mut asked);
+            request.member = AuthorKey([9; 32]).to_string();
+            adjust(&mut request);
             let record = node.reader.space(space).unwrap();
             let planner = Planner::new(node.store(), &record, node.key, WallTime(0)).unwrap();
-            plan_grant(&planner, &Roster::new([report]), asked)
+            plan_grant(&planner, &Roster::new([report]), request)
                 .map(|(change, _)| change.outdated.len())
                 .map_err(|error| format!("{error:?}"))
         };
         assert_eq!(outdated(&mesh, "0.1.0", |_| {}), Ok(0));
         mesh.revoke(0, space, 2).unwrap();
         assert!(outdated(&mesh, "0.1.0", |_| {}).unwrap_err().contains("would stall"));
-        assert_eq!(outdated(&mesh, "0.1.0", |asked| asked.force = true), Ok(1));
-        assert_eq!(outdated(&mesh, "0.1.0", |asked| asked.dry_run = true), Ok(1));
+        assert_eq!(outdated(&mesh, "0.1.0", |request| request.force = true), Ok(1));
+        assert_eq!(outdated(&mesh, "0.1.0", |request| request.dry_run = true), Ok(1));
         assert_eq!(outdated(&mesh, env!("CARGO_PKG_VERSION"), |_| {}), Ok(0));
     }
 }

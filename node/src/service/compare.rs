@@ -21,52 +21,52 @@ use super::{
     access::Part,
     backend::Backend,
     limits::{COMPARE_TIME_DEFAULT, COMPARE_TIME_MAX, COMPARED_NODES_MAX},
-    peers::one_of,
+    peers::resolve_key,
     read, refused, report,
     roster::live_member,
 };
 
 impl Service {
     /// Compares this node's copy of a space or document with other members' copies.
-    pub async fn compare(&self, space: &str, asked: Compare) -> Result<ComparedList, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(asked.doc.as_deref()))?;
-        let document = asked.doc.as_deref().map(read::document_name).transpose()?;
-        if asked.nodes.is_empty() || asked.nodes.len() > COMPARED_NODES_MAX {
+    pub async fn compare(&self, space: &str, request: Compare) -> Result<ComparedList, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
+        let document = request.doc.as_deref().map(read::document_name).transpose()?;
+        if request.nodes.is_empty() || request.nodes.len() > COMPARED_NODES_MAX {
             let detail = format!("nodes must list 1 to {COMPARED_NODES_MAX} members");
             return Err(refused(Code::BadRequest, detail));
         }
         let timeout =
-            asked.timeout_ms.map_or(COMPARE_TIME_DEFAULT, Duration::from_millis).min(COMPARE_TIME_MAX);
+            request.timeout_ms.map_or(COMPARE_TIME_DEFAULT, Duration::from_millis).min(COMPARE_TIME_MAX);
         let members = node.members(space).await?;
         let named = members.iter().map(|found| (found.member.key, Some(report::member(found).name)));
         let named: BTreeMap<AuthorKey, Option<String>> = named.collect();
         // A live member wins among members with the same name. Unlike in `block_peer`, even a full key must belong to a
         // member.
-        let keys: Vec<AuthorKey> = asked
+        let keys: Vec<AuthorKey> = request
             .nodes
             .iter()
-            .map(|text| live_member(&members, text).map_or_else(|| one_of(&named, text), Ok))
+            .map(|text| live_member(&members, text).map_or_else(|| resolve_key(&named, text), Ok))
             .collect::<Result<_, _>>()?;
         let comparisons = keys.iter().map(|key| node.compare(space, document.clone(), *key, timeout));
         let compared = try_join_all(comparisons).await?;
         let items: Vec<Compared> =
             keys.iter().zip(compared).map(|(key, compared)| to_api(*key, compared, &members)).collect();
         if let Some(name) = document {
-            known_somewhere(node, space, name, &items).await?;
+            check_document_exists(node, space, name, &items).await?;
         }
         Ok(ComparedList { items })
     }
 }
 
 /// Fails if neither this node nor any compared node has the document, which would otherwise be reported as equal.
-async fn known_somewhere(
+async fn check_document_exists(
     node: &Backend,
     space: SpaceId,
     name: DocumentName,
     items: &[Compared],
 ) -> Result<(), ServiceError> {
     let all_equal = items.iter().all(|item| matches!(item.outcome, Outcome::Equal(_)));
-    let known = node.aside(move |reader| reader.document(space, &name).map(drop)).await?;
+    let known = node.run_blocking(move |reader| reader.document(space, &name).map(drop)).await?;
     match known.map_err(ServiceError::from) {
         Err(ServiceError(problem)) if problem.code == Code::UnknownDocument && all_equal => Err(
             Problem::new(Code::UnknownDocument, problem.detail + "; the other nodes do not have it either")
@@ -80,10 +80,10 @@ async fn known_somewhere(
 fn to_api(key: AuthorKey, compared: replica::Compared, members: &[MemberReport]) -> Compared {
     let outcome = match compared {
         replica::Compared::Unasked(why) => {
-            unasked(&why, members.iter().find(|found| found.member.key == key))
+            failed_comparison(&why, members.iter().find(|found| found.member.key == key))
         }
         replica::Compared::With(found) => {
-            let found = found_between(&found, members);
+            let found = comparison_report(&found, members);
             if found.differing == 0 && found.complete {
                 Outcome::Equal(found)
             } else {
@@ -95,7 +95,7 @@ fn to_api(key: AuthorKey, compared: replica::Compared, members: &[MemberReport])
     Compared { name: holder.name, key: holder.key, outcome }
 }
 
-fn unasked(why: &Unasked, member: Option<&MemberReport>) -> Outcome {
+fn failed_comparison(why: &Unasked, member: Option<&MemberReport>) -> Outcome {
     let state_note = member.map_or(String::new(), |member| {
         let known = report::member(member);
         let since = known
@@ -117,7 +117,7 @@ fn unasked(why: &Unasked, member: Option<&MemberReport>) -> Outcome {
     Outcome::Unasked { code, why }
 }
 
-fn found_between(found: &Comparison, members: &[MemberReport]) -> Told {
+fn comparison_report(found: &Comparison, members: &[MemberReport]) -> Told {
     let span = |from: replica::Held, to: replica::Held| Span {
         from: report::position(from.position),
         to: report::position(to.position),

@@ -10,7 +10,7 @@ use starling_crdt::id::ChangeHash;
 
 use super::{
     Service, ServiceError,
-    backend::turns::Place,
+    backend::turns::ReadTarget,
     read::{self, AutomergeFile, Found, Scan, Selection},
 };
 use crate::inspect::Inspector;
@@ -30,16 +30,18 @@ impl Service {
         if builds {
             node.inspect((space, None), BTreeMap::new(), move |inspector| Ok(page(inspector))).await?
         } else {
-            node.aside(move |reader| page(&mut Inspector::new(reader, space, BTreeMap::new()))).await?
+            node.run_blocking(move |reader| page(&mut Inspector::new(reader, space, BTreeMap::new()))).await?
         }
     }
 
     /// Reads a document, or a part or earlier version of it.
     pub async fn get(&self, space: &str, name: &str, selection: Selection) -> Result<Found, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place =
-            if selection.at.is_some() { Place::Past } else { Place::Present }(space, Some(name.clone()));
-        node.inspect(place, BTreeMap::new(), move |inspector| {
+        let target = if selection.at.is_some() { ReadTarget::Historical } else { ReadTarget::Current }(
+            space,
+            Some(name.clone()),
+        );
+        node.inspect(target, BTreeMap::new(), move |inspector| {
             read::get(inspector, &name, &selection).map_err(|error| error.0)
         })
         .await
@@ -48,7 +50,8 @@ impl Service {
     /// The current heads of a document, without loading it.
     pub fn heads(&self, space: &str, name: &str) -> Result<Vec<ChangeHash>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        read::heads(node.reader(), space, &name).map_err(|error| node.host.readiness.explain(space, error))
+        read::heads(node.reader(), space, &name)
+            .map_err(|error| node.host.readiness.note_unfinished_join(space, error))
     }
 
     /// A document with its history, in automerge's file format.

@@ -30,7 +30,7 @@ pub(super) fn check(reader: &Reader, write: &Write) -> Result<(), ServiceError> 
         return Ok(());
     }
     match reader.document(write.space, &write.document) {
-        Ok(known) if !known.deleted => Ok(()),
+        Ok(record) if !record.deleted => Ok(()),
         Ok(_) | Err(ReadFault::UnknownDocument(_)) => Err(refusal(&write.document)),
         Err(fault) => Err(fault.into()),
     }
@@ -51,9 +51,10 @@ impl Scanner {
         let cursors = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let since = cursors().get(&space).copied().unwrap_or(0);
         let mut page = reader.changed_since(space, since, SCAN_DOCUMENTS_MAX)?;
-        page.documents.retain(|(name, known)| !known.deleted && name.has_dot_segment());
-        let clean = page.documents.first().map_or(page.reached, |(_, known)| known.commit.saturating_sub(1));
-        cursors().insert(space, clean);
-        Ok(page.documents.into_iter().map(|(name, known)| (name, known.author)).collect())
+        page.documents.retain(|(name, record)| !record.deleted && name.has_dot_segment());
+        let scanned_to =
+            page.documents.first().map_or(page.reached, |(_, record)| record.commit.saturating_sub(1));
+        cursors().insert(space, scanned_to);
+        Ok(page.documents.into_iter().map(|(name, record)| (name, record.author)).collect())
     }
 }

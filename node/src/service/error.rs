@@ -13,7 +13,7 @@ use starling_crdt::{
 
 use starling_crdt::charter::{IssueError, VoidReason};
 
-use crate::inspect::broken;
+use crate::inspect::store_problem;
 
 /// The error of a service call: a stable code, a description and often a next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -182,7 +182,7 @@ pub(super) fn store(error: &StoreError) -> Problem {
     match error {
         StoreError::Full => Problem::new(Code::StorageFull, error.to_string())
             .with_hint("free some disk space; reads still work, and writes resume automatically"),
-        StoreError::Io(_) | StoreError::Corrupt(_) => *broken(error),
+        StoreError::Io(_) | StoreError::Corrupt(_) => *store_problem(error),
     }
 }
 

@@ -35,8 +35,8 @@ impl Service {
     /// The node's identity, spaces, store and warnings.
     pub async fn status(&self) -> Result<FullStatus, ServiceError> {
         let node = self.authorize(Role::Reader, Target::Node)?;
-        let picture = monitor::within(STATUS_TIME_MAX, monitor::picture(node)).await?;
-        let (core, bytes) = (&picture.status, node.host.store_bytes());
+        let node_snapshot = monitor::within(STATUS_TIME_MAX, monitor::node_snapshot(node)).await?;
+        let (core, bytes) = (&node_snapshot.status, node.host.store_bytes());
         let answer = Status {
             name: core.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -49,23 +49,23 @@ impl Service {
             listen: node.listening(),
             spaces: core.spaces.iter().map(report::space).collect(),
             peers: core.peers as u64,
-            lag: picture
+            lag: node_snapshot
                 .spaces
                 .iter()
                 .filter_map(|space| report::lag(space, node.handle.unchanged_for(space.report.id)))
                 .collect(),
             store: StoreStatus {
                 bytes,
-                room: picture.free_bytes,
+                room: node_snapshot.free_bytes,
                 grown: Some(bytes.saturating_sub(node.host.store_bytes_at_start)),
                 position: report::position(core.position),
             },
-            warnings: picture.warnings(),
+            warnings: node_snapshot.warnings(),
             started: report::time(node.host.clock.started_wall()).unwrap_or_default(),
             uptime_ms: u64::try_from(node.host.clock.uptime().as_millis()).unwrap_or(u64::MAX),
         };
         let mut answer = FullStatus::from(answer);
-        answer.growing = growing(&picture.spaces);
+        answer.growing = growing(&node_snapshot.spaces);
         Ok(answer)
     }
 
@@ -87,12 +87,12 @@ impl Service {
         node.host.metrics.store_room(node.host.store_bytes(), node.host.free_bytes());
         node.host.metrics.inbox_depth(node.inbox_depth());
         // If the replica does not respond in time, the metrics keep their previous values.
-        let picture = monitor::within(STATUS_SHORT_TIME_MAX, monitor::picture(node)).await;
-        node.host.metrics.responsive(picture.is_ok());
-        if let Ok(picture) = picture {
-            let members = picture.spaces.iter().flat_map(|space| &space.members);
+        let node_snapshot = monitor::within(STATUS_SHORT_TIME_MAX, monitor::node_snapshot(node)).await;
+        node.host.metrics.responsive(node_snapshot.is_ok());
+        if let Ok(node_snapshot) = node_snapshot {
+            let members = node_snapshot.spaces.iter().flat_map(|space| &space.members);
             node.host.metrics.members(&Vec::from_iter(members.filter(|member| !member.this_node)));
-            monitor::count(node, &picture.warnings());
+            monitor::count(node, &node_snapshot.warnings());
         }
         Ok(node.host.metrics.render())
     }
@@ -131,7 +131,7 @@ mod tests {
     async fn metrics_report_the_queue_depth_of_a_hung_node() {
         let (node, inbox) = Service::hanging();
         for _ in 0..3 {
-            inbox.ask(LocalRequest::Status, oneshot::channel().0).expect("room");
+            inbox.push_request(LocalRequest::Status, oneshot::channel().0).expect("room");
         }
         // Close the queue, so that the next request fails without waiting.
         inbox.close();

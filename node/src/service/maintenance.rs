@@ -68,14 +68,14 @@ impl Service {
     }
 
     /// Changes the log filter until the next restart.
-    pub fn set_log_level(&self, asked: &LogLevel) -> Result<LogLevel, ServiceError> {
+    pub fn set_log_level(&self, request: &LogLevel) -> Result<LogLevel, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        if asked.filter.trim().is_empty() || asked.filter.len() > FILTER_BYTES_MAX {
+        if request.filter.trim().is_empty() || request.filter.len() > FILTER_BYTES_MAX {
             let detail = format!("a log filter must be 1 to {FILTER_BYTES_MAX} bytes");
             return Err(refused(Code::BadRequest, detail));
         }
         let level = level(node)?;
-        level.set(&asked.filter).map_err(wrong)?;
+        level.set(&request.filter).map_err(wrong)?;
         let filter = level.current();
         tracing::info!(event = "log_level", filter, "log filter changed through the API");
         Ok(LogLevel { filter })

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Collects the node state from which warnings are evaluated.
-pub(super) async fn picture(node: &Backend) -> Result<NodeSnapshot, ServiceError> {
+pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, ServiceError> {
     let status = node.status().await?;
     let reports = status.spaces.clone();
     let spaces = reports.into_iter().map(|report| async move {
@@ -30,33 +30,34 @@ pub(super) async fn picture(node: &Backend) -> Result<NodeSnapshot, ServiceError
         let large = node.large_documents(id, report.large.clone());
         let scanner = node.unsafe_names.clone();
         // A damaged document record must not hide the node's status.
-        let unsafe_names = node.aside(move |reader| scanner.scan(reader, id).unwrap_or_default()).await?;
+        let unsafe_names =
+            node.run_blocking(move |reader| scanner.scan(reader, id).unwrap_or_default()).await?;
         match tokio::try_join!(node.members(id), node.kept_out_counts(id), large) {
-            Ok((members, mut kept_out, large)) => {
-                if kept_out.forks > 0
-                    && let Ok((forks, None)) = node.aside(move |reader| reader.forks(id, None, None)).await?
+            Ok((members, mut quarantine, large)) => {
+                if quarantine.forks > 0
+                    && let Ok((forks, None)) =
+                        node.run_blocking(move |reader| reader.forks(id, None, None)).await?
                 {
                     // Count only the forks of current members: revoking the author clears the warning.
                     let is_member = |key| members.iter().any(|report| report.member.key == key);
-                    kept_out.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
+                    quarantine.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
                 }
                 let (now, has_old) = (
                     node.host.clock.now().wall,
                     members.iter().any(|member| {
                         !member.this_node
-                            && !member
-                                .last_word
-                                .as_ref()
-                                .is_some_and(|word| Feature::RELEASE_0_2.is_supported_by(&word.version))
+                            && !member.last_word.as_ref().is_some_and(|heartbeat| {
+                                Feature::RELEASE_0_2.is_supported_by(&heartbeat.version)
+                            })
                     }),
                 );
                 let long = node
-                    .aside(move |reader| reader.long_documents(id, now, has_old).unwrap_or_default())
+                    .run_blocking(move |reader| reader.long_documents(id, now, has_old).unwrap_or_default())
                     .await?;
                 Ok(Some(SpaceSnapshot {
                     report,
                     members,
-                    kept_out,
+                    quarantine,
                     large,
                     unsafe_names,
                     long,
@@ -79,7 +80,7 @@ pub(super) async fn picture(node: &Backend) -> Result<NodeSnapshot, ServiceError
         store_fault: node.host.metrics.store_fault_age(),
         busy: node.host.metrics.last_busy(),
         documents_short: node.host.metrics.documents_short(),
-        doubled: node.host.metrics.last_doubled(),
+        duplicate_peer: node.host.metrics.last_doubled(),
         turned_away: node.host.metrics.last_turned_away(),
         slow_peer: node.host.metrics.last_slow_peer(),
         slow_watch: node.host.metrics.last_watch_behind(),
@@ -121,15 +122,15 @@ pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
         // No client waits for this check, so a busy node gets the longer timeout.
         let checked = async {
             tokio::time::sleep(MONITOR_PERIOD).await;
-            within(STATUS_TIME_MAX, picture(node)).await
+            within(STATUS_TIME_MAX, node_snapshot(node)).await
         };
         let checked = tokio::select! {
             () = shutdown.requested() => return,
             checked = checked => checked,
         };
         // After a failure, try again in the next period.
-        if let Ok(picture) = checked {
-            let warnings = picture.warnings();
+        if let Ok(node_snapshot) = checked {
+            let warnings = node_snapshot.warnings();
             count(node, &warnings);
             active.update(warnings);
         }

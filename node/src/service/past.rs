@@ -13,7 +13,7 @@ use starling_api::{
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 
 use super::{
-    Service, ServiceError, access::Part, backend::Backend, backend::turns::Place, report, roster::Roster,
+    Service, ServiceError, access::Part, backend::Backend, backend::turns::ReadTarget, report, roster::Roster,
 };
 
 impl Service {
@@ -25,10 +25,10 @@ impl Service {
         query: HistoryQuery,
     ) -> Result<HistoryPage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = Place::Past(space, Some(name.clone()));
+        let target = ReadTarget::Historical(space, Some(name.clone()));
         let roster = Roster::load(node, space).await?;
         let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
-        node.inspect(place, roster.names(), move |inspector| inspector.history(&name, &query)).await
+        node.inspect(target, roster.names(), move |inspector| inspector.history(&name, &query)).await
     }
 
     /// One page of the changes in a space.
@@ -36,7 +36,7 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
         let roster = Roster::load(node, space).await?;
         let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
-        node.inspect(Place::Past(space, None), roster.names(), move |inspector| {
+        node.inspect(ReadTarget::Historical(space, None), roster.names(), move |inspector| {
             inspector.space_history(&query)
         })
         .await
@@ -45,24 +45,26 @@ impl Service {
     /// The author of each value of a document.
     pub async fn blame(&self, space: &str, name: &str, query: BlameQuery) -> Result<BlamePage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = Place::Past(space, Some(name.clone()));
-        node.inspect(place, member_names(node, space).await?, move |inspector| inspector.blame(&name, &query))
-            .await
+        let target = ReadTarget::Historical(space, Some(name.clone()));
+        node.inspect(target, member_names(node, space).await?, move |inspector| {
+            inspector.blame(&name, &query)
+        })
+        .await
     }
 
     /// The difference between two versions of a document.
     pub async fn diff(&self, space: &str, name: &str, query: DiffQuery) -> Result<Diff, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = Place::Past(space, Some(name.clone()));
-        node.inspect(place, BTreeMap::new(), move |inspector| inspector.diff(&name, &query)).await
+        let target = ReadTarget::Historical(space, Some(name.clone()));
+        node.inspect(target, BTreeMap::new(), move |inspector| inspector.diff(&name, &query)).await
     }
 
     /// The concurrent values in a document.
     pub async fn conflicts(&self, space: &str, name: &str) -> Result<ConflictList, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = (space, Some(name.clone()));
+        let target = (space, Some(name.clone()));
         let names = member_names(node, space).await?;
-        let (items, heads) = node.inspect(place, names, move |inspector| inspector.conflicts(&name)).await?;
+        let (items, heads) = node.inspect(target, names, move |inspector| inspector.conflicts(&name)).await?;
         Ok(ConflictList { heads: report::heads(&heads), items })
     }
 
@@ -104,8 +106,8 @@ impl Service {
         at: String,
     ) -> Result<Vec<ChangeHash>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = Place::Past(space, Some(name.clone()));
-        node.inspect(place, BTreeMap::new(), move |inspector| inspector.heads(&name, &at)).await
+        let target = ReadTarget::Historical(space, Some(name.clone()));
+        node.inspect(target, BTreeMap::new(), move |inspector| inspector.heads(&name, &at)).await
     }
 }
 

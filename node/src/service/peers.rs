@@ -30,9 +30,9 @@ impl Service {
     }
 
     /// Adds an address that the node keeps dialling.
-    pub async fn add_peer(&self, asked: AddPeer) -> Result<PeerAdded, ServiceError> {
+    pub async fn add_peer(&self, request: AddPeer) -> Result<PeerAdded, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let addresses = addresses(&asked.address)?;
+        let addresses = addresses(&request.address)?;
         let address = addresses.iter().map(Address::as_str).collect::<Vec<_>>().join(" ");
         for address in addresses {
             node.add_peer(address).await?;
@@ -41,15 +41,15 @@ impl Service {
     }
 
     /// Stops dialling an address.
-    pub async fn remove_peer(&self, asked: RemovePeer) -> Result<(), ServiceError> {
+    pub async fn remove_peer(&self, request: RemovePeer) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        node.remove_peer(addresses(&asked.address)?).await
+        node.remove_peer(addresses(&request.address)?).await
     }
 
     /// Disconnects a peer and refuses its connections.
-    pub async fn block_peer(&self, peer: &str, asked: BlockPeer) -> Result<(), ServiceError> {
+    pub async fn block_peer(&self, peer: &str, request: BlockPeer) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        node.block(find(node, peer).await?, asked.for_s.map(Duration::from_secs)).await
+        node.block(find(node, peer).await?, request.for_s.map(Duration::from_secs)).await
     }
 
     /// Lifts a block.
@@ -80,11 +80,11 @@ async fn find(node: &Backend, text: &str) -> Result<AuthorKey, ServiceError> {
             known.insert(member.member.key, Some(report::member(member).name));
         }
     }
-    one_of(&known, text)
+    resolve_key(&known, text)
 }
 
 /// Resolves `text` among the known keys. An exact name takes precedence over a key prefix.
-pub(super) fn one_of(
+pub(super) fn resolve_key(
     known: &BTreeMap<AuthorKey, Option<String>>,
     text: &str,
 ) -> Result<AuthorKey, ServiceError> {
@@ -117,7 +117,7 @@ mod tests {
         let keys = [AuthorKey([0x11; 32]), AuthorKey([0x12; 32]), AuthorKey([0x22; 32])];
         let names = [Some("harbour".to_owned()), Some("1212".to_owned()), None];
         let known: BTreeMap<_, _> = keys.into_iter().zip(names).collect();
-        let find = |text: &str| one_of(&known, text).map_err(|refused| refused.0);
+        let find = |text: &str| resolve_key(&known, text).map_err(|refused| refused.0);
         assert_eq!(find("harbour").ok(), Some(keys[0]));
         assert_eq!(find("1212").ok(), Some(keys[1]), "a whole name goes first");
         assert_eq!(find("2222").ok(), Some(keys[2]));

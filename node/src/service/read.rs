@@ -68,7 +68,7 @@ pub struct Found {
 impl Found {
     /// The result as the HTTP client returns it, without an entity tag.
     pub fn to_document(&self) -> Result<Document, ServiceError> {
-        let value = inspect::plain(&self.value).map_err(ServiceError)?;
+        let value = inspect::to_api_value(&self.value).map_err(ServiceError)?;
         Ok(Document { value, heads: report::heads(&self.heads), etag: None })
     }
 }

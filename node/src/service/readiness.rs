@@ -36,7 +36,7 @@ pub(super) const CHECK_PERIOD: Duration = Duration::from_millis(250);
 /// Time for which a bootstrapped node looks for members before it counts as the first one. The first value applies
 /// without any peer, the second with peers that may still turn out to be members.
 const ALONE_AFTER: Duration = Duration::from_secs(10);
-const AMONG_STRANGERS_AFTER: Duration = Duration::from_secs(60);
+const ALONE_WITH_PEERS_AFTER: Duration = Duration::from_secs(60);
 
 const HINT: &str = "wait and try again; `starling status` shows what the node is waiting for";
 const REFUSED_HINT: &str = "this node was refused or revoked; `starling status` shows why and what to do";
@@ -112,7 +112,7 @@ impl Readiness {
     }
 
     /// Adds a note and a hint to an error whose likely cause is an unfinished join. The error code stays the same.
-    pub(super) fn explain(&self, space: SpaceId, mut error: ServiceError) -> ServiceError {
+    pub(super) fn note_unfinished_join(&self, space: SpaceId, mut error: ServiceError) -> ServiceError {
         let plausible = matches!(error.code(), Code::UnknownDocument | Code::UnknownHeads | Code::NotAllowed);
         if plausible && self.is_unsynced(space) {
             *error.0 = error.0.while_joining();
@@ -143,7 +143,7 @@ pub(super) async fn track(node: &Backend) {
         }
         for space in spaces {
             let Ok(members) = node.members(space).await else { continue };
-            if (has_caught_up(&members) && !may_be_among_newcomers(node, space, &members))
+            if (has_caught_up(&members) && !peers_may_all_be_new(node, space, &members))
                 || is_first(node, space, &members).await
             {
                 readiness.finish(space);
@@ -155,10 +155,13 @@ pub(super) async fn track(node: &Backend) {
 
 /// Returns true if this bootstrapped node has just started and no member reports any changes. Hosts that start together
 /// may sync with each other before they reach a member that has the data.
-fn may_be_among_newcomers(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
+fn peers_may_all_be_new(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
     node.host.readiness.bootstrapped.get() == Some(&space)
         && node.host.clock.uptime() < ALONE_AFTER
-        && members.iter().filter_map(|member| member.last_word.as_ref()).all(|word| word.changes == 0)
+        && members
+            .iter()
+            .filter_map(|member| member.last_word.as_ref())
+            .all(|heartbeat| heartbeat.changes == 0)
 }
 
 /// Returns true if this is a bootstrapped node that has found no other member.
@@ -166,7 +169,7 @@ async fn is_first(node: &Backend, space: SpaceId, members: &[MemberReport]) -> b
     let has_met =
         |member: &MemberReport| !member.this_node && (member.connected || member.last_word.is_some());
     let is_alone = members.iter().any(|member| member.this_node) && !members.iter().any(has_met);
-    let timeout = |peers| if peers == 0 { ALONE_AFTER } else { AMONG_STRANGERS_AFTER };
+    let timeout = |peers| if peers == 0 { ALONE_AFTER } else { ALONE_WITH_PEERS_AFTER };
     is_alone
         && node.host.readiness.bootstrapped.get() == Some(&space)
         && node.status().await.is_ok_and(|status| node.host.clock.uptime() >= timeout(status.peers))
@@ -176,8 +179,8 @@ async fn is_first(node: &Backend, space: SpaceId, members: &[MemberReport]) -> b
 /// each such member last reported. Waiting for equal contents would never end in a space with constant writes.
 fn has_caught_up(members: &[MemberReport]) -> bool {
     let neighbours = members.iter().filter(|member| member.connected);
-    let heard: Vec<_> = neighbours.filter_map(|member| member.last_word.as_ref()).collect();
+    let heartbeats: Vec<_> = neighbours.filter_map(|member| member.last_word.as_ref()).collect();
     members.iter().any(|member| member.this_node)
-        && !heard.is_empty()
-        && heard.iter().all(|word| word.in_sync || word.own_changes >= word.changes)
+        && !heartbeats.is_empty()
+        && heartbeats.iter().all(|heartbeat| heartbeat.in_sync || heartbeat.own_changes >= heartbeat.changes)
 }

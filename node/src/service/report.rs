@@ -94,7 +94,7 @@ pub(super) fn space(report: &SpaceReport) -> Space {
 pub(super) fn member(report: &MemberReport) -> Member {
     let key = report.member.key;
     let right = strongest(&report.member.rights);
-    let word = report.last_word.as_ref();
+    let heartbeat = report.last_word.as_ref();
     Member {
         name: report.name.clone().unwrap_or_else(|| short_key(key)),
         key: key.to_string(),
@@ -109,16 +109,17 @@ pub(super) fn member(report: &MemberReport) -> Member {
         connected: report.connected,
         round_trip_ms: report.round_trip.map(millis),
         since_ms: report.since.map(millis),
-        version: word.map(|word| word.version.clone()),
-        addresses: word
-            .map(|word| word.addresses.iter().map(ToString::to_string).collect())
+        version: heartbeat.map(|heartbeat| heartbeat.version.clone()),
+        addresses: heartbeat
+            .map(|heartbeat| heartbeat.addresses.iter().map(ToString::to_string).collect())
             .unwrap_or_default(),
-        in_sync: word.map(|word| word.in_sync),
-        documents: word.map(|word| word.documents),
-        changes: word.map(|word| word.changes),
-        age_ms: word.map(|word| millis(word.age)),
-        documents_behind: word.map(|word| word.own_documents.saturating_sub(word.documents)),
-        changes_behind: word.map(|word| word.own_changes.saturating_sub(word.changes)),
+        in_sync: heartbeat.map(|heartbeat| heartbeat.in_sync),
+        documents: heartbeat.map(|heartbeat| heartbeat.documents),
+        changes: heartbeat.map(|heartbeat| heartbeat.changes),
+        age_ms: heartbeat.map(|heartbeat| millis(heartbeat.age)),
+        documents_behind: heartbeat
+            .map(|heartbeat| heartbeat.own_documents.saturating_sub(heartbeat.documents)),
+        changes_behind: heartbeat.map(|heartbeat| heartbeat.own_changes.saturating_sub(heartbeat.changes)),
         clock_offset_ms: report.clock_offset_ms,
     }
 }

@@ -49,7 +49,7 @@ impl Roster {
     ///
     /// A host chooses its own name and can change it, so the name it joined under also matches, and no match takes
     /// precedence. Keys for which `is_superseded` is true match only in full.
-    pub(super) fn exactly(
+    pub(super) fn resolve_unique(
         &self,
         text: &str,
         is_superseded: impl Fn(AuthorKey) -> bool,
@@ -87,7 +87,10 @@ impl Roster {
     /// The live members whose release predates removals (0.2).
     pub(super) fn outdated(&self) -> impl Iterator<Item = AuthorKey> {
         let is_old = |report: &&MemberReport| {
-            report.last_word.as_ref().is_some_and(|word| !Feature::RELEASE_0_2.is_supported_by(&word.version))
+            report
+                .last_word
+                .as_ref()
+                .is_some_and(|heartbeat| !Feature::RELEASE_0_2.is_supported_by(&heartbeat.version))
         };
         self.0.values().filter(|report| is_live(report)).filter(is_old).map(|report| report.member.key)
     }

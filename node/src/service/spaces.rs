@@ -41,15 +41,15 @@ impl Service {
     }
 
     /// Creates a space with this node as its admin.
-    pub async fn create_space(&self, asked: CreateSpace) -> Result<Space, ServiceError> {
+    pub async fn create_space(&self, request: CreateSpace) -> Result<Space, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let name = Label::new(asked.name.clone());
+        let name = Label::new(request.name.clone());
         let name = name.map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
         let id = node.create_space(name).await?;
         // The space exists even if the status request fails.
         let space = match monitor::within(STATUS_SHORT_TIME_MAX, node.space_report(id)).await {
             Ok(found) => report::space(&found),
-            Err(_) => new_space(id, asked.name, node.key()),
+            Err(_) => new_space(id, request.name, node.key()),
         };
         Ok(space)
     }
@@ -73,21 +73,21 @@ impl Service {
     }
 
     /// Creates an invite and its ticket.
-    pub async fn invite(&self, space: &str, asked: CreateInvite) -> Result<Invite, ServiceError> {
+    pub async fn invite(&self, space: &str, request: CreateInvite) -> Result<Invite, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
-        let prefix = asked.prefix.map(Prefix::new).transpose();
+        let prefix = request.prefix.map(Prefix::new).transpose();
         let prefix = prefix.map_err(|error| refused(Code::BadRequest, error.to_string()))?;
-        let expires_in = asked.expires_in_s.map(Duration::from_secs);
-        let role = report::role_for_core(asked.role);
-        let ticket = node.invite(space, role, prefix, asked.uses, expires_in).await?;
+        let expires_in = request.expires_in_s.map(Duration::from_secs);
+        let role = report::role_for_core(request.role);
+        let ticket = node.invite(space, role, prefix, request.uses, expires_in).await?;
         let invite = Invite { ticket: ticket.to_text().to_string(), invite: ticket.invite.to_string() };
         Ok(invite)
     }
 
     /// Starts joining a space. The node keeps trying until a member admits it.
-    pub async fn join(&self, asked: Join) -> Result<Joined, ServiceError> {
+    pub async fn join(&self, request: Join) -> Result<Joined, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let ticket = Ticket::parse(asked.ticket.trim())
+        let ticket = Ticket::parse(request.ticket.trim())
             .map_err(|error| refused(Code::BadTicket, error.to_string()))?;
         let name = ticket.genesis.name().as_str().to_owned();
         let (space, joined) = node.join(ticket).await?;
@@ -104,16 +104,16 @@ impl Service {
     }
 
     /// Waits until other members hold what this node holds of a space or document, or until the timeout.
-    pub async fn wait(&self, space: &str, asked: Wait) -> Result<Waited, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(asked.doc.as_deref()))?;
-        let document = asked.doc.as_deref().map(read::document_name).transpose()?;
-        let nodes = match asked.nodes {
+    pub async fn wait(&self, space: &str, request: Wait) -> Result<Waited, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
+        let document = request.doc.as_deref().map(read::document_name).transpose()?;
+        let nodes = match request.nodes {
             Nodes::All => replica::Nodes::All,
             Nodes::AtLeast(count) => {
                 replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(1))
             }
         };
-        let timeout = Duration::from_millis(asked.timeout_ms).min(WAIT_TIME_MAX);
+        let timeout = Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX);
         let waited = node.wait(space, document, nodes, timeout).await?;
         let members = node.members(space).await?;
         let named = |keys: Vec<_>| keys.into_iter().map(|key| report::holder(key, &members)).collect();

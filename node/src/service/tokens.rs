@@ -17,22 +17,22 @@ const NAME_BYTES_MAX: usize = 64;
 
 impl Service {
     /// Creates a token. Only this result contains its secret.
-    pub async fn create_token(&self, asked: CreateToken) -> Result<Token, ServiceError> {
+    pub async fn create_token(&self, request: CreateToken) -> Result<Token, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let mut token = Token::new(valid_name(asked.name)?, asked.role);
-        if let Some(space) = &asked.space {
+        let mut token = Token::new(valid_name(request.name)?, request.role);
+        if let Some(space) = &request.space {
             token.space = Some(self.space(space).await?.id);
         }
-        if let Some(prefix) = &asked.prefix {
+        if let Some(prefix) = &request.prefix {
             Prefix::new(prefix).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
         }
-        token.prefix = asked.prefix;
-        token.expires = asked.expires_in_s.map(expiry).transpose()?;
+        token.prefix = request.prefix;
+        token.expires = request.expires_in_s.map(expiry).transpose()?;
         let mut bytes = [0; 32];
         random(&mut bytes)?;
         let secret = format!("starling-token-{}", URL_SAFE_NO_PAD.encode(bytes));
         let owner = node.clone();
-        node.aside(move |_| {
+        node.run_blocking(move |_| {
             owner.host.tokens.insert(token.clone(), &secret)?;
             tracing::info!(event = "token_created", name = token.name, role = %token.role, "API token created");
             token.secret = Some(secret);
@@ -52,7 +52,7 @@ impl Service {
     pub async fn revoke_token(&self, name: &str) -> Result<Token, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
         let (owner, name) = (node.clone(), name.to_owned());
-        let token = node.aside(move |_| owner.host.tokens.revoke(&name)).await??;
+        let token = node.run_blocking(move |_| owner.host.tokens.revoke(&name)).await??;
         tracing::info!(event = "token_revoked", name = token.name, "API token revoked");
         Ok(token)
     }

@@ -27,7 +27,7 @@ use crate::aside::AsideFile;
 
 impl Service {
     /// Checks the store against its history, after a repair if one is requested.
-    pub async fn verify(&self, asked: Verify) -> Result<Verification, ServiceError> {
+    pub async fn verify(&self, request: Verify) -> Result<Verification, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?.clone();
         let slot = node.inspections.take()?;
         let own = node.key();
@@ -35,7 +35,7 @@ impl Service {
         // A repair that has started continues even if the caller disconnects.
         let worked = spawn_blocking(move || {
             let _slot = slot;
-            let repair = asked.repair.then(|| repair(&node, &spaces)).transpose()?;
+            let repair = request.repair.then(|| repair(&node, &spaces)).transpose()?;
             let report =
                 node.snapshot().and_then(|now| verify::verify(now.as_ref(), None).map_err(unreadable))?;
             Ok::<_, ServiceError>((repair, report))

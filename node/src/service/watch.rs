@@ -148,15 +148,15 @@ impl Watch {
         let read = move |reader: &Reader| {
             Reader::new(reader.store().snapshot()?, 0).changed_since(space, since, PAGE_CHANGES)
         };
-        let page = self.node.aside(read).await??;
+        let page = self.node.run_blocking(read).await??;
         let timeline = Timeline::load(self.node.store())?;
-        self.take(page.documents.into_iter().map(|(document, known)| DocumentChange {
+        self.take(page.documents.into_iter().map(|(document, record)| DocumentChange {
             space,
             document,
-            heads: known.heads,
-            author: known.author,
-            position: timeline.position(known.commit),
-            deleted: known.deleted,
+            heads: record.heads,
+            author: record.author,
+            position: timeline.position(record.commit),
+            deleted: record.deleted,
         }));
         (self.behind, self.reached) = (page.more, page.reached);
         Ok(())

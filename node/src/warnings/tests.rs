@@ -58,7 +58,7 @@ fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
     SpaceSnapshot {
         report,
         members,
-        kept_out: KeptOutCounts::default(),
+        quarantine: KeptOutCounts::default(),
         large: BTreeMap::new(),
         unsafe_names: Vec::new(),
         conflicted: 0,
@@ -66,7 +66,7 @@ fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
     }
 }
 
-fn picture(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
+fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
     let status = Status {
         key: AuthorKey([1; 32]),
         name: "own".to_owned(),
@@ -85,7 +85,7 @@ fn picture(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
         store_fault: None,
         busy: None,
         documents_short: None,
-        doubled: None,
+        duplicate_peer: None,
         turned_away: None,
         slow_peer: None,
         slow_watch: None,
@@ -96,34 +96,34 @@ fn picture(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
 }
 
 /// Returns the code and message of each warning.
-fn messages(picture: &NodeSnapshot) -> Vec<(String, String)> {
-    picture.warnings().into_iter().map(|warning| (warning.code, warning.message)).collect()
+fn messages(node_snapshot: &NodeSnapshot) -> Vec<(String, String)> {
+    node_snapshot.warnings().into_iter().map(|warning| (warning.code, warning.message)).collect()
 }
 
-fn codes(picture: &NodeSnapshot) -> Vec<String> {
-    messages(picture).into_iter().map(|(code, _)| code).collect()
+fn codes(node_snapshot: &NodeSnapshot) -> Vec<String> {
+    messages(node_snapshot).into_iter().map(|(code, _)| code).collect()
 }
 
 #[test]
 fn a_node_that_is_well_warns_of_nothing() {
-    assert_eq!(codes(&picture(vec![space(vec![member(2, "ship")])])), Vec::<String>::new());
-    assert_eq!(codes(&picture(Vec::new())), Vec::<String>::new());
+    assert_eq!(codes(&node_snapshot(vec![space(vec![member(2, "ship")])])), Vec::<String>::new());
+    assert_eq!(codes(&node_snapshot(Vec::new())), Vec::<String>::new());
 }
 
 #[test]
 fn low_disk_space_warns_and_escalates() {
-    let code = |free_bytes| codes(&NodeSnapshot { free_bytes, ..picture(Vec::new()) });
+    let code = |free_bytes| codes(&NodeSnapshot { free_bytes, ..node_snapshot(Vec::new()) });
     assert_eq!(code(Some(FREE_LOW_BYTES - 1)), ["low-room"]);
     assert_eq!(code(Some(FREE_CRITICAL_BYTES)), ["low-room"]);
     assert_eq!(code(Some(0)), ["no-room"]);
     assert_eq!(code(None), Vec::<String>::new());
     let free_bytes = Some(100 * 1024 * 1024);
-    assert!(messages(&NodeSnapshot { free_bytes, ..picture(Vec::new()) })[0].1.starts_with("100 MiB"));
+    assert!(messages(&NodeSnapshot { free_bytes, ..node_snapshot(Vec::new()) })[0].1.starts_with("100 MiB"));
 }
 
 #[test]
 fn a_quota_is_warned_of_at_nine_tenths_and_when_it_is_used_up() {
-    let mut filling = picture(vec![space(vec![member(2, "ship")])]);
+    let mut filling = node_snapshot(vec![space(vec![member(2, "ship")])]);
     let mut warnings_at = |bytes| {
         (filling.spaces[0].report.bytes, filling.spaces[0].report.bytes_max) = (bytes, Some(10 << 20));
         messages(&filling)
@@ -138,7 +138,7 @@ fn a_quota_is_warned_of_at_nine_tenths_and_when_it_is_used_up() {
 fn a_reached_limit_warns_for_a_while() {
     let refused = |ago| {
         let busy = Some((ago, "256 watches are open already".to_owned()));
-        messages(&NodeSnapshot { busy, ..picture(Vec::new()) })
+        messages(&NodeSnapshot { busy, ..node_snapshot(Vec::new()) })
     };
     let message = "a request was refused 12 s ago: 256 watches are open already".to_owned();
     assert_eq!(refused(Duration::from_secs(12)), [("busy".to_owned(), message)]);
@@ -150,7 +150,7 @@ fn slow_peers_and_watches_warn_for_a_while() {
     let slow = |ago| {
         let slow_peer = Some((ago, AuthorKey([2; 32])));
         let spaces = vec![space(vec![member(2, "ship")])];
-        messages(&NodeSnapshot { slow_peer, slow_watch: Some(ago), ..picture(spaces) })
+        messages(&NodeSnapshot { slow_peer, slow_watch: Some(ago), ..node_snapshot(spaces) })
     };
     let message = [
         ("slow-peer", "gossip to ship was dropped 3 s ago because the peer is too slow"),
@@ -165,7 +165,7 @@ fn slow_peers_and_watches_warn_for_a_while() {
 
 #[test]
 fn a_too_small_document_cache_warns_for_a_while() {
-    let short = |ago| messages(&NodeSnapshot { documents_short: Some(ago), ..picture(Vec::new()) });
+    let short = |ago| messages(&NodeSnapshot { documents_short: Some(ago), ..node_snapshot(Vec::new()) });
     let (code, message) = short(Duration::from_secs(1)).remove(0);
     assert!(code == "documents-memory" && message.ends_with("the cache uses 3.0 MiB"), "{message}");
     assert_eq!(short(EVENT_WARNING_TIME + Duration::from_millis(1)), []);
@@ -174,7 +174,7 @@ fn a_too_small_document_cache_warns_for_a_while() {
 #[test]
 fn large_documents_are_named_the_largest_first() {
     let name = |text: &str| DocumentName::new(text).expect("a sound name");
-    let mut crowded = picture(vec![space(vec![member(2, "ship")])]);
+    let mut crowded = node_snapshot(vec![space(vec![member(2, "ship")])]);
     crowded.spaces[0].large = [("b", 5_001), ("a b'c", 7_000), ("c", 6_000), ("d", 5_500)]
         .map(|(text, objects)| (name(text), objects))
         .into();
@@ -189,7 +189,7 @@ fn large_documents_are_named_the_largest_first() {
 
 #[test]
 fn a_twin_is_warned_of_before_what_follows_from_it() {
-    let mut twin = picture(vec![space(vec![member(1, "own"), member(2, "ship")])]);
+    let mut twin = node_snapshot(vec![space(vec![member(1, "own"), member(2, "ship")])]);
     (twin.status.has_twin, twin.status.peers) = (true, 0);
     assert_eq!(codes(&twin), ["same-identity", "no-peers"]);
     assert!(messages(&twin)[0].1.contains("keep one"), "{:?}", messages(&twin));
@@ -198,8 +198,8 @@ fn a_twin_is_warned_of_before_what_follows_from_it() {
 #[test]
 fn a_duplicate_identity_is_reported_by_its_peers_and_by_the_rejected_process() {
     let meets = |key, ago| {
-        let doubled = Some((ago, (AuthorKey([key; 32]), "/ip4/10.0.0.4/tcp/9".to_owned())));
-        messages(&NodeSnapshot { doubled, ..picture(vec![space(vec![member(2, "ship")])]) })
+        let duplicate_peer = Some((ago, (AuthorKey([key; 32]), "/ip4/10.0.0.4/tcp/9".to_owned())));
+        messages(&NodeSnapshot { duplicate_peer, ..node_snapshot(vec![space(vec![member(2, "ship")])]) })
     };
     let (code, message) = meets(2, EVENT_WARNING_TIME).remove(0);
     assert!(code == "same-identity" && message.starts_with("ship is running twice: "), "{message}");
@@ -211,20 +211,21 @@ fn a_duplicate_identity_is_reported_by_its_peers_and_by_the_rejected_process() {
     assert_eq!(meets(2, EVENT_WARNING_TIME + Duration::from_millis(1)), []);
     let turned_away = Some((Duration::from_secs(2), AuthorKey([2; 32])));
     let (code, message) =
-        messages(&NodeSnapshot { turned_away, ..picture(vec![space(vec![member(2, "ship")])]) }).remove(0);
+        messages(&NodeSnapshot { turned_away, ..node_snapshot(vec![space(vec![member(2, "ship")])]) })
+            .remove(0);
     assert!(code == "turned-away" && message.starts_with("ship closes every connection"), "{message}");
 }
 
 #[test]
 fn a_store_fault_warns_for_a_while() {
-    let fault = |ago| codes(&NodeSnapshot { store_fault: Some(ago), ..picture(Vec::new()) });
+    let fault = |ago| codes(&NodeSnapshot { store_fault: Some(ago), ..node_snapshot(Vec::new()) });
     assert_eq!(fault(EVENT_WARNING_TIME), ["store-fault"]);
     assert_eq!(fault(EVENT_WARNING_TIME + Duration::from_millis(1)), Vec::<String>::new());
 }
 
 #[test]
 fn a_node_without_peers_is_warned_of_where_others_belong() {
-    let mut alone = picture(vec![space(vec![member(1, "own"), member(2, "ship")])]);
+    let mut alone = node_snapshot(vec![space(vec![member(1, "own"), member(2, "ship")])]);
     alone.status.peers = 0;
     assert_eq!(codes(&alone), ["no-peers"]);
     alone.spaces[0].report.members = 1;
@@ -233,7 +234,7 @@ fn a_node_without_peers_is_warned_of_where_others_belong() {
 
 #[test]
 fn a_pending_join_reports_the_reason() {
-    let mut waits = picture(vec![space(Vec::new())]);
+    let mut waits = node_snapshot(vec![space(Vec::new())]);
     waits.spaces[0].report.membership = None;
     assert!(messages(&waits)[0].1.ends_with("no member could be reached yet"));
     assert_eq!(waits.warnings()[0].command, "starling peers add HOST");
@@ -245,7 +246,7 @@ fn a_pending_join_reports_the_reason() {
 
 #[test]
 fn a_store_under_a_new_key_needs_a_ticket_even_with_peers() {
-    let mut strange = picture(vec![space(vec![member(2, "ship")])]);
+    let mut strange = node_snapshot(vec![space(vec![member(2, "ship")])]);
     (strange.spaces[0].report.membership, strange.spaces[0].report.has_ticket) = (None, false);
     let warning = strange.warnings().remove(0);
     assert_eq!((warning.code.as_str(), warning.command.as_str()), ("not-joined", "starling join TICKET"));
@@ -254,8 +255,8 @@ fn a_store_under_a_new_key_needs_a_ticket_even_with_peers() {
 
 #[test]
 fn quarantine_and_fork_warnings_are_sorted_by_severity() {
-    let mut found = picture(vec![space(vec![member(2, "ship")])]);
-    found.spaces[0].kept_out = KeptOutCounts { quarantined: 1_000, diverged: 1, forks: 1 };
+    let mut found = node_snapshot(vec![space(vec![member(2, "ship")])]);
+    found.spaces[0].quarantine = KeptOutCounts { quarantined: 1_000, diverged: 1, forks: 1 };
     let shown = messages(&found);
     assert_eq!(
         shown.iter().map(|(code, _)| code.as_str()).collect::<Vec<_>>(),
@@ -263,7 +264,7 @@ fn quarantine_and_fork_warnings_are_sorted_by_severity() {
     );
     assert_eq!(shown[1].1, "1 fork detected in \"shop\"");
     assert_eq!(shown[2].1, "999 or more changes quarantined in \"shop\"", "no more were counted");
-    found.spaces[0].kept_out = KeptOutCounts { quarantined: 2, diverged: 2, forks: 0 };
+    found.spaces[0].quarantine = KeptOutCounts { quarantined: 2, diverged: 2, forks: 0 };
     assert_eq!(codes(&found), ["diverged"]);
 }
 
@@ -272,9 +273,9 @@ fn a_node_is_behind_if_an_old_enough_heartbeat_reports_more_changes() {
     let behind = |age: u64, changes: u64, state| {
         let mut ship = member(2, "ship");
         ship.state = Some(state);
-        let word = ship.last_word.as_mut().expect("a word");
-        (word.age, word.changes) = (Duration::from_secs(age), changes);
-        picture(vec![space(vec![ship, member(3, "dock")])])
+        let heartbeat = ship.last_word.as_mut().expect("a word");
+        (heartbeat.age, heartbeat.changes) = (Duration::from_secs(age), changes);
+        node_snapshot(vec![space(vec![ship, member(3, "dock")])])
     };
     let warned = behind(10, 9, State::Alive).warnings();
     assert_eq!((warned[0].code.as_str(), warned[0].command.as_str()), ("behind", "starling compare ship"));
@@ -291,9 +292,9 @@ fn members_that_are_away_for_long_are_named_a_few_of_them() {
         since: Some(Duration::from_secs(60 * minutes)),
         ..member(number, &format!("m{number}"))
     };
-    let long = picture(vec![space((1..=5).map(|number| away(number, 6)).collect())]);
+    let long = node_snapshot(vec![space((1..=5).map(|number| away(number, 6)).collect())]);
     assert_eq!(messages(&long)[0].1, "5 of 5 members of \"shop\" are away: m1, m2, m3 and 2 more");
-    let short = picture(vec![space(vec![away(1, 4)])]);
+    let short = node_snapshot(vec![space(vec![away(1, 4)])]);
     assert_eq!(codes(&short), Vec::<String>::new());
 }
 
@@ -302,7 +303,7 @@ fn clocks_and_versions_that_differ_are_named() {
     let mut ship = member(2, "ship");
     ship.clock_offset_ms = Some(-90_000);
     ship.last_word.as_mut().expect("a word").version = "0.9.0".to_owned();
-    let found = messages(&picture(vec![space(vec![ship, member(3, "dock")])]));
+    let found = messages(&node_snapshot(vec![space(vec![ship, member(3, "dock")])]));
     assert_eq!(
         found[0],
         (
@@ -318,7 +319,8 @@ fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
     let mut ship = member(2, "ship");
     ship.state = Some(State::Left);
     ship.last_word.as_mut().expect("a heartbeat").version = "0.1.0".to_owned();
-    let [warning] = picture(vec![space(vec![ship, member(3, "dock")])]).warnings().try_into().expect("one");
+    let [warning] =
+        node_snapshot(vec![space(vec![ship, member(3, "dock")])]).warnings().try_into().expect("one");
     assert!(warning.code == "old-version" && warning.message.ends_with(": ship (0.1.0)"), "{warning:?}");
 }
 
@@ -333,5 +335,8 @@ fn a_member_never_heard_from_counts_as_old_unless_it_has_just_joined() {
 
 #[test]
 fn a_clock_in_1970_is_reported_without_any_peer() {
-    assert_eq!(codes(&NodeSnapshot { time: WallTime(100_000), ..picture(Vec::new()) }), ["clock-unset"]);
+    assert_eq!(
+        codes(&NodeSnapshot { time: WallTime(100_000), ..node_snapshot(Vec::new()) }),
+        ["clock-unset"]
+    );
 }

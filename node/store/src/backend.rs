@@ -97,8 +97,8 @@ impl LossyBackend {
     /// Returns the contents as a reader sees them, including unsynced writes.
     pub fn contents(&self) -> Vec<u8> {
         let disk = self.disk();
-        let mut bytes = vec![0; disk.seen.len() as usize];
-        disk.seen.lay_over(0, &mut bytes);
+        let mut bytes = vec![0; disk.visible.len() as usize];
+        disk.visible.copy_written_into(0, &mut bytes);
         bytes
     }
 
@@ -167,15 +167,15 @@ impl LossyBackend {
     }
 
     /// Tops the reserve up to `bytes`, as far as free space allows.
-    pub(crate) fn set_aside(&self, bytes: usize) {
+    pub(crate) fn fill_reserve(&self, bytes: usize) {
         let mut disk = self.disk();
-        let missing = (bytes / BLOCK_BYTES).saturating_sub(disk.aside);
-        disk.aside += disk.free_blocks().map_or(missing, |free_blocks| free_blocks.min(missing));
+        let missing = (bytes / BLOCK_BYTES).saturating_sub(disk.reserved_blocks);
+        disk.reserved_blocks += disk.free_blocks().map_or(missing, |free_blocks| free_blocks.min(missing));
     }
 
     /// Frees the reserve. Returns true if there was one.
-    pub(crate) fn give_back(&self) -> bool {
-        std::mem::take(&mut self.disk().aside) > 0
+    pub(crate) fn free_reserve(&self) -> bool {
+        std::mem::take(&mut self.disk().reserved_blocks) > 0
     }
 
     /// Simulates bad sectors: every read that overlaps `range` fails until [`heal`](Self::heal). Replaces the previous
@@ -186,7 +186,7 @@ impl LossyBackend {
 
     /// Allocated bytes, in whole blocks.
     pub fn occupied(&self) -> usize {
-        self.disk().seen.blocks() * BLOCK_BYTES
+        self.disk().visible.blocks() * BLOCK_BYTES
     }
 
     /// Clears all failures and limits, except a power cut.
@@ -202,7 +202,7 @@ impl fmt::Debug for LossyBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let disk = self.disk();
         f.debug_struct("LossyBackend")
-            .field("len", &disk.seen.len())
+            .field("len", &disk.visible.len())
             .field("operations", &disk.operations)
             .field("unsynced_bytes", &disk.unsynced_bytes)
             .finish_non_exhaustive()

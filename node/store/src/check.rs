@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use redb::StorageBackend;
 use starling_crdt::store::StoreError;
 
-use crate::fault::Refusal;
+use crate::fault::OpenFailure;
 use crate::header::has_magic;
 use crate::pages::{
     Checksum, Commit, Header, LEVELS_MAX, Link, PAGE_BYTES, Page, Regions, TableShape, Widths,
@@ -42,14 +42,14 @@ pub(crate) struct ScanResult {
 
 /// Verifies every page that redb would use. Returns `None` if there is no redb header, which leaves the diagnosis to
 /// redb. `identity` is the name of the identity table.
-pub(crate) fn look(
+pub(crate) fn inspect(
     backend: &dyn StorageBackend,
     start: u64,
     identity: &str,
-) -> Result<Option<ScanResult>, Refusal> {
-    let Some(header) = Header::read(backend, start).map_err(Refusal::Disk)? else {
+) -> Result<Option<ScanResult>, OpenFailure> {
+    let Some(header) = Header::read(backend, start).map_err(OpenFailure::Disk)? else {
         // redb might open it, and then no page would have been checked.
-        if has_magic(backend, start).map_err(Refusal::Disk)? {
+        if has_magic(backend, start).map_err(OpenFailure::Disk)? {
             let why = "its redb header is corrupt or has an unsupported format";
             return Err(StoreError::Corrupt(why.to_owned()).into());
         }
@@ -57,10 +57,11 @@ pub(crate) fn look(
     };
     let mut damage = None;
     for commit in &header.commits {
-        match Walk::over(backend, start, header.regions, identity).map_err(Refusal::Disk)?.commit(commit) {
-            Ok(looked) => return Ok(Some(looked)),
+        match Walk::over(backend, start, header.regions, identity).map_err(OpenFailure::Disk)?.commit(commit)
+        {
+            Ok(scan_result) => return Ok(Some(scan_result)),
             // A crash may have left the newest commit incomplete, so try the previous one.
-            Err(Refusal::Store(StoreError::Corrupt(why))) => damage = damage.or(Some(why)),
+            Err(OpenFailure::Store(StoreError::Corrupt(why))) => damage = damage.or(Some(why)),
             Err(other) => return Err(other),
         }
     }
@@ -70,7 +71,7 @@ pub(crate) fn look(
 
 /// A page to verify, with the index of its tree.
 #[derive(Clone, Copy)]
-struct Next {
+struct PendingPage {
     at: u64,
     bytes: u64,
     checksum: Checksum,
@@ -81,15 +82,15 @@ struct Next {
 struct Tree {
     name: String,
     widths: Widths,
-    holds: Holds,
+    kind: TreeKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Holds {
+enum TreeKind {
     /// The list of the store's tables.
     Tables,
     /// The list of redb's system tables.
-    OwnTables,
+    SystemTables,
     /// The identity table, which marks the file as a store.
     Identity,
     Rows,
@@ -104,8 +105,8 @@ struct Walk<'a> {
     identity: &'a str,
     trees: Vec<Tree>,
     /// Remaining page budget. A valid file references each page only once.
-    left: u64,
-    looked: ScanResult,
+    pages_left: u64,
+    scan_result: ScanResult,
 }
 
 impl<'a> Walk<'a> {
@@ -116,51 +117,55 @@ impl<'a> Walk<'a> {
         identity: &'a str,
     ) -> std::io::Result<Self> {
         let len = backend.len()?.saturating_sub(start);
-        let left = len / PAGE_BYTES;
-        let (trees, looked) = (Vec::new(), ScanResult::default());
-        Ok(Self { backend, start, len, regions, identity, trees, left, looked })
+        let pages_left = len / PAGE_BYTES;
+        let (trees, scan_result) = (Vec::new(), ScanResult::default());
+        Ok(Self { backend, start, len, regions, identity, trees, pages_left, scan_result })
     }
 
-    fn commit(mut self, commit: &Commit) -> Result<ScanResult, Refusal> {
-        let roots = [("its list of tables", Holds::Tables), ("redb's own list of tables", Holds::OwnTables)];
+    fn commit(mut self, commit: &Commit) -> Result<ScanResult, OpenFailure> {
+        let roots =
+            [("its list of tables", TreeKind::Tables), ("redb's own list of tables", TreeKind::SystemTables)];
         let mut pages = Vec::new();
-        for ((name, holds), root) in roots.into_iter().zip(commit.roots) {
-            self.trees.push(Tree { name: name.to_owned(), widths: Widths::default(), holds });
-            pages.extend(root.map(|root| self.next(root, self.trees.len() - 1)));
+        for ((name, kind), root) in roots.into_iter().zip(commit.roots) {
+            self.trees.push(Tree { name: name.to_owned(), widths: Widths::default(), kind });
+            pages.extend(root.map(|root| self.pending_page(root, self.trees.len() - 1)));
         }
-        self.level(pages, 0)?;
-        Ok(self.looked)
+        self.verify_level(pages, 0)?;
+        Ok(self.scan_result)
     }
 
-    fn next(&self, Link { at, bytes, checksum }: Link, tree: usize) -> Next {
-        Next { at, bytes, checksum, tree }
+    fn pending_page(&self, Link { at, bytes, checksum }: Link, tree: usize) -> PendingPage {
+        PendingPage { at, bytes, checksum, tree }
     }
 
     /// Verifies the pages and all their descendants.
-    fn level(&mut self, mut pages: Vec<Next>, depth: usize) -> Result<(), Refusal> {
+    fn verify_level(&mut self, mut pages: Vec<PendingPage>, depth: usize) -> Result<(), OpenFailure> {
         let count = pages.len() as u64;
-        self.left = self.left.checked_sub(count).filter(|_| depth < LEVELS_MAX).ok_or_else(|| {
-            Refusal::Store(StoreError::Corrupt("its page tree refers to more pages than exist".to_owned()))
-        })?;
+        self.pages_left =
+            self.pages_left.checked_sub(count).filter(|_| depth < LEVELS_MAX).ok_or_else(|| {
+                OpenFailure::Store(StoreError::Corrupt(
+                    "its page tree refers to more pages than exist".to_owned(),
+                ))
+            })?;
         pages.sort_unstable_by_key(|page| page.at);
-        let (mut below, mut piece) = (Vec::new(), Vec::new());
+        let (mut next_level, mut buffer) = (Vec::new(), Vec::new());
         let mut pages = &pages[..];
         while !pages.is_empty() {
-            let (now, later) = pages.split_at(self.read_together(pages, &mut piece)?);
+            let (now, later) = pages.split_at(self.read_adjacent(pages, &mut buffer)?);
             pages = later;
             for page in now {
                 let from = (page.at - now[0].at) as usize;
-                self.page(page, &piece[from..from + page.bytes as usize], &mut below)?;
+                self.page(page, &buffer[from..from + page.bytes as usize], &mut next_level)?;
             }
-            if below.len() >= PAGES_MAX {
-                self.level(std::mem::take(&mut below), depth + 1)?;
+            if next_level.len() >= PAGES_MAX {
+                self.verify_level(std::mem::take(&mut next_level), depth + 1)?;
             }
         }
-        if below.is_empty() { Ok(()) } else { self.level(below, depth + 1) }
+        if next_level.is_empty() { Ok(()) } else { self.verify_level(next_level, depth + 1) }
     }
 
     /// Reads a prefix of `pages` in one read and returns the number of pages read.
-    fn read_together(&self, pages: &[Next], piece: &mut Vec<u8>) -> Result<usize, Refusal> {
+    fn read_adjacent(&self, pages: &[PendingPage], buffer: &mut Vec<u8>) -> Result<usize, OpenFailure> {
         let (from, mut end, mut count) = (pages[0].at, pages[0].at, 0);
         for page in pages {
             let now = page.at + page.bytes;
@@ -168,64 +173,73 @@ impl<'a> Walk<'a> {
                 break;
             }
             if now > self.len {
-                let what = format!("{}: a page is beyond the end of the file", self.place(page));
+                let what = format!("{}: a page is beyond the end of the file", self.describe_location(page));
                 return Err(StoreError::Corrupt(what).into());
             }
             (end, count) = (end.max(now), count + 1);
         }
-        piece.resize((end - from) as usize, 0);
-        self.backend.read(self.start + from, piece).map_err(Refusal::Disk)?;
+        buffer.resize((end - from) as usize, 0);
+        self.backend.read(self.start + from, buffer).map_err(OpenFailure::Disk)?;
         Ok(count)
     }
 
-    fn page(&mut self, page: &Next, bytes: &[u8], below: &mut Vec<Next>) -> Result<(), Refusal> {
+    fn page(
+        &mut self,
+        page: &PendingPage,
+        bytes: &[u8],
+        next_level: &mut Vec<PendingPage>,
+    ) -> Result<(), OpenFailure> {
         let damaged = |walk: &Self| {
-            let what = format!("{}: page checksum mismatch", walk.place(page));
-            Refusal::Store(StoreError::Corrupt(what))
+            let what = format!("{}: page checksum mismatch", walk.describe_location(page));
+            OpenFailure::Store(StoreError::Corrupt(what))
         };
-        let Tree { widths, holds, .. } = self.trees[page.tree];
-        let opened = Page::parse(bytes, widths).filter(|opened| opened.fits(&page.checksum));
+        let Tree { widths, kind, .. } = self.trees[page.tree];
+        let opened = Page::parse(bytes, widths).filter(|opened| opened.matches_checksum(&page.checksum));
         let opened = opened.ok_or_else(|| damaged(self))?;
         for child in opened.children(self.regions) {
             let child = child.ok_or_else(|| damaged(self))?;
-            below.push(self.next(child, page.tree));
+            next_level.push(self.pending_page(child, page.tree));
         }
-        if holds == Holds::Rows {
+        if kind == TreeKind::Rows {
             return Ok(());
         }
         for row in opened.rows() {
             let row = row.ok_or_else(|| damaged(self))?;
-            below.extend(self.row(holds, row)?);
+            next_level.extend(self.row(kind, row)?);
         }
         Ok(())
     }
 
     /// Records a row of the identity table or of a table list. Returns the root page of the listed table, if any.
-    fn row(&mut self, holds: Holds, (key, value): (&[u8], &[u8])) -> Result<Option<Next>, StoreError> {
-        if holds == Holds::Identity {
-            let rows = self.looked.identity.get_or_insert_default();
+    fn row(
+        &mut self,
+        kind: TreeKind,
+        (key, value): (&[u8], &[u8]),
+    ) -> Result<Option<PendingPage>, StoreError> {
+        if kind == TreeKind::Identity {
+            let rows = self.scan_result.identity.get_or_insert_default();
             if rows.len() < IDENTITY_ROWS_MAX {
                 rows.insert(key.to_vec(), value.to_vec());
             }
             return Ok(None);
         }
         let name = String::from_utf8_lossy(key);
-        let is_identity = holds == Holds::Tables && name == self.identity;
+        let is_identity = kind == TreeKind::Tables && name == self.identity;
         if is_identity {
-            self.looked.identity.get_or_insert_default();
-        } else if holds == Holds::Tables {
-            self.looked.has_tables = true;
+            self.scan_result.identity.get_or_insert_default();
+        } else if kind == TreeKind::Tables {
+            self.scan_result.has_tables = true;
         }
         let Some(TableShape { widths, root }) = TableShape::read(value, self.regions)? else {
             return Ok(None);
         };
-        let holds = if is_identity { Holds::Identity } else { Holds::Rows };
-        self.trees.push(Tree { name: format!("its table {name}"), widths, holds });
-        Ok(root.map(|root| self.next(root, self.trees.len() - 1)))
+        let kind = if is_identity { TreeKind::Identity } else { TreeKind::Rows };
+        self.trees.push(Tree { name: format!("its table {name}"), widths, kind });
+        Ok(root.map(|root| self.pending_page(root, self.trees.len() - 1)))
     }
 
     /// Describes a page's location for an error message.
-    fn place(&self, page: &Next) -> String {
+    fn describe_location(&self, page: &PendingPage) -> String {
         format!("{}, at byte {}", self.trees[page.tree].name, self.start + page.at)
     }
 }

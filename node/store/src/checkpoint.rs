@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use starling_crdt::store::StoreError;
 
-use crate::fault::contain;
+use crate::fault::catch_panic;
 
 /// Checkpoint mode: selects the thread that writes a full WAL segment into redb.
 #[doc(alias = "checkpoint")]
@@ -21,12 +21,12 @@ pub enum Takeover {
     InTurn,
 }
 
-type Done = Result<(), StoreError>;
-type Work = Box<dyn FnOnce() -> Done + Send>;
+type CheckpointResult = Result<(), StoreError>;
+type Work = Box<dyn FnOnce() -> CheckpointResult + Send>;
 
 /// Runs the checkpoints of one handle.
 pub(crate) struct Checkpointer {
-    how: Takeover,
+    mode: Takeover,
     worker: Option<Worker>,
     state: State,
 }
@@ -34,47 +34,47 @@ pub(crate) struct Checkpointer {
 enum State {
     Idle,
     /// The checkpoint was sent to the worker thread.
-    Begun,
-    Ended(Done),
+    Running,
+    Ended(CheckpointResult),
 }
 
 impl Checkpointer {
-    pub(crate) fn new(how: Takeover) -> Self {
-        Self { how, worker: None, state: State::Idle }
+    pub(crate) fn new(mode: Takeover) -> Self {
+        Self { mode, worker: None, state: State::Idle }
     }
 
     /// Starts a checkpoint. The previous one must have been [waited for](Self::wait).
-    pub(crate) fn begin(&mut self, work: impl FnOnce() -> Done + Send + 'static) {
+    pub(crate) fn begin(&mut self, work: impl FnOnce() -> CheckpointResult + Send + 'static) {
         assert!(matches!(self.state, State::Idle), "a checkpoint is still running");
         let work: Work = Box::new(work);
-        let given = match self.how {
-            Takeover::Beside => self.give(work),
+        let given = match self.mode {
+            Takeover::Beside => self.send_to_worker(work),
             Takeover::InTurn => Err(work),
         };
         self.state = match given {
-            Ok(()) => State::Begun,
+            Ok(()) => State::Running,
             // Run inline, also if no thread could be started (for example, out of memory). This only delays the commit.
-            Err(work) => State::Ended(contain(work)),
+            Err(work) => State::Ended(catch_panic(work)),
         };
     }
 
     /// Sends the work to the thread, or returns it if no thread is available.
-    fn give(&mut self, work: Work) -> Result<(), Work> {
+    fn send_to_worker(&mut self, work: Work) -> Result<(), Work> {
         if self.worker.is_none() {
             self.worker = Worker::start().ok();
         }
-        match self.worker.as_ref().and_then(|worker| worker.orders.as_ref()) {
-            Some(orders) => orders.send(work).map_err(|refused| refused.0),
+        match self.worker.as_ref().and_then(|worker| worker.work_sender.as_ref()) {
+            Some(work_sender) => work_sender.send(work).map_err(|refused| refused.0),
             None => Err(work),
         }
     }
 
     /// Waits for the started checkpoint, if any, and returns its result.
-    pub(crate) fn wait(&mut self) -> Option<Done> {
+    pub(crate) fn wait(&mut self) -> Option<CheckpointResult> {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Idle => None,
             State::Ended(done) => Some(done),
-            State::Begun => {
+            State::Running => {
                 let done = self.worker.as_ref().and_then(|worker| worker.done.recv().ok());
                 Some(done.unwrap_or_else(|| Err(StoreError::Io("its checkpoint did not finish".to_owned()))))
             }
@@ -85,31 +85,31 @@ impl Checkpointer {
 /// The checkpoint thread. Joined on drop.
 struct Worker {
     /// `None` only while dropping.
-    orders: Option<SyncSender<Work>>,
-    done: Receiver<Done>,
+    work_sender: Option<SyncSender<Work>>,
+    done: Receiver<CheckpointResult>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Worker {
     fn start() -> std::io::Result<Self> {
         // Only one checkpoint runs at a time, so with a capacity of one neither sender blocks.
-        let (orders, ordered) = sync_channel::<Work>(1);
+        let (work_sender, work_receiver) = sync_channel::<Work>(1);
         let (ended, done) = sync_channel(1);
         let work = move || {
-            for work in ordered {
-                if ended.send(contain(work)).is_err() {
+            for work in work_receiver {
+                if ended.send(catch_panic(work)).is_err() {
                     return;
                 }
             }
         };
         let thread = thread::Builder::new().name("store-takeover".to_owned()).spawn(work)?;
-        Ok(Self { orders: Some(orders), done, thread: Some(thread) })
+        Ok(Self { work_sender: Some(work_sender), done, thread: Some(thread) })
     }
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        drop(self.orders.take());
+        drop(self.work_sender.take());
         // Panics are caught in the thread, so the join result carries no information.
         let _ = self.thread.take().map(JoinHandle::join);
     }
@@ -140,12 +140,12 @@ mod tests {
 
     #[test]
     fn a_panic_ends_the_work_and_not_the_thread() {
-        for how in [Takeover::Beside, Takeover::InTurn] {
-            let mut checkpointer = Checkpointer::new(how);
+        for mode in [Takeover::Beside, Takeover::InTurn] {
+            let mut checkpointer = Checkpointer::new(mode);
             checkpointer.begin(|| panic!("planted"));
-            assert!(matches!(checkpointer.wait(), Some(Err(StoreError::Corrupt(_)))), "{how:?}");
+            assert!(matches!(checkpointer.wait(), Some(Err(StoreError::Corrupt(_)))), "{mode:?}");
             checkpointer.begin(|| Ok(()));
-            assert_eq!(checkpointer.wait(), Some(Ok(())), "{how:?}");
+            assert_eq!(checkpointer.wait(), Some(Ok(())), "{mode:?}");
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn io_error(error: &IoError) -> StoreError {
 ///
 /// Unwind safety: after an error, callers discard the redb handle and keep no other state that `work` could have left
 /// half updated.
-pub(crate) fn contain<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(crate) fn catch_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let why = panic
             .downcast_ref::<&str>()
@@ -45,7 +45,7 @@ pub(crate) fn contain<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result
 
 /// The reason a medium could not be opened. [`crate::OpenError`] adds the path and advice.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum OpenFailure {
     InUse,
     Missing,
     NotAStore,
@@ -55,23 +55,23 @@ pub(crate) enum Refusal {
     Store(StoreError),
 }
 
-impl From<StoreError> for Refusal {
+impl From<StoreError> for OpenFailure {
     fn from(error: StoreError) -> Self {
-        Refusal::Store(error)
+        OpenFailure::Store(error)
     }
 }
 
-impl From<redb::DatabaseError> for Refusal {
+impl From<redb::DatabaseError> for OpenFailure {
     fn from(error: redb::DatabaseError) -> Self {
         match error {
-            redb::DatabaseError::DatabaseAlreadyOpen => Refusal::InUse,
-            redb::DatabaseError::UpgradeRequired(_) => Refusal::NotAStore,
+            redb::DatabaseError::DatabaseAlreadyOpen => OpenFailure::InUse,
+            redb::DatabaseError::UpgradeRequired(_) => OpenFailure::NotAStore,
             redb::DatabaseError::Storage(redb::StorageError::Io(error)) => match error.kind() {
                 // redb uses this kind only for a missing magic number.
-                ErrorKind::InvalidData => Refusal::NotAStore,
-                _ => Refusal::Disk(error),
+                ErrorKind::InvalidData => OpenFailure::NotAStore,
+                _ => OpenFailure::Disk(error),
             },
-            other => Refusal::Store(store_error(other)),
+            other => OpenFailure::Store(store_error(other)),
         }
     }
 }
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_panic_becomes_an_error() {
-        let contained = contain::<()>(|| panic!("page {}", 7));
+        let contained = catch_panic::<()>(|| panic!("page {}", 7));
         assert_eq!(contained, Err(StoreError::Corrupt("a page is corrupt (page 7)".to_owned())));
     }
 }

@@ -13,7 +13,7 @@ use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::check;
 use crate::checkpoint::{Checkpointer, Takeover};
-use crate::fault::{Refusal, contain};
+use crate::fault::{OpenFailure, catch_panic};
 use crate::header::creation_was_interrupted;
 use crate::layout::{Layout, lock};
 use crate::medium::{Access, Handle, Medium};
@@ -21,7 +21,7 @@ use crate::open::WhenMissing;
 use crate::pace::{Load, Throttle};
 use crate::seen::{first_rows, last_row, stored_value};
 use crate::tables::{IDENTITY_NAME, Identity, Tables};
-use crate::wal::{Damage, Place, Wal};
+use crate::wal::{Destination, OnDamage, Wal};
 pub(crate) use snapshot::Snapshot;
 
 /// Options for opening a medium.
@@ -35,7 +35,7 @@ pub(crate) struct OpenSettings {
     /// The thread that runs checkpoints.
     pub(crate) takeover: Takeover,
     /// Handling of a corrupt WAL.
-    pub(crate) damage: Damage,
+    pub(crate) damage: OnDamage,
 }
 
 /// A redb handle on a medium, and the WAL in front of it.
@@ -46,27 +46,27 @@ pub(crate) struct Generation {
     tables: Option<Arc<Tables>>,
     handle: Handle,
     id: StoreId,
-    writes: bool,
+    writable: bool,
     /// Description of the WAL's corruption, if replay stopped at it.
     log_damage: Option<String>,
 }
 
 /// Returns true if a crash interrupted the creation of a store on the medium.
-fn is_half_made(medium: &Medium) -> Result<bool, Refusal> {
+fn is_half_created(medium: &Medium) -> Result<bool, OpenFailure> {
     let start = Layout::read(medium.backend()).map_or(0, Layout::pages_start);
-    creation_was_interrupted(medium.backend(), start).map_err(Refusal::Disk)
+    creation_was_interrupted(medium.backend(), start).map_err(OpenFailure::Disk)
 }
 
 /// Rejects a medium that redb would reinitialise although it has held data. The WAL is written only once pages exist,
 /// so a crash during creation leaves it blank.
-fn check_creation(medium: &Medium, layout: Layout) -> Result<(), Refusal> {
+fn check_creation(medium: &Medium, layout: Layout) -> Result<(), OpenFailure> {
     let backend = medium.backend();
-    let has_no_pages = backend.len().map_err(Refusal::Disk)? <= layout.pages_start();
-    if !layout.has_wal() || !(has_no_pages || is_half_made(medium)?) {
+    let has_no_pages = backend.len().map_err(OpenFailure::Disk)? <= layout.pages_start();
+    if !layout.has_wal() || !(has_no_pages || is_half_created(medium)?) {
         return Ok(());
     }
     let mut wal = vec![0; layout.wal_bytes()];
-    backend.read(Layout::WAL_START, &mut wal).map_err(Refusal::Disk)?;
+    backend.read(Layout::WAL_START, &mut wal).map_err(OpenFailure::Disk)?;
     if wal.iter().all(|byte| *byte == 0) {
         return Ok(());
     }
@@ -82,19 +82,19 @@ struct Writer {
 
 impl Generation {
     /// Opens the medium for reading and writing.
-    pub(crate) fn open(medium: &Arc<Medium>, how: OpenSettings) -> Result<Self, Refusal> {
+    pub(crate) fn open(medium: &Arc<Medium>, settings: OpenSettings) -> Result<Self, OpenFailure> {
         let create = || {
             let backend = medium.backend();
-            let is_new =
-                matches!(how.missing, WhenMissing::Create(_)) && backend.len().map_err(Refusal::Disk)? == 0;
+            let is_new = matches!(settings.missing, WhenMissing::Create(_))
+                && backend.len().map_err(OpenFailure::Disk)? == 0;
             let layout =
-                if is_new { Layout::create(backend, how.wal_blocks) } else { Layout::read(backend) }?;
-            Self::create(Handle::through(medium, layout), how, true)
+                if is_new { Layout::create(backend, settings.wal_blocks) } else { Layout::read(backend) }?;
+            Self::create(Handle::direct(medium, layout), settings, true)
         };
         match create() {
-            Err(Refusal::NotAStore) if is_half_made(medium)? => {
+            Err(OpenFailure::NotAStore) if is_half_created(medium)? => {
                 // The failed attempt locked the medium, and the lock is still held.
-                medium.backend().set_len(0).map_err(Refusal::Disk)?;
+                medium.backend().set_len(0).map_err(OpenFailure::Disk)?;
                 create()
             }
             other => other,
@@ -102,68 +102,77 @@ impl Generation {
     }
 
     /// Opens the medium for reading only, without a single write to it.
-    pub(crate) fn view(medium: &Arc<Medium>, how: OpenSettings) -> Result<Self, Refusal> {
-        let layout = match how.damage {
-            Damage::Refuse => Layout::read(medium.backend())?,
-            Damage::ReadBefore => Layout::find(medium.backend())?,
+    pub(crate) fn read_only(medium: &Arc<Medium>, settings: OpenSettings) -> Result<Self, OpenFailure> {
+        let layout = match settings.damage {
+            OnDamage::Refuse => Layout::read(medium.backend())?,
+            OnDamage::ReplayPrefix => Layout::find(medium.backend())?,
         };
-        let handle = Handle::beside(medium, layout).map_err(Refusal::Disk)?;
-        Self::create(handle, OpenSettings { missing: WhenMissing::Refuse, ..how }, false)
+        let handle = Handle::overlay(medium, layout).map_err(OpenFailure::Disk)?;
+        Self::create(handle, OpenSettings { missing: WhenMissing::Refuse, ..settings }, false)
     }
 
     /// Verifies the page and WAL checksums and that the medium is a store, without writing to it.
     ///
     /// Without this, bit rot in a closed file would show only when the page is read, or never: redb verifies checksums
     /// only during recovery, and writes before it does.
-    pub(crate) fn check(medium: &Arc<Medium>, how: OpenSettings) -> Result<(), Refusal> {
+    pub(crate) fn check(medium: &Arc<Medium>, settings: OpenSettings) -> Result<(), OpenFailure> {
         let backend = medium.backend();
         // A concurrent writer would make the file look corrupt.
         lock(backend)?;
         let layout = Layout::read(backend)?;
-        let Some(looked) = check::look(backend, layout.pages_start(), IDENTITY_NAME)? else {
+        let Some(scan_result) = check::inspect(backend, layout.pages_start(), IDENTITY_NAME)? else {
             return check_creation(medium, layout);
         };
-        let identity = match (looked.identity, how.missing) {
+        let identity = match (scan_result.identity, settings.missing) {
             (Some(rows), _) => Identity::read(|key| Ok(rows.get(key.as_bytes()).cloned()))?,
-            (None, _) if looked.has_tables => return Err(Refusal::NotAStore),
+            (None, _) if scan_result.has_tables => return Err(OpenFailure::NotAStore),
             // Creation was interrupted before the first row.
             (None, WhenMissing::Create(_)) => return Ok(()),
-            (None, WhenMissing::Refuse) => return Err(Refusal::Missing),
+            (None, WhenMissing::Refuse) => return Err(OpenFailure::Missing),
         };
-        Wal::read(&Handle::through(medium, layout), identity.checkpointed, Damage::Refuse)?;
+        Wal::read(&Handle::direct(medium, layout), identity.checkpointed, OnDamage::Refuse)?;
         Ok(())
     }
 
-    /// Opens redb on the handle and replays the WAL. Creates the database only if `how` allows that.
-    fn create(handle: Handle, how: OpenSettings, writes: bool) -> Result<Self, Refusal> {
-        if matches!(how.missing, WhenMissing::Refuse) && handle.len().map_err(Refusal::Disk)? == 0 {
-            return Err(Refusal::Missing);
+    /// Opens redb on the handle and replays the WAL. Creates the database only if `settings` allows that.
+    fn create(handle: Handle, settings: OpenSettings, writable: bool) -> Result<Self, OpenFailure> {
+        if matches!(settings.missing, WhenMissing::Refuse) && handle.len().map_err(OpenFailure::Disk)? == 0 {
+            return Err(OpenFailure::Missing);
         }
         let backend = handle.clone();
-        let opened =
-            contain(|| match Builder::new().set_cache_size(how.cache_bytes).create_with_backend(backend) {
-                Ok(database) => Ok(Self::on(database, handle, how, writes)),
-                Err(error) => Ok(Err(Refusal::from(error))),
-            });
+        let opened = catch_panic(|| {
+            match Builder::new().set_cache_size(settings.cache_bytes).create_with_backend(backend) {
+                Ok(database) => Ok(Self::from_database(database, handle, settings, writable)),
+                Err(error) => Ok(Err(OpenFailure::from(error))),
+            }
+        });
         opened?
     }
 
-    fn on(database: Database, handle: Handle, how: OpenSettings, writes: bool) -> Result<Self, Refusal> {
-        let (tables, identity) = Tables::open(database, how.missing, handle.layout().has_wal())?;
-        let read = Self::read_wal(&tables, identity.checkpointed, &handle, how.damage, writes);
+    fn from_database(
+        database: Database,
+        handle: Handle,
+        settings: OpenSettings,
+        writable: bool,
+    ) -> Result<Self, OpenFailure> {
+        let (tables, identity) = Tables::open(database, settings.missing, handle.layout().has_wal())?;
+        let read = Self::read_wal(&tables, identity.checkpointed, &handle, settings.damage, writable);
         let (wal, log_damage) = read.inspect_err(|_| {
             // Stop this handle from writing when redb closes it: readers may fall back to an older handle, whose pages
             // must stay unchanged.
             handle.allow(Access::Nothing);
         })?;
-        let writer =
-            Writer { wal, checkpointer: Checkpointer::new(how.takeover), pace: Arc::clone(handle.pace()) };
+        let writer = Writer {
+            wal,
+            checkpointer: Checkpointer::new(settings.takeover),
+            pace: Arc::clone(handle.pace()),
+        };
         Ok(Self {
             writer: Mutex::new(writer),
             tables: Some(Arc::new(tables)),
             handle,
             id: identity.id,
-            writes,
+            writable,
             log_damage,
         })
     }
@@ -173,22 +182,22 @@ impl Generation {
         tables: &Tables,
         checkpointed: u64,
         handle: &Handle,
-        damage: Damage,
-        writes: bool,
-    ) -> Result<(Wal, Option<String>), Refusal> {
-        let (mut wal, held) = Wal::read(handle, checkpointed, damage)?;
-        if writes {
-            wal.settle(handle, &held)?;
+        damage: OnDamage,
+        writable: bool,
+    ) -> Result<(Wal, Option<String>), OpenFailure> {
+        let (mut wal, replayed) = Wal::read(handle, checkpointed, damage)?;
+        if writable {
+            wal.rewrite_replayed(handle, &replayed)?;
             if wal.is_empty() && handle.layout().is_old() {
-                wal.divide(handle.upgrade_layout().map_err(Refusal::Disk)?);
+                wal.split_into_segments(handle.upgrade_layout().map_err(OpenFailure::Disk)?);
             }
         }
-        held.frozen.iter().try_for_each(|batch| tables.lay_over(batch))?;
+        replayed.frozen.iter().try_for_each(|batch| tables.apply_to_overlay(batch))?;
         if wal.is_frozen() {
             tables.freeze()?;
         }
-        held.current.iter().try_for_each(|batch| tables.lay_over(batch))?;
-        Ok((wal, held.damage))
+        replayed.current.iter().try_for_each(|batch| tables.apply_to_overlay(batch))?;
+        Ok((wal, replayed.damage))
     }
 
     /// Description of the WAL's corruption, if replay stopped at it.
@@ -201,13 +210,13 @@ impl Generation {
     }
 
     /// Returns true if the handle is writable and no failure has been recorded.
-    pub(crate) fn takes_commits(&self) -> bool {
-        self.writes && !self.has_failed()
+    pub(crate) fn accepts_commits(&self) -> bool {
+        self.writable && !self.has_failed()
     }
 
     /// Returns true if the generation was opened read-only, because the medium refuses writes.
-    pub(crate) fn is_view(&self) -> bool {
-        !self.writes
+    pub(crate) fn is_read_only(&self) -> bool {
+        !self.writable
     }
 
     /// Returns true if a read or write hit a disk error. After that, redb serves only cached pages.
@@ -237,7 +246,7 @@ impl Generation {
         }
         self.note_failure();
         *failed += 1;
-        self.writes && failed.is_power_of_two()
+        self.writable && failed.is_power_of_two()
     }
 
     /// Stops all reads and writes through this handle, including those of a checkpoint.
@@ -267,7 +276,7 @@ impl Generation {
     /// handle accepts no more commits.
     pub(crate) fn wait_for_segment(&self, batch: &WriteBatch) {
         let mut writer = self.writer();
-        if writer.wal.place(batch) != Place::Here {
+        if writer.wal.destination(batch) != Destination::ActiveSegment {
             let _ = writer.wait();
         }
     }
@@ -276,17 +285,17 @@ impl Generation {
     /// WAL.
     pub(crate) fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         let mut writer = self.writer();
-        match writer.wal.place(batch) {
-            Place::Here => {}
-            Place::OtherSegment if writer.other_segment_is_free()? => self.freeze(&mut writer)?,
+        match writer.wal.destination(batch) {
+            Destination::ActiveSegment => {}
+            Destination::OtherSegment if writer.other_segment_is_free()? => self.freeze(&mut writer)?,
             // The batch is too large for a segment, or a crash left both segments in use with no checkpoint running.
-            Place::OtherSegment | Place::Redb => return self.checkpoint_all(&mut writer, batch),
+            Destination::OtherSegment | Destination::Redb => return self.checkpoint_all(&mut writer, batch),
         }
         writer.wal.append(&self.handle, batch)?;
         if writer.wal.is_frozen() {
-            writer.pace.set(if writer.wal.is_half_full() { Load::Pressing } else { Load::Calm });
+            writer.pace.set(if writer.wal.is_half_full() { Load::Urgent } else { Load::Light });
         }
-        self.tables().lay_over(batch)
+        self.tables().apply_to_overlay(batch)
     }
 
     /// Switches to the other WAL segment and starts a checkpoint of the full one.
@@ -296,7 +305,7 @@ impl Generation {
         let (tables, checkpointed) = (Arc::clone(self.tables()), writer.wal.last());
         writer.checkpointer.begin(move || {
             // On failure, the next commit or failed read replaces this handle and replays the WAL.
-            contain(|| tables.checkpoint_frozen(&frozen, checkpointed))
+            catch_panic(|| tables.checkpoint_frozen(&frozen, checkpointed))
                 .inspect_err(|_| tables.note_failed_checkpoint())
         });
         Ok(())
@@ -319,7 +328,7 @@ impl Generation {
     }
 
     pub(crate) fn value(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.tables().look(|seen| seen.written(table, key))? {
+        match self.tables().inspect(|seen| seen.written(table, key))? {
             (_, Some(value)) => Ok(value),
             (pages, None) => stored_value(&pages, table, key),
         }
@@ -331,23 +340,23 @@ impl Generation {
         range: KeyRange<'_>,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
-        let (pages, written) = self.tables().look(|seen| seen.first_written(table, range, limit))?;
+        let (pages, written) = self.tables().inspect(|seen| seen.first_wal_entries(table, range, limit))?;
         first_rows(&pages, table, range, limit, written)
     }
 
     pub(crate) fn last_row(&self, table: Table, range: KeyRange<'_>) -> Result<Option<Row>, StoreError> {
-        let (pages, written) = self.tables().look(|seen| seen.last_written(table, range))?;
+        let (pages, written) = self.tables().inspect(|seen| seen.last_wal_entries(table, range))?;
         last_row(&pages, table, range, written)
     }
 
     /// Moves pages to the front of the file and truncates it. Needs exclusive access to the handle.
     pub(crate) fn shrink(&mut self) -> Result<(), StoreError> {
         self.flush_wal()?;
-        self.tables_alone().map_or(Ok(()), Tables::compact)
+        self.exclusive_tables().map_or(Ok(()), Tables::compact)
     }
 
     /// Returns the tables for exclusive use, which is possible while no checkpoint is running.
-    fn tables_alone(&mut self) -> Option<&mut Tables> {
+    fn exclusive_tables(&mut self) -> Option<&mut Tables> {
         self.tables.as_mut().and_then(Arc::get_mut)
     }
 
@@ -360,7 +369,7 @@ impl Generation {
 impl Writer {
     /// Waits for the running checkpoint, if any, and frees its segment.
     fn wait(&mut self) -> Result<(), StoreError> {
-        self.pace.set(Load::Pressing);
+        self.pace.set(Load::Urgent);
         let done = self.checkpointer.wait();
         self.pace.set(Load::Nothing);
         if let Some(done) = done {
@@ -382,13 +391,13 @@ impl Drop for Generation {
         // Checkpoint the WAL so that the next open need not replay it. Closing then saves redb's allocator state, so
         // that the next open need not walk every page. Either may fail or panic on a damaged file, which leaves that
         // work to the next open.
-        if self.takes_commits() {
-            let _ = contain(|| self.flush_wal());
+        if self.accepts_commits() {
+            let _ = catch_panic(|| self.flush_wal());
         }
         // Wait for the checkpoint so that redb is closed on this thread, not the checkpoint thread.
         let _ = self.writer().checkpointer.wait();
         let tables = self.tables.take();
-        let _ = contain(|| {
+        let _ = catch_panic(|| {
             drop(tables);
             Ok(())
         });

@@ -64,7 +64,7 @@ impl Image {
     }
 
     /// Copies the written blocks into `out` and leaves the rest of it unchanged.
-    pub(crate) fn lay_over(&self, offset: u64, out: &mut [u8]) {
+    pub(crate) fn copy_written_into(&self, offset: u64, out: &mut [u8]) {
         for (block, start, range) in parts(offset, out.len()) {
             if let Some(block) = self.blocks.get(&block) {
                 let taken = range.len();
@@ -90,7 +90,7 @@ mod tests {
 
     fn bytes(image: &Image) -> Vec<u8> {
         let mut out = vec![0; image.len() as usize];
-        image.lay_over(0, &mut out);
+        image.copy_written_into(0, &mut out);
         out
     }
 

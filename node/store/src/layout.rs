@@ -14,7 +14,7 @@ use redb::{BackendError, StorageBackend};
 use sha2::{Digest, Sha256};
 use starling_crdt::store::StoreError;
 
-use crate::fault::Refusal;
+use crate::fault::OpenFailure;
 use crate::header::REDB_MAGIC;
 use crate::image::BLOCK_BYTES;
 
@@ -25,7 +25,7 @@ const VERSION: u32 = 2;
 /// The layout version with a single WAL segment.
 const SINGLE_SEGMENT_VERSION: u32 = 1;
 /// Header size: magic, version, WAL blocks, and the first half of the SHA-256 of those fields.
-const FIRST_BYTES: usize = 8 + 4 + 4 + 16;
+const HEADER_BYTES: usize = 8 + 4 + 4 + 16;
 
 /// Maximum WAL size in blocks (64 MiB). A file with a larger WAL is rejected.
 pub(crate) const WAL_BLOCKS_MAX: u32 = 16 * 1024;
@@ -71,24 +71,24 @@ impl Layout {
     }
 
     /// Reads the layout. An unrecognised medium is treated as a plain redb file, which leaves the diagnosis to redb.
-    pub(crate) fn read(backend: &dyn StorageBackend) -> Result<Self, Refusal> {
-        let mut first = [0; FIRST_BYTES];
-        let len = backend.len().map_err(Refusal::Disk)?;
+    pub(crate) fn read(backend: &dyn StorageBackend) -> Result<Self, OpenFailure> {
+        let mut first = [0; HEADER_BYTES];
+        let len = backend.len().map_err(OpenFailure::Disk)?;
         if len < BLOCK_BYTES as u64 {
             return Ok(Self::PAGES_ONLY);
         }
-        backend.read(0, &mut first).map_err(Refusal::Disk)?;
+        backend.read(0, &mut first).map_err(OpenFailure::Disk)?;
         if first[..8] != MAGIC {
             return Ok(Self::PAGES_ONLY);
         }
         let number = |at: usize| u32::from_be_bytes([first[at], first[at + 1], first[at + 2], first[at + 3]]);
         let (version, wal_blocks) = (number(8), number(12));
         let found = Self { version, wal_blocks };
-        if first != found.first_bytes() {
+        if first != found.header_bytes() {
             return Err(StoreError::Corrupt("its first block is corrupt".to_owned()).into());
         }
         if version > VERSION {
-            return Err(Refusal::Newer { found: version, known: VERSION });
+            return Err(OpenFailure::Newer { found: version, known: VERSION });
         }
         // The WAL is read into memory, and its length is untrusted input.
         if wal_blocks > WAL_BLOCKS_MAX || found.pages_start() > len {
@@ -99,9 +99,9 @@ impl Layout {
 
     /// Determines the layout of a damaged medium from its header block or, failing that, by searching for redb's first
     /// page.
-    pub(crate) fn find(backend: &dyn StorageBackend) -> Result<Self, Refusal> {
+    pub(crate) fn find(backend: &dyn StorageBackend) -> Result<Self, OpenFailure> {
         let damage = match Self::read(backend) {
-            Err(Refusal::Store(damage)) => damage,
+            Err(OpenFailure::Store(damage)) => damage,
             found if !matches!(found, Ok(Self::PAGES_ONLY)) || begins_redb(backend, 0)? => return found,
             _ => StoreError::Corrupt("the offset of its pages is missing".to_owned()),
         };
@@ -116,13 +116,13 @@ impl Layout {
 
     /// Initialises an empty medium. The WAL is zero-filled to allocate its disk space, so that a commit changes no file
     /// system metadata. Writes nothing if there is no WAL.
-    pub(crate) fn create(backend: &dyn StorageBackend, wal_blocks: u32) -> Result<Self, Refusal> {
+    pub(crate) fn create(backend: &dyn StorageBackend, wal_blocks: u32) -> Result<Self, OpenFailure> {
         let layout = Self { version: VERSION, wal_blocks };
         if layout == Self::PAGES_ONLY {
             return Ok(layout);
         }
         lock(backend)?;
-        if backend.len().map_err(Refusal::Disk)? > 0 {
+        if backend.len().map_err(OpenFailure::Disk)? > 0 {
             // Another process created the store first and has since exited.
             return Self::read(backend);
         }
@@ -132,7 +132,7 @@ impl Layout {
             backend.sync_data()?;
             layout.write(backend)
         };
-        write().map_err(Refusal::Disk)?;
+        write().map_err(OpenFailure::Disk)?;
         Ok(layout)
     }
 
@@ -144,21 +144,21 @@ impl Layout {
     /// Durably upgrades the layout to the current version. The WAL must be empty. No data moves, and only the first
     /// sector changes, which a disk writes atomically.
     pub(crate) fn upgrade(self, backend: &dyn StorageBackend) -> IoResult<Self> {
-        let raised = Self { version: VERSION, ..self };
-        raised.write(backend)?;
-        Ok(raised)
+        let upgraded = Self { version: VERSION, ..self };
+        upgraded.write(backend)?;
+        Ok(upgraded)
     }
 
     /// Writes the header block and syncs.
     fn write(self, backend: &dyn StorageBackend) -> IoResult<()> {
         let mut first = vec![0; BLOCK_BYTES];
-        first[..FIRST_BYTES].copy_from_slice(&self.first_bytes());
+        first[..HEADER_BYTES].copy_from_slice(&self.header_bytes());
         backend.write(0, &first)?;
         backend.sync_data()
     }
 
-    fn first_bytes(self) -> [u8; FIRST_BYTES] {
-        let mut bytes = [0; FIRST_BYTES];
+    fn header_bytes(self) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(&MAGIC);
         bytes[8..12].copy_from_slice(&self.version.to_be_bytes());
         bytes[12..16].copy_from_slice(&self.wal_blocks.to_be_bytes());
@@ -170,22 +170,22 @@ impl Layout {
 
 /// Locks the medium's first byte to exclude other processes. redb later locks the whole medium, including this byte,
 /// and releases both locks.
-pub(crate) fn lock(backend: &dyn StorageBackend) -> Result<(), Refusal> {
+pub(crate) fn lock(backend: &dyn StorageBackend) -> Result<(), OpenFailure> {
     match backend.try_lock_range(Bound::Included(0), Bound::Included(0)) {
         Ok(true) | Err(BackendError::Unsupported) => Ok(()),
-        Ok(false) => Err(Refusal::InUse),
-        Err(BackendError::Io(error)) => Err(Refusal::Disk(error)),
-        Err(other) => Err(Refusal::Disk(std::io::Error::other(other.to_string()))),
+        Ok(false) => Err(OpenFailure::InUse),
+        Err(BackendError::Io(error)) => Err(OpenFailure::Disk(error)),
+        Err(other) => Err(OpenFailure::Disk(std::io::Error::other(other.to_string()))),
     }
 }
 
 /// Returns true if redb's magic number is at `start`.
-fn begins_redb(backend: &dyn StorageBackend, start: u64) -> Result<bool, Refusal> {
+fn begins_redb(backend: &dyn StorageBackend, start: u64) -> Result<bool, OpenFailure> {
     let mut magic = [0; REDB_MAGIC.len()];
-    if backend.len().map_err(Refusal::Disk)? < start + magic.len() as u64 {
+    if backend.len().map_err(OpenFailure::Disk)? < start + magic.len() as u64 {
         return Ok(false);
     }
-    backend.read(start, &mut magic).map_err(Refusal::Disk)?;
+    backend.read(start, &mut magic).map_err(OpenFailure::Disk)?;
     Ok(magic == *REDB_MAGIC)
 }
 
@@ -218,21 +218,24 @@ mod tests {
         let disk = LossyBackend::new();
         let old = Layout::create_single_segment(&disk, 4);
         assert_eq!((Layout::read(&disk).unwrap(), old.segments(), old.segment_blocks()), (old, 1, 4));
-        let raised = old.upgrade(&disk).unwrap();
+        let upgraded = old.upgrade(&disk).unwrap();
         assert_eq!(
-            (Layout::read(&disk).unwrap(), raised.segments(), raised.segment_blocks()),
-            (raised, 2, 2)
+            (Layout::read(&disk).unwrap(), upgraded.segments(), upgraded.segment_blocks()),
+            (upgraded, 2, 2)
         );
-        assert!(old.is_old() && !raised.is_old() && old.pages_start() == raised.pages_start());
+        assert!(old.is_old() && !upgraded.is_old() && old.pages_start() == upgraded.pages_start());
     }
 
     #[test]
     fn a_wal_longer_than_the_file_is_rejected_unread() {
         for wal_blocks in [3, WAL_BLOCKS_MAX + 1, u32::MAX] {
             let mut bytes = vec![0; 3 * BLOCK_BYTES];
-            bytes[..FIRST_BYTES].copy_from_slice(&Layout { version: VERSION, wal_blocks }.first_bytes());
+            bytes[..HEADER_BYTES].copy_from_slice(&Layout { version: VERSION, wal_blocks }.header_bytes());
             let found = Layout::read(&LossyBackend::holding(&bytes));
-            assert!(matches!(found, Err(Refusal::Store(StoreError::Corrupt(_)))), "{wal_blocks}: {found:?}");
+            assert!(
+                matches!(found, Err(OpenFailure::Store(StoreError::Corrupt(_)))),
+                "{wal_blocks}: {found:?}"
+            );
         }
     }
 
@@ -255,7 +258,7 @@ mod tests {
             assert_eq!(Layout::find(&disk).unwrap(), made);
         }
         disk.write(made.pages_start(), b"none").unwrap();
-        assert!(matches!(Layout::find(&disk), Err(Refusal::Store(StoreError::Corrupt(_)))));
+        assert!(matches!(Layout::find(&disk), Err(OpenFailure::Store(StoreError::Corrupt(_)))));
         let pages_only = LossyBackend::holding(&[REDB_MAGIC, &[0; 5000][..]].concat());
         assert_eq!(Layout::find(&pages_only).unwrap(), Layout::PAGES_ONLY);
     }
@@ -264,15 +267,15 @@ mod tests {
     fn a_corrupt_or_newer_header_is_distinguished_from_a_foreign_file() {
         let disk = LossyBackend::new();
         Layout::create(&disk, 3).unwrap();
-        for at in 8..FIRST_BYTES {
+        for at in 8..HEADER_BYTES {
             let mut bytes = disk.contents();
             bytes[at] ^= 1;
             let found = Layout::read(&LossyBackend::holding(&bytes));
-            assert!(matches!(found, Err(Refusal::Store(StoreError::Corrupt(_)))), "byte {at}: {found:?}");
+            assert!(matches!(found, Err(OpenFailure::Store(StoreError::Corrupt(_)))), "byte {at}: {found:?}");
         }
         let mut bytes = disk.contents();
-        bytes[..FIRST_BYTES].copy_from_slice(&Layout { version: VERSION + 1, wal_blocks: 3 }.first_bytes());
+        bytes[..HEADER_BYTES].copy_from_slice(&Layout { version: VERSION + 1, wal_blocks: 3 }.header_bytes());
         let found = Layout::read(&LossyBackend::holding(&bytes));
-        assert!(matches!(found, Err(Refusal::Newer { found: 3, known: VERSION })), "{found:?}");
+        assert!(matches!(found, Err(OpenFailure::Newer { found: 3, known: VERSION })), "{found:?}");
     }
 }

@@ -149,7 +149,7 @@ impl Pages<'_> {
 /// The destination of a handle's writes.
 enum Writes {
     /// The medium.
-    Through,
+    Direct,
     /// An in-memory overlay, for read-only use of a medium that refuses writes.
     Beside(Mutex<Beside>),
 }
@@ -158,7 +158,7 @@ enum Writes {
 struct Beside {
     image: Image,
     /// Length of the medium's prefix that is still visible under the overlay.
-    shows: u64,
+    visible_len: u64,
 }
 
 impl Beside {
@@ -166,11 +166,11 @@ impl Beside {
         if offset.saturating_add(out.len() as u64) > self.image.len() {
             return Err(IoError::from(ErrorKind::UnexpectedEof));
         }
-        let held = self.shows.saturating_sub(offset).min(out.len() as u64);
-        let (old, new) = out.split_at_mut(held as usize);
+        let visible_bytes = self.visible_len.saturating_sub(offset).min(out.len() as u64);
+        let (old, new) = out.split_at_mut(visible_bytes as usize);
         medium.read(offset, old)?;
         new.fill(0);
-        self.image.lay_over(offset, out);
+        self.image.copy_written_into(offset, out);
         Ok(())
     }
 
@@ -183,9 +183,9 @@ impl Beside {
         let len = self.image.len();
         for block in missing {
             let start = block * BLOCK_BYTES as u64;
-            let held = self.shows.saturating_sub(start).min(BLOCK_BYTES as u64) as usize;
+            let visible_bytes = self.visible_len.saturating_sub(start).min(BLOCK_BYTES as u64) as usize;
             let mut bytes = [0; BLOCK_BYTES];
-            medium.read(start, &mut bytes[..held])?;
+            medium.read(start, &mut bytes[..visible_bytes])?;
             self.image.write(start, &bytes);
         }
         self.image.resize(len);
@@ -195,7 +195,7 @@ impl Beside {
 
     fn resize(&mut self, len: u64) {
         self.image.resize(len);
-        self.shows = self.shows.min(len);
+        self.visible_len = self.visible_len.min(len);
     }
 }
 
@@ -230,15 +230,15 @@ impl fmt::Debug for Handle {
 
 impl Handle {
     /// A handle that reads and writes the medium.
-    pub(crate) fn through(medium: &Arc<Medium>, layout: Layout) -> Self {
-        Self::new(medium, layout, Writes::Through)
+    pub(crate) fn direct(medium: &Arc<Medium>, layout: Layout) -> Self {
+        Self::new(medium, layout, Writes::Direct)
     }
 
     /// A handle that reads the medium and keeps its writes in memory.
-    pub(crate) fn beside(medium: &Arc<Medium>, layout: Layout) -> IoResult<Self> {
-        let mut beside = Beside { image: Image::default(), shows: medium.pages(layout).len()? };
-        beside.image.resize(beside.shows);
-        Ok(Self::new(medium, layout, Writes::Beside(Mutex::new(beside))))
+    pub(crate) fn overlay(medium: &Arc<Medium>, layout: Layout) -> IoResult<Self> {
+        let mut overlay = Beside { image: Image::default(), visible_len: medium.pages(layout).len()? };
+        overlay.image.resize(overlay.visible_len);
+        Ok(Self::new(medium, layout, Writes::Beside(Mutex::new(overlay))))
     }
 
     fn new(medium: &Arc<Medium>, layout: Layout, writes: Writes) -> Self {
@@ -308,31 +308,31 @@ impl Handle {
     }
 }
 
-fn lock(beside: &Mutex<Beside>) -> MutexGuard<'_, Beside> {
+fn lock(overlay: &Mutex<Beside>) -> MutexGuard<'_, Beside> {
     // A panic between two block copies leaves a partial write in memory, which redb's checksums detect.
-    beside.lock().unwrap_or_else(PoisonError::into_inner)
+    overlay.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl StorageBackend for Handle {
     fn len(&self) -> IoResult<u64> {
         self.with(Access::Read, || match &*self.writes {
-            Writes::Through => self.pages().len(),
-            Writes::Beside(beside) => Ok(lock(beside).image.len()),
+            Writes::Direct => self.pages().len(),
+            Writes::Beside(overlay) => Ok(lock(overlay).image.len()),
         })
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> IoResult<()> {
         self.with(Access::Read, || match &*self.writes {
-            Writes::Through => self.pages().read(offset, out),
-            Writes::Beside(beside) => lock(beside).read(self.pages(), offset, out),
+            Writes::Direct => self.pages().read(offset, out),
+            Writes::Beside(overlay) => lock(overlay).read(self.pages(), offset, out),
         })
     }
 
     fn set_len(&self, len: u64) -> IoResult<()> {
         self.with(Access::ReadAndWrite, || match &*self.writes {
-            Writes::Through => self.pages().set_len(len),
-            Writes::Beside(beside) => {
-                lock(beside).resize(len);
+            Writes::Direct => self.pages().set_len(len),
+            Writes::Beside(overlay) => {
+                lock(overlay).resize(len);
                 Ok(())
             }
         })
@@ -340,18 +340,18 @@ impl StorageBackend for Handle {
 
     fn sync_data(&self) -> IoResult<()> {
         self.with(Access::ReadAndWrite, || match &*self.writes {
-            Writes::Through => self.pace.sync(|| self.medium.backend.sync_data()),
+            Writes::Direct => self.pace.sync(|| self.medium.backend.sync_data()),
             Writes::Beside(_) => Ok(()),
         })
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> IoResult<()> {
         self.with(Access::ReadAndWrite, || match &*self.writes {
-            Writes::Through => {
+            Writes::Direct => {
                 self.pages().write(offset, data)?;
                 self.pace.wrote(data.len(), || self.medium.backend.sync_data())
             }
-            Writes::Beside(beside) => lock(beside).write(self.pages(), offset, data),
+            Writes::Beside(overlay) => lock(overlay).write(self.pages(), offset, data),
         })
     }
 

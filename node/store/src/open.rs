@@ -6,7 +6,7 @@ use starling_crdt::id::StoreId;
 use starling_crdt::store::StoreError;
 
 use crate::checkpoint::Takeover;
-use crate::fault::Refusal;
+use crate::fault::OpenFailure;
 use crate::{CACHE_BYTES, LOG_BYTES};
 
 /// The action to take if the store does not exist.
@@ -148,20 +148,20 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    pub(crate) fn at(place: String, refusal: Refusal) -> Self {
+    pub(crate) fn at(place: String, refusal: OpenFailure) -> Self {
         match refusal {
-            Refusal::InUse => Self::AlreadyOpen { place },
-            Refusal::Missing => Self::Missing { place },
-            Refusal::NotAStore => Self::NotAStore { place },
-            Refusal::Newer { found, known } => Self::Newer { place, found, known },
-            Refusal::Older { found, known } => Self::Older { place, found, known },
-            Refusal::Disk(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            OpenFailure::InUse => Self::AlreadyOpen { place },
+            OpenFailure::Missing => Self::Missing { place },
+            OpenFailure::NotAStore => Self::NotAStore { place },
+            OpenFailure::Newer { found, known } => Self::Newer { place, found, known },
+            OpenFailure::Older { found, known } => Self::Older { place, found, known },
+            OpenFailure::Disk(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                 Self::NotPermitted { place, source: error }
             }
-            Refusal::Disk(error) => Self::at(place, Refusal::Store(crate::fault::io_error(&error))),
-            Refusal::Store(StoreError::Full) => Self::Full { place },
-            Refusal::Store(StoreError::Io(why)) => Self::Io { place, why },
-            Refusal::Store(StoreError::Corrupt(why)) => Self::Corrupt { place, why },
+            OpenFailure::Disk(error) => Self::at(place, OpenFailure::Store(crate::fault::io_error(&error))),
+            OpenFailure::Store(StoreError::Full) => Self::Full { place },
+            OpenFailure::Store(StoreError::Io(why)) => Self::Io { place, why },
+            OpenFailure::Store(StoreError::Corrupt(why)) => Self::Corrupt { place, why },
         }
     }
 }

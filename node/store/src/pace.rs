@@ -10,10 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Bytes between syncs while the WAL has enough free space.
-const CALM_BYTES: usize = 64 * 1024;
+const LIGHT_LOAD_BYTES: usize = 64 * 1024;
 /// Bytes between syncs when the WAL is running out of space. A larger value delays commits; a smaller one slows the
 /// checkpoint.
-const HURRIED_BYTES: usize = 256 * 1024;
+const URGENT_LOAD_BYTES: usize = 256 * 1024;
 /// Pause after a sync, as a multiple of the sync's duration. A larger value lets more commits avoid a sync; if too
 /// large, the checkpoint does not finish before its segment is needed.
 const PAUSE_PER_SYNC: u32 = 3;
@@ -26,16 +26,16 @@ pub(crate) enum Load {
     /// No concurrent commits. redb syncs only when it commits.
     Nothing,
     /// Commits go to the WAL, which has enough free space.
-    Calm,
+    Light,
     /// Commits are waiting for the frozen segment, or soon will be.
-    Pressing,
+    Urgent,
 }
 
 /// Counts the bytes that redb writes through one handle and syncs them in chunks.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     /// Bytes between two syncs.
-    piece: AtomicUsize,
+    chunk_bytes: AtomicUsize,
     /// Bytes written since the last sync.
     unsynced: AtomicUsize,
     /// Set when a sync has failed. Linux reports the error only once, and redb ignores some write errors.
@@ -44,30 +44,30 @@ pub(crate) struct Throttle {
 
 impl Default for Throttle {
     fn default() -> Self {
-        Self { piece: usize::MAX.into(), unsynced: 0.into(), failed: false.into() }
+        Self { chunk_bytes: usize::MAX.into(), unsynced: 0.into(), failed: false.into() }
     }
 }
 
 impl Throttle {
     /// Sets the current commit load.
     pub(crate) fn set(&self, load: Load) {
-        let piece = match load {
+        let chunk_bytes = match load {
             Load::Nothing => usize::MAX,
-            Load::Calm => CALM_BYTES,
-            Load::Pressing => HURRIED_BYTES,
+            Load::Light => LIGHT_LOAD_BYTES,
+            Load::Urgent => URGENT_LOAD_BYTES,
         };
-        self.piece.store(piece, Ordering::Relaxed);
+        self.chunk_bytes.store(chunk_bytes, Ordering::Relaxed);
     }
 
     /// Records written bytes and syncs once a chunk is complete.
     pub(crate) fn wrote(&self, bytes: usize, sync: impl FnOnce() -> IoResult<()>) -> IoResult<()> {
-        let piece = self.piece.load(Ordering::Relaxed);
-        if self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes < piece {
+        let chunk_bytes = self.chunk_bytes.load(Ordering::Relaxed);
+        if self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes < chunk_bytes {
             return Ok(());
         }
         let began = Instant::now();
         self.sync(sync)?;
-        if piece == CALM_BYTES {
+        if chunk_bytes == LIGHT_LOAD_BYTES {
             thread::sleep((began.elapsed() * PAUSE_PER_SYNC).min(PAUSE_MAX));
         }
         Ok(())
@@ -104,15 +104,15 @@ mod tests {
         };
         assert_eq!(syncs(Load::Nothing, 1000), 0);
         pace.sync(|| Ok(())).expect("it syncs");
-        assert_eq!(syncs(Load::Calm, 1024), 64);
-        assert_eq!(syncs(Load::Pressing, 1024), 16);
+        assert_eq!(syncs(Load::Light, 1024), 64);
+        assert_eq!(syncs(Load::Urgent, 1024), 16);
     }
 
     #[test]
     fn a_sync_that_failed_fails_the_last_one_too() {
         let pace = Throttle::default();
-        pace.set(Load::Pressing);
-        let failed = pace.wrote(HURRIED_BYTES, || Err(IoError::other("gone")));
+        pace.set(Load::Urgent);
+        let failed = pace.wrote(URGENT_LOAD_BYTES, || Err(IoError::other("gone")));
         assert!(failed.is_err() && pace.sync(|| Ok(())).is_err());
     }
 }

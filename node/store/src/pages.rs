@@ -41,7 +41,7 @@ const ORDER_MAX: u64 = 20;
 /// A checksum, as it is stored.
 pub(crate) type Checksum = [u8; 16];
 
-fn fits(checksum: &Checksum, bytes: &[u8]) -> bool {
+fn matches_checksum(checksum: &Checksum, bytes: &[u8]) -> bool {
     XxHash3_128::oneshot(bytes).to_le_bytes() == *checksum
 }
 
@@ -141,7 +141,7 @@ impl Header {
 /// Parses a commit slot if its checksum is valid.
 fn commit(regions: Regions, slot: &[u8; COMMIT_BYTES]) -> Option<Commit> {
     let (fields, checksum) = slot.split_last_chunk::<16>()?;
-    if !fits(checksum, fields) {
+    if !matches_checksum(checksum, fields) {
         return None;
     }
     let root = |which: usize| match fields[HAS_ROOT_AT[which]] {
@@ -210,10 +210,10 @@ impl<'a> Page<'a> {
     }
 
     /// Returns true if the page matches the checksum.
-    pub(crate) fn fits(&self, checksum: &Checksum) -> bool {
+    pub(crate) fn matches_checksum(&self, checksum: &Checksum) -> bool {
         let last = self.count - 1;
         let end = if self.is_leaf { self.value_end(last) } else { self.separator_end(last) };
-        end.and_then(|end| self.bytes.get(..end)).is_some_and(|bytes| fits(checksum, bytes))
+        end.and_then(|end| self.bytes.get(..end)).is_some_and(|bytes| matches_checksum(checksum, bytes))
     }
 
     /// The children of a branch.

@@ -36,32 +36,32 @@ pub(crate) enum Reserve {
 
 impl Reserve {
     /// Reserves up to [`RESERVE_BYTES`], as far as free space allows.
-    pub(crate) fn keep(&self) {
+    pub(crate) fn replenish(&self) {
         match self {
-            Self::Beside(store) => keep(store),
-            Self::Simulated(disk) => disk.set_aside(RESERVE_BYTES as usize),
+            Self::Beside(store) => replenish(store),
+            Self::Simulated(disk) => disk.fill_reserve(RESERVE_BYTES as usize),
             Self::Nowhere => {}
         }
     }
 
     /// Frees the reserve. Returns true if there was one.
-    pub(crate) fn give(&self) -> bool {
+    pub(crate) fn release(&self) -> bool {
         match self {
-            Self::Beside(store) => std::fs::remove_file(place(store)).is_ok(),
-            Self::Simulated(disk) => disk.give_back(),
+            Self::Beside(store) => std::fs::remove_file(reserve_path(store)).is_ok(),
+            Self::Simulated(disk) => disk.free_reserve(),
             Self::Nowhere => false,
         }
     }
 }
 
-fn place(store: &Path) -> PathBuf {
+fn reserve_path(store: &Path) -> PathBuf {
     let mut path = store.as_os_str().to_owned();
     path.push(".reserve");
     path.into()
 }
 
-fn keep(store: &Path) {
-    let path = place(store);
+fn replenish(store: &Path) {
+    let path = reserve_path(store);
     if path.metadata().is_ok_and(|known| allocated(&known) >= RESERVE_BYTES) {
         return;
     }
@@ -104,23 +104,23 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = directory.path().join("store.redb");
         let reserve = Reserve::Beside(store.clone());
-        assert!(!reserve.give());
+        assert!(!reserve.release());
         for _ in 0..2 {
-            reserve.keep();
-            let known = place(&store).metadata().unwrap();
+            reserve.replenish();
+            let known = reserve_path(&store).metadata().unwrap();
             assert_eq!(known.len(), RESERVE_BYTES);
             assert!(known.blocks() * 512 >= RESERVE_BYTES, "{} blocks", known.blocks());
         }
-        assert!(reserve.give() && !place(&store).exists());
+        assert!(reserve.release() && !reserve_path(&store).exists());
     }
 
     #[test]
     fn a_sparse_reserve_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let store = directory.path().join("store.redb");
-        File::create(place(&store)).unwrap().set_len(RESERVE_BYTES).unwrap();
-        keep(&store);
-        assert!(allocated(&place(&store).metadata().unwrap()) >= RESERVE_BYTES);
+        File::create(reserve_path(&store)).unwrap().set_len(RESERVE_BYTES).unwrap();
+        replenish(&store);
+        assert!(allocated(&reserve_path(&store).metadata().unwrap()) >= RESERVE_BYTES);
     }
 
     #[test]

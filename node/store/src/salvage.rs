@@ -13,14 +13,14 @@ use std::sync::Arc;
 use redb::StorageBackend;
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
-use crate::fault::Refusal;
+use crate::fault::OpenFailure;
 use crate::layout::{Layout, lock};
 use crate::medium::{Handle, Medium};
 use crate::open::OpenError;
 use crate::pages::{Commit, Header, LEVELS_MAX, Link, PAGE_BYTES, Page, Regions, TableShape, Widths};
 use crate::store::RedbStore;
 use crate::tables::{IDENTITY_NAME, Identity};
-use crate::wal::{Damage, Wal};
+use crate::wal::{OnDamage, Wal};
 
 /// Rows per commit.
 const ROWS_AT_ONCE: usize = 64;
@@ -47,20 +47,20 @@ impl Salvage {
     pub(crate) fn of(medium: Arc<Medium>, place: String) -> Result<Self, OpenError> {
         let salvage = Self { medium, place };
         lock(salvage.medium.backend()).map_err(|refusal| salvage.refused(refusal))?;
-        match Tree::newest(&salvage.medium).map(|mut tree| tree.identity()) {
-            None => drop(salvage.by_redb()?),
-            Some(Err(newer @ Refusal::Newer { .. })) => return Err(salvage.refused(newer)),
+        match CommitTables::newest(&salvage.medium).map(|mut tree| tree.identity()) {
+            None => drop(salvage.open_with_redb()?),
+            Some(Err(newer @ OpenFailure::Newer { .. })) => return Err(salvage.refused(newer)),
             Some(_) => {}
         }
         Ok(salvage)
     }
 
-    fn refused(&self, refusal: Refusal) -> OpenError {
+    fn refused(&self, refusal: OpenFailure) -> OpenError {
         OpenError::at(self.place.clone(), refusal)
     }
 
-    fn by_redb(&self) -> Result<(Arc<dyn StoreRead>, Option<String>), OpenError> {
-        RedbStore::view_damaged(&self.medium).map_err(|refusal| self.refused(refusal))
+    fn open_with_redb(&self) -> Result<(Arc<dyn StoreRead>, Option<String>), OpenError> {
+        RedbStore::open_damaged_read_only(&self.medium).map_err(|refusal| self.refused(refusal))
     }
 
     /// Returns a reader that goes through redb. Any read may fail, and after a disk error all later reads may.
@@ -68,7 +68,7 @@ impl Salvage {
     /// # Errors
     /// [`OpenError`] if redb cannot open the store.
     pub fn rows(&self) -> Result<Arc<dyn StoreRead>, OpenError> {
-        self.by_redb().map(|(rows, _)| rows)
+        self.open_with_redb().map(|(rows, _)| rows)
     }
 
     /// Copies every readable row.
@@ -77,11 +77,11 @@ impl Salvage {
     /// [`StoreError`] if the destination cannot be written; rows already copied remain. Corrupt or unreadable source
     /// data is reported in the result, not as an error.
     pub fn copy_into(&self, to: &mut dyn Store) -> Result<Copied, StoreError> {
-        if let Some(tree) = Tree::newest(&self.medium) {
+        if let Some(tree) = CommitTables::newest(&self.medium) {
             return tree.copy_into(&self.medium, to);
         }
         // The newest commit's tables cannot be located. redb may find an earlier commit.
-        match self.by_redb() {
+        match self.open_with_redb() {
             Ok((rows, log_damage)) => copy_rows(rows.as_ref(), log_damage, to),
             Err(error) => {
                 let partly = Table::ALL.into_iter().map(|table| (table, error.to_string()));
@@ -92,52 +92,53 @@ impl Salvage {
 }
 
 /// The tables of one commit.
-struct Tree<'a> {
+struct CommitTables<'a> {
     layout: Layout,
-    pages: Pages<'a>,
+    pages: PageReader<'a>,
     tables: BTreeMap<Vec<u8>, TableShape>,
     /// Faults in the table list.
-    wrong: Faults,
+    tree_faults: Faults,
 }
 
-impl<'a> Tree<'a> {
+impl<'a> CommitTables<'a> {
     /// Finds the newest commit that is at least partly readable.
     fn newest(medium: &'a Medium) -> Option<Self> {
         let backend = medium.backend();
         let layout = Layout::find(backend).ok()?;
         let header = Header::read(backend, layout.pages_start()).ok()??;
-        let pages = || Pages::on(backend, layout.pages_start(), header.regions);
+        let pages = || PageReader::on(backend, layout.pages_start(), header.regions);
         header.commits.iter().find_map(|commit| Self::of(layout, pages()?, commit))
     }
 
-    fn of(layout: Layout, mut pages: Pages<'a>, commit: &Commit) -> Option<Self> {
+    fn of(layout: Layout, mut pages: PageReader<'a>, commit: &Commit) -> Option<Self> {
         let (mut tables, regions) = (BTreeMap::new(), pages.regions);
-        let wrong = pages.rows(commit.roots[0]?, Widths::default(), &mut |name, stored| {
+        let tree_faults = pages.rows(commit.roots[0]?, Widths::default(), &mut |name, stored| {
             if let Ok(Some(shape)) = TableShape::read(stored, regions) {
                 tables.insert(name.to_vec(), shape);
             }
             Ok(())
         });
-        let wrong = wrong.ok()?;
+        let tree_faults = tree_faults.ok()?;
         let is_ours = Table::ALL.iter().any(|table| tables.contains_key(table.name().as_bytes()));
-        is_ours.then_some(Self { layout, pages, tables, wrong })
+        is_ours.then_some(Self { layout, pages, tables, tree_faults })
     }
 
     fn copy_into(mut self, medium: &Arc<Medium>, to: &mut dyn Store) -> Result<Copied, StoreError> {
         let mut copied = Copied::default();
         for table in Table::ALL {
-            let mut wrong = Faults::default();
+            let mut tree_faults = Faults::default();
             match self.tables.get(table.name().as_bytes()) {
                 Some(TableShape { root: Some(root), widths }) => {
-                    let mut rows = Rows { table, batch: WriteBatch::default(), waiting: 0, copied: 0, to };
-                    wrong = self.pages.rows(*root, *widths, &mut |key, value| rows.put(key, value))?;
+                    let mut rows =
+                        RowBuffer { table, batch: WriteBatch::default(), waiting: 0, copied: 0, to };
+                    tree_faults = self.pages.rows(*root, *widths, &mut |key, value| rows.put(key, value))?;
                     copied.rows += rows.end()?;
                 }
                 Some(TableShape { root: None, .. }) => {}
                 // The table may be in the unreadable part of the list.
-                None => wrong = self.wrong.clone(),
+                None => tree_faults = self.tree_faults.clone(),
             }
-            copied.partly.extend(wrong.summary().map(|why| (table, why)));
+            copied.partly.extend(tree_faults.summary().map(|why| (table, why)));
         }
         copied.log_damage = self.copy_wal(medium, to)?;
         Ok(copied)
@@ -152,33 +153,33 @@ impl<'a> Tree<'a> {
             Ok(identity) => identity.checkpointed,
             Err(_) => return Ok(Some("the WAL checkpoint position is missing".to_owned())),
         };
-        let handle = Handle::through(medium, self.layout);
-        let held = match Wal::read(&handle, checkpointed, Damage::ReadBefore) {
-            Ok((_, held)) => held,
+        let handle = Handle::direct(medium, self.layout);
+        let replayed = match Wal::read(&handle, checkpointed, OnDamage::ReplayPrefix) {
+            Ok((_, replayed)) => replayed,
             Err(error) => return Ok(Some(error.to_string())),
         };
-        for batch in held.frozen.iter().chain(&held.current) {
+        for batch in replayed.frozen.iter().chain(&replayed.current) {
             to.commit(batch)?;
         }
-        Ok(held.damage)
+        Ok(replayed.damage)
     }
 
-    fn identity(&mut self) -> Result<Identity, Refusal> {
+    fn identity(&mut self) -> Result<Identity, OpenFailure> {
         let mut rows = BTreeMap::new();
         if let Some(TableShape { root: Some(root), widths }) = self.tables.get(IDENTITY_NAME.as_bytes()) {
-            let wrong = self.pages.rows(*root, *widths, &mut |key, value| {
+            let tree_faults = self.pages.rows(*root, *widths, &mut |key, value| {
                 rows.insert(key.to_vec(), value.to_vec());
                 Ok(())
             })?;
             // The checkpoint position must be exact, so accept no fault here.
-            wrong.summary().map_or(Ok(()), |why| Err(StoreError::Corrupt(why)))?;
+            tree_faults.summary().map_or(Ok(()), |why| Err(StoreError::Corrupt(why)))?;
         }
         Identity::read(|key| Ok(rows.get(key.as_bytes()).cloned()))
     }
 }
 
 /// A buffer of rows for one destination table.
-struct Rows<'a> {
+struct RowBuffer<'a> {
     table: Table,
     batch: WriteBatch,
     waiting: usize,
@@ -186,7 +187,7 @@ struct Rows<'a> {
     to: &'a mut dyn Store,
 }
 
-impl Rows<'_> {
+impl RowBuffer<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.batch.put(self.table, key.to_vec(), value.to_vec());
         (self.waiting, self.copied) = (self.waiting + 1, self.copied + 1);
@@ -227,31 +228,31 @@ impl Faults {
 }
 
 /// A page reader that tolerates damage.
-struct Pages<'a> {
+struct PageReader<'a> {
     backend: &'a dyn StorageBackend,
     start: u64,
     len: u64,
     regions: Regions,
     /// Remaining page budget, so that corrupt links cannot cause an endless loop.
-    left: u64,
+    pages_left: u64,
 }
 
 type OnRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StoreError>;
 
-impl<'a> Pages<'a> {
+impl<'a> PageReader<'a> {
     fn on(backend: &'a dyn StorageBackend, start: u64, regions: Regions) -> Option<Self> {
         let len = backend.len().ok()?.saturating_sub(start);
-        Some(Self { backend, start, len, regions, left: len / PAGE_BYTES })
+        Some(Self { backend, start, len, regions, pages_left: len / PAGE_BYTES })
     }
 
     /// Calls `row` for every readable row of a tree, in order.
     fn rows(&mut self, root: Link, widths: Widths, row: OnRow<'_>) -> Result<Faults, StoreError> {
         let mut faults = Faults::default();
-        self.below(root, widths, LEVELS_MAX, row, &mut faults)?;
+        self.visit_subtree(root, widths, LEVELS_MAX, row, &mut faults)?;
         Ok(faults)
     }
 
-    fn below(
+    fn visit_subtree(
         &mut self,
         link: Link,
         widths: Widths,
@@ -271,20 +272,20 @@ impl<'a> Pages<'a> {
             faults.note(at, "is not a table page");
             return Ok(());
         };
-        let mut is_whole = page.fits(&link.checksum);
+        let mut is_intact = page.matches_checksum(&link.checksum);
         for child in page.children(self.regions) {
             match child {
-                Some(child) => self.below(child, widths, levels - 1, &mut *row, faults)?,
-                None => is_whole = false,
+                Some(child) => self.visit_subtree(child, widths, levels - 1, &mut *row, faults)?,
+                None => is_intact = false,
             }
         }
         for found in page.rows() {
             match found {
                 Some((key, value)) => row(key, value)?,
-                None => is_whole = false,
+                None => is_intact = false,
             }
         }
-        if !is_whole {
+        if !is_intact {
             faults.note(at, "has a checksum mismatch");
         }
         Ok(())
@@ -294,7 +295,8 @@ impl<'a> Pages<'a> {
         if link.at.saturating_add(link.bytes) > self.len {
             return Err("is beyond the end of the file".to_owned());
         }
-        self.left = self.left.checked_sub(1).filter(|_| levels > 0).ok_or("exceeds the page count")?;
+        self.pages_left =
+            self.pages_left.checked_sub(1).filter(|_| levels > 0).ok_or("exceeds the page count")?;
         let mut bytes = vec![0; link.bytes as usize];
         self.backend
             .read(self.start + link.at, &mut bytes)

@@ -36,24 +36,24 @@ impl ReadView {
     }
 
     /// Returns the WAL entries in the range that can affect its first `limit` rows.
-    pub(crate) fn first_written(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Vec<Write> {
+    pub(crate) fn first_wal_entries(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Vec<Write> {
         let current = self.current.written_in(table, range);
-        let written = laid_over(current, self.frozen.written_in(table, range), <[u8]>::cmp);
-        up_to(written, limit)
+        let written = merge_layers(current, self.frozen.written_in(table, range), <[u8]>::cmp);
+        take_until_values(written, limit)
     }
 
     /// Returns the WAL entries in the range that can affect its last row, in descending order.
-    pub(crate) fn last_written(&self, table: Table, range: KeyRange<'_>) -> Vec<Write> {
+    pub(crate) fn last_wal_entries(&self, table: Table, range: KeyRange<'_>) -> Vec<Write> {
         let current = self.current.written_in(table, range).rev();
         let frozen = self.frozen.written_in(table, range).rev();
-        up_to(laid_over(current, frozen, |one, other| other.cmp(one)), 1)
+        take_until_values(merge_layers(current, frozen, |one, other| other.cmp(one)), 1)
     }
 }
 
 type Written<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Merges two sources sorted by `order`. `upper` wins for equal keys.
-fn laid_over<'a>(
+fn merge_layers<'a>(
     upper: impl Iterator<Item = Written<'a>>,
     lower: impl Iterator<Item = Written<'a>>,
     order: fn(&[u8], &[u8]) -> Ordering,
@@ -73,7 +73,7 @@ fn laid_over<'a>(
 }
 
 /// Collects writes, including tombstones, until `values` of them have set a value.
-fn up_to<'a>(writes: impl Iterator<Item = Written<'a>>, values: usize) -> Vec<Write> {
+fn take_until_values<'a>(writes: impl Iterator<Item = Written<'a>>, values: usize) -> Vec<Write> {
     let mut left = values;
     let mut taken = Vec::new();
     for (key, value) in writes {

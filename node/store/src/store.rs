@@ -13,14 +13,14 @@ use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, W
 
 use crate::backend::LossyBackend;
 use crate::checkpoint::Takeover;
-use crate::fault::{Refusal, contain};
+use crate::fault::{OpenFailure, catch_panic};
 use crate::generation::{Generation, OpenSettings};
 use crate::image::BLOCK_BYTES;
 use crate::layout::WAL_BLOCKS_MAX;
 use crate::medium::{Medium, OnFile};
 use crate::open::{OpenError, StoreOptions, WhenMissing};
 use crate::salvage::Salvage;
-use crate::wal::Damage;
+use crate::wal::OnDamage;
 
 /// Maximum attempts per read. A read is retried only after its handle was replaced, which a slow reader may see several
 /// times. Beyond this limit the disk is failing too often for retries to help.
@@ -33,14 +33,14 @@ pub struct RedbStore {
     /// Set when the last commit failed on a full disk. The next commit first probes for free space.
     full: bool,
     /// Set when the reserve was released for a space-freeing commit.
-    reserve_is_out: bool,
+    reserve_released: bool,
 }
 
 /// State shared by the writer and the readers.
 struct Shared {
     id: StoreId,
     medium: Arc<Medium>,
-    how: OpenSettings,
+    settings: OpenSettings,
     /// `None` once the store is closed.
     current: RwLock<Option<Arc<Generation>>>,
     /// Held during a commit and during recovery. A reader takes it only after a failed read, to find or open a new
@@ -57,7 +57,7 @@ impl RedbStore {
         let place = path.display().to_string();
         let existed = path.exists();
         let file = open_file(path, options.when_missing, &place)?;
-        let disk = |error| OpenError::at(place.clone(), Refusal::Disk(error));
+        let disk = |error| OpenError::at(place.clone(), OpenFailure::Disk(error));
         let backend = file.try_clone().map_err(disk)?;
         let backend =
             FileBackend::new(backend).map_err(|error| OpenError::at(place.clone(), error.into()))?;
@@ -89,23 +89,23 @@ impl RedbStore {
     }
 
     fn on_medium(medium: Arc<Medium>, options: StoreOptions, place: String) -> Result<Self, OpenError> {
-        let how = OpenSettings {
+        let settings = OpenSettings {
             missing: options.when_missing,
             cache_bytes: options.cache_bytes,
             wal_blocks: u32::try_from(options.log_bytes / BLOCK_BYTES)
                 .map_or(WAL_BLOCKS_MAX, |blocks| blocks.min(WAL_BLOCKS_MAX)),
             takeover: options.takeover,
-            damage: Damage::Refuse,
+            damage: OnDamage::Refuse,
         };
         // The previous process may have exited after a failed sync.
         medium.evict_page_cache();
-        let generation = Generation::check(&medium, how)
-            .and_then(|()| open_or_view(&medium, how))
+        let generation = Generation::check(&medium, settings)
+            .and_then(|()| open_writable_or_read_only(&medium, settings))
             .map_err(|refusal| OpenError::at(place, refusal))?;
         Ok(Self {
-            shared: Arc::new(Shared::new(medium, how, generation)),
+            shared: Arc::new(Shared::new(medium, settings, generation)),
             full: false,
-            reserve_is_out: false,
+            reserve_released: false,
         })
     }
 
@@ -129,30 +129,30 @@ impl RedbStore {
     }
 
     /// Opens a damaged medium read-only through redb. Returns a reader and a description of any WAL corruption.
-    pub(crate) fn view_damaged(
+    pub(crate) fn open_damaged_read_only(
         medium: &Arc<Medium>,
-    ) -> Result<(Arc<dyn StoreRead>, Option<String>), Refusal> {
-        let how = OpenSettings {
+    ) -> Result<(Arc<dyn StoreRead>, Option<String>), OpenFailure> {
+        let settings = OpenSettings {
             missing: WhenMissing::Refuse,
             cache_bytes: crate::CACHE_BYTES,
             wal_blocks: 0,
             takeover: Takeover::InTurn,
-            damage: Damage::ReadBefore,
+            damage: OnDamage::ReplayPrefix,
         };
-        let view = Generation::view(medium, how)?;
-        let log_damage = view.log_damage().map(str::to_owned);
-        Ok((Arc::new(Shared::new(Arc::clone(medium), how, view)), log_damage))
+        let read_only = Generation::read_only(medium, settings)?;
+        let log_damage = read_only.log_damage().map(str::to_owned);
+        Ok((Arc::new(Shared::new(Arc::clone(medium), settings, read_only)), log_damage))
     }
 
     /// Reserves [`RESERVE_BYTES`](crate::RESERVE_BYTES) of disk space, in a file next to the store, for commits that
     /// [free space](WriteBatch::make_room).
     pub fn keep_reserve(&self) {
-        self.shared.medium.reserve.keep();
+        self.shared.medium.reserve.replenish();
     }
 
     /// Frees the reserved disk space. Returns whether there was any.
     pub fn release_reserve(&self) -> bool {
-        self.shared.medium.reserve.give()
+        self.shared.medium.reserve.release()
     }
 
     /// Compacts the file to its minimum size and closes the store. No read or snapshot may be in progress. Releases the
@@ -164,15 +164,15 @@ impl RedbStore {
         let shared = Arc::clone(&self.shared);
         // Prevent a reader that is replacing a failed handle from reopening the store.
         let _writing = shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        shared.medium.reserve.give();
-        if let Some(view) = Some(shared.current()?).filter(|generation| generation.is_view()) {
-            shared.recover(&view)?;
+        shared.medium.reserve.release();
+        if let Some(read_only) = Some(shared.current()?).filter(|generation| generation.is_read_only()) {
+            shared.recover(&read_only)?;
         }
         let mut current = self.shared.current.write().unwrap_or_else(PoisonError::into_inner);
         let taken = current.take().map(Arc::try_unwrap);
         drop(current);
         match taken {
-            Some(Ok(mut generation)) => contain(|| generation.shrink()),
+            Some(Ok(mut generation)) => catch_panic(|| generation.shrink()),
             _ => Err(StoreError::Io("the store still has readers".to_owned())),
         }
     }
@@ -183,14 +183,14 @@ impl RedbStore {
             return Err(StoreError::Full);
         }
         generation.wait_for_segment(batch);
-        if !generation.takes_commits() {
+        if !generation.accepts_commits() {
             self.shared.recover(&generation)?;
             generation = self.shared.current()?;
         }
         if batch.is_empty() {
             return Ok(());
         }
-        contain(|| generation.commit(batch)).inspect_err(|_| {
+        catch_panic(|| generation.commit(batch)).inspect_err(|_| {
             generation.note_failure();
             // The batch has failed even if recovery succeeds. If recovery fails, the next commit retries it.
             let _ = self.shared.recover(&generation);
@@ -201,28 +201,33 @@ impl RedbStore {
 /// Opens the medium for writing or, if the disk is full, read-only. Opening for writing needs free space, because on a
 /// copy-on-write file system even an overwrite does. On a read-only store, each commit tries again to open it for
 /// writing.
-fn open_or_view(medium: &Arc<Medium>, how: OpenSettings) -> Result<Generation, Refusal> {
-    Generation::open(medium, how).or_else(|refusal| {
+fn open_writable_or_read_only(
+    medium: &Arc<Medium>,
+    settings: OpenSettings,
+) -> Result<Generation, OpenFailure> {
+    Generation::open(medium, settings).or_else(|refusal| {
         let is_full = match &refusal {
-            Refusal::Store(error) => *error == StoreError::Full,
-            Refusal::Disk(error) => crate::fault::io_error(error) == StoreError::Full,
+            OpenFailure::Store(error) => *error == StoreError::Full,
+            OpenFailure::Disk(error) => crate::fault::io_error(error) == StoreError::Full,
             _ => false,
         };
         if !is_full {
             return Err(refusal);
         }
         medium.evict_page_cache();
-        Generation::view(medium, how).map_err(|_| refusal)
+        Generation::read_only(medium, settings).map_err(|_| refusal)
     })
 }
 
-fn refused(refusal: Refusal) -> StoreError {
+fn to_store_error(refusal: OpenFailure) -> StoreError {
     match refusal {
-        Refusal::Store(error) => error,
-        Refusal::Disk(error) => crate::fault::io_error(&error),
-        Refusal::InUse => StoreError::Io("another process locked the store".to_owned()),
-        Refusal::Missing | Refusal::NotAStore => StoreError::Corrupt("its first page is missing".to_owned()),
-        Refusal::Newer { found, .. } | Refusal::Older { found, .. } => {
+        OpenFailure::Store(error) => error,
+        OpenFailure::Disk(error) => crate::fault::io_error(&error),
+        OpenFailure::InUse => StoreError::Io("another process locked the store".to_owned()),
+        OpenFailure::Missing | OpenFailure::NotAStore => {
+            StoreError::Corrupt("its first page is missing".to_owned())
+        }
+        OpenFailure::Newer { found, .. } | OpenFailure::Older { found, .. } => {
             StoreError::Corrupt(format!("its schema version became {found}"))
         }
     }
@@ -239,9 +244,10 @@ fn open_file(path: &Path, when_missing: WhenMissing, place: &str) -> Result<File
     let file = opened.map_err(|error: IoError| match error.kind() {
         ErrorKind::NotFound if !create => OpenError::Missing { place: place.to_owned() },
         ErrorKind::IsADirectory => OpenError::NotAStore { place: place.to_owned() },
-        _ => OpenError::at(place.to_owned(), Refusal::Disk(error)),
+        _ => OpenError::at(place.to_owned(), OpenFailure::Disk(error)),
     })?;
-    let metadata = file.metadata().map_err(|error| OpenError::at(place.to_owned(), Refusal::Disk(error)))?;
+    let metadata =
+        file.metadata().map_err(|error| OpenError::at(place.to_owned(), OpenFailure::Disk(error)))?;
     if metadata.is_file() { Ok(file) } else { Err(OpenError::NotAStore { place: place.to_owned() }) }
 }
 
@@ -259,10 +265,16 @@ fn open_wal(path: &Path, file: &File) -> Result<File, IoError> {
 }
 
 impl Shared {
-    fn new(medium: Arc<Medium>, how: OpenSettings, generation: Generation) -> Self {
+    fn new(medium: Arc<Medium>, settings: OpenSettings, generation: Generation) -> Self {
         let id = generation.id();
-        let how = OpenSettings { missing: WhenMissing::Refuse, ..how };
-        Self { id, medium, how, current: RwLock::new(Some(Arc::new(generation))), writing: Mutex::default() }
+        let settings = OpenSettings { missing: WhenMissing::Refuse, ..settings };
+        Self {
+            id,
+            medium,
+            settings,
+            current: RwLock::new(Some(Arc::new(generation))),
+            writing: Mutex::default(),
+        }
     }
 
     fn current(&self) -> Result<Arc<Generation>, StoreError> {
@@ -274,29 +286,31 @@ impl Shared {
     /// hold `writing`.
     fn recover(&self, broken: &Arc<Generation>) -> Result<(), StoreError> {
         // A read-only handle that has not failed keeps serving reads until there is a new handle.
-        let shows = broken.is_view() && !broken.has_failed();
-        if !shows {
+        let keeps_serving = broken.is_read_only() && !broken.has_failed();
+        if !keeps_serving {
             broken.retire();
         }
         self.medium.evict_page_cache();
-        let opened = Generation::open(&self.medium, self.how);
+        let opened = Generation::open(&self.medium, self.settings);
         let refusal = match opened {
             Ok(generation) if generation.id() == self.id => {
                 self.replace(Some(generation));
                 broken.retire();
                 return Ok(());
             }
-            Ok(_) => Refusal::Store(StoreError::Corrupt("the file was replaced by another store".to_owned())),
+            Ok(_) => {
+                OpenFailure::Store(StoreError::Corrupt("the file was replaced by another store".to_owned()))
+            }
             Err(refusal) => refusal,
         };
-        if !shows {
-            match Generation::view(&self.medium, self.how) {
-                Ok(view) if view.id() == self.id => self.replace(Some(view)),
+        if !keeps_serving {
+            match Generation::read_only(&self.medium, self.settings) {
+                Ok(read_only) if read_only.id() == self.id => self.replace(Some(read_only)),
                 // Nothing has been written since the failure, so the old handle's pages are still valid.
                 _ => broken.keep_for_reading(),
             }
         }
-        Err(refused(refusal))
+        Err(to_store_error(refusal))
     }
 
     fn replace(&self, generation: Option<Generation>) {
@@ -308,10 +322,13 @@ impl Shared {
     }
 
     /// Runs a read. After an error, retries it if this or another thread has replaced the handle.
-    fn read<T>(&self, look: impl Fn(&Arc<Generation>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn read<T>(
+        &self,
+        operation: impl Fn(&Arc<Generation>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         let mut generation = self.current()?;
         for _ in 1..READ_ATTEMPTS {
-            match contain(|| look(&generation)) {
+            match catch_panic(|| operation(&generation)) {
                 Ok(found) => return Ok(found),
                 Err(error) => {
                     let mut failed = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -331,7 +348,7 @@ impl Shared {
                 }
             }
         }
-        contain(|| look(&generation))
+        catch_panic(|| operation(&generation))
     }
 }
 
@@ -388,12 +405,12 @@ impl Store for RedbStore {
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         let mut failed_reads = shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        if !batch.makes_room() && std::mem::take(&mut self.reserve_is_out) {
-            shared.medium.reserve.keep();
+        if !batch.makes_room() && std::mem::take(&mut self.reserve_released) {
+            shared.medium.reserve.replenish();
         }
         let mut done = self.try_commit(batch);
-        if done == Err(StoreError::Full) && batch.makes_room() && shared.medium.reserve.give() {
-            (self.full, self.reserve_is_out) = (false, true);
+        if done == Err(StoreError::Full) && batch.makes_room() && shared.medium.reserve.release() {
+            (self.full, self.reserve_released) = (false, true);
             done = self.try_commit(batch);
         }
         if done.is_ok() {

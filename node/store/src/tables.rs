@@ -11,7 +11,7 @@ use starling_crdt::id::StoreId;
 use starling_crdt::store::{StoreError, WriteBatch};
 
 use crate::SCHEMA_VERSION;
-use crate::fault::{Refusal, store_error};
+use crate::fault::{OpenFailure, store_error};
 use crate::open::WhenMissing;
 use crate::seen::{ReadView, definition};
 
@@ -64,7 +64,7 @@ impl Tables {
         database: Database,
         missing: WhenMissing,
         has_wal: bool,
-    ) -> Result<(Self, Identity), Refusal> {
+    ) -> Result<(Self, Identity), OpenFailure> {
         let identity = identify(&database, missing)?;
         let (failed, checkpoint_failed) = <(AtomicBool, AtomicBool)>::default();
         let tables = Self { seen: RwLock::default(), database, has_wal, failed, checkpoint_failed };
@@ -104,15 +104,15 @@ impl Tables {
         seen.clone().ok_or_else(closed)
     }
 
-    /// Returns redb's read transaction and the result of `look` on the read view.
-    pub(crate) fn look<T>(
+    /// Returns redb's read transaction and the result of `inspect` on the read view.
+    pub(crate) fn inspect<T>(
         &self,
-        look: impl FnOnce(&ReadView) -> T,
+        inspect: impl FnOnce(&ReadView) -> T,
     ) -> Result<(Arc<ReadTransaction>, T), StoreError> {
         let seen = self.seen.read().unwrap_or_else(PoisonError::into_inner);
         // Holding the overlay beyond the lock would force a concurrent commit to copy it.
         let seen = seen.as_ref().ok_or_else(closed)?;
-        Ok((Arc::clone(&seen.pages), look(seen)))
+        Ok((Arc::clone(&seen.pages), inspect(seen)))
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut ReadView) -> T) -> Result<T, StoreError> {
@@ -129,7 +129,7 @@ impl Tables {
     }
 
     /// Makes a batch visible after it has been appended to the WAL.
-    pub(crate) fn lay_over(&self, batch: &WriteBatch) -> Result<(), StoreError> {
+    pub(crate) fn apply_to_overlay(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         self.change(|seen| Arc::make_mut(&mut seen.current).absorb(batch))
     }
 
@@ -189,12 +189,12 @@ fn closed() -> StoreError {
 }
 
 /// Reads the store's identity, or initialises the file as a store.
-fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, Refusal> {
+fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, OpenFailure> {
     if let Some(identity) = identity(database)? {
         return Ok(identity);
     }
     match missing {
-        WhenMissing::Refuse => Err(Refusal::Missing),
+        WhenMissing::Refuse => Err(OpenFailure::Missing),
         WhenMissing::Create(id) => {
             let mut transaction = database.begin_write().map_err(store_error)?;
             // Use two phases: if these rows were rolled back, the store would look new.
@@ -210,32 +210,34 @@ fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, Refus
 }
 
 /// Reads the identity table. Returns `None` if the file has no tables at all.
-fn identity(database: &Database) -> Result<Option<Identity>, Refusal> {
+fn identity(database: &Database) -> Result<Option<Identity>, OpenFailure> {
     let transaction = database.begin_read().map_err(store_error)?;
     let table = match transaction.open_table(IDENTITY) {
         Ok(table) => table,
         Err(TableError::TableDoesNotExist(_)) => {
             let mut tables = transaction.list_tables().map_err(store_error)?;
-            return if tables.next().is_none() { Ok(None) } else { Err(Refusal::NotAStore) };
+            return if tables.next().is_none() { Ok(None) } else { Err(OpenFailure::NotAStore) };
         }
         Err(TableError::Storage(error)) => return Err(store_error(error).into()),
-        Err(_) => return Err(Refusal::NotAStore),
+        Err(_) => return Err(OpenFailure::NotAStore),
     };
     Identity::read(|key| Ok(table.get(key).map_err(store_error)?.map(|row| row.value().to_vec()))).map(Some)
 }
 
 impl Identity {
     /// Parses the rows of the identity table.
-    pub(crate) fn read(row: impl Fn(&str) -> Result<Option<Vec<u8>>, StoreError>) -> Result<Self, Refusal> {
+    pub(crate) fn read(
+        row: impl Fn(&str) -> Result<Option<Vec<u8>>, StoreError>,
+    ) -> Result<Self, OpenFailure> {
         let needed = |key| row(key)?.ok_or_else(|| StoreError::Corrupt(format!("it has no {key}")));
         let wrong = |what: &str| StoreError::Corrupt(what.to_owned());
         let version = needed(SCHEMA)?.try_into().map(u32::from_be_bytes);
         let version = version.map_err(|_| wrong("its schema version is malformed"))?;
         if version > SCHEMA_VERSION {
-            return Err(Refusal::Newer { found: version, known: SCHEMA_VERSION });
+            return Err(OpenFailure::Newer { found: version, known: SCHEMA_VERSION });
         }
         if version < SCHEMA_VERSION {
-            return Err(Refusal::Older { found: version, known: SCHEMA_VERSION });
+            return Err(OpenFailure::Older { found: version, known: SCHEMA_VERSION });
         }
         let id = StoreId::from_slice(&needed(ID)?).ok_or_else(|| wrong("its id has the wrong length"))?;
         let checkpointed = row(CHECKPOINT_KEY)?

@@ -25,7 +25,7 @@ use crate::fault::io_error;
 use crate::image::BLOCK_BYTES;
 use crate::layout::Layout;
 use crate::medium::Handle;
-use block::{batch_at, batch_of, blocks_of, decode, encode_blocks};
+use block::{batch_at, batch_number_of, block_count, decode, encode_blocks};
 
 /// A batch larger than `1 / LARGE_SHARE` of a segment goes directly to redb: two of them would fill the segment.
 const LARGE_SHARE: usize = 2;
@@ -47,9 +47,9 @@ pub(crate) struct Wal {
 
 /// The destination of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Destination {
     /// The active segment.
-    Here,
+    ActiveSegment,
     /// The other segment, once it has been checkpointed.
     OtherSegment,
     /// Directly to redb.
@@ -58,11 +58,11 @@ pub(crate) enum Place {
 
 /// Handling of corruption before the tail of the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Damage {
+pub(crate) enum OnDamage {
     /// Fail, because the batches after the corruption were acknowledged.
     Refuse,
     /// Replay the batches before the corruption and stop.
-    ReadBefore,
+    ReplayPrefix,
 }
 
 /// The result of WAL replay: the batches that are not yet in redb, in order.
@@ -75,11 +75,11 @@ pub(crate) struct Replayed {
     /// Description of the corruption at which replay stopped, if any.
     pub(crate) damage: Option<String>,
     /// Offsets and bytes to write back, so that a later replay finds only these batches.
-    settled: Vec<(usize, Vec<u8>)>,
+    blocks_to_rewrite: Vec<(usize, Vec<u8>)>,
 }
 
 /// The batches that replay found in one segment, and the number of blocks they occupy.
-struct Run {
+struct SegmentScan {
     segment: usize,
     blocks: usize,
     batches: Vec<WriteBatch>,
@@ -102,28 +102,28 @@ impl Wal {
     pub(crate) fn read(
         handle: &Handle,
         checkpointed: u64,
-        means: Damage,
+        on_damage: OnDamage,
     ) -> Result<(Self, Replayed), StoreError> {
         let mut wal = Self::new(handle.layout(), checkpointed);
         if wal.segment_blocks == 0 {
             return Ok((wal, Replayed::default()));
         }
         let mut bytes = vec![0; wal.segments * wal.segment_blocks * BLOCK_BYTES];
-        let unreadable = match (handle.read_wal(0, &mut bytes), means) {
+        let unreadable = match (handle.read_wal(0, &mut bytes), on_damage) {
             (Ok(()), _) => 0,
-            (Err(error), Damage::Refuse) => return Err(io_error(&error)),
-            (Err(_), Damage::ReadBefore) => read_blocks(handle, &mut bytes),
+            (Err(error), OnDamage::Refuse) => return Err(io_error(&error)),
+            (Err(_), OnDamage::ReplayPrefix) => read_blocks(handle, &mut bytes),
         };
         let blocks: Vec<&[u8]> = bytes.chunks_exact(BLOCK_BYTES).collect();
         let segments: Vec<&[&[u8]]> = blocks.chunks_exact(wal.segment_blocks).collect();
-        let mut runs: Vec<Run> = Vec::new();
-        while let Some(run) = next_run(&segments, &runs, wal.last + 1)? {
-            wal.last += run.batches.len() as u64;
-            runs.push(run);
+        let mut scans: Vec<SegmentScan> = Vec::new();
+        while let Some(scan) = scan_next_segment(&segments, &scans, wal.last + 1)? {
+            wal.last += scan.batches.len() as u64;
+            scans.push(scan);
         }
         // A batch is written only after the previous one is durable, so a valid block of a later batch means corruption
         // rather than a torn tail.
-        let is_later = |block: &&[u8]| batch_of(block).is_some_and(|batch| batch > wal.last + 1);
+        let is_later = |block: &&[u8]| batch_number_of(block).is_some_and(|batch| batch > wal.last + 1);
         let damage = blocks
             .iter()
             .any(is_later)
@@ -131,27 +131,27 @@ impl Wal {
                 format!("its WAL is corrupt after commit {} of those it contains", wal.last - checkpointed)
             })
             .or_else(|| (unreadable > 0).then(|| format!("{unreadable} of its WAL blocks cannot be read")));
-        if means == Damage::Refuse
+        if on_damage == OnDamage::Refuse
             && let Some(what) = damage
         {
             return Err(StoreError::Corrupt(what));
         }
-        let settled = wal.settled(&bytes, &runs);
-        let mut held = Replayed { settled, damage, ..Replayed::default() };
-        if let Some(run) = runs.pop() {
-            (wal.current, wal.used, held.current) = (run.segment, run.blocks, run.batches);
+        let blocks_to_rewrite = wal.blocks_to_rewrite(&bytes, &scans);
+        let mut replayed = Replayed { blocks_to_rewrite, damage, ..Replayed::default() };
+        if let Some(scan) = scans.pop() {
+            (wal.current, wal.used, replayed.current) = (scan.segment, scan.blocks, scan.batches);
         }
-        if let Some(run) = runs.pop() {
-            (wal.frozen, held.frozen) = (true, run.batches);
+        if let Some(scan) = scans.pop() {
+            (wal.frozen, replayed.frozen) = (true, scan.batches);
         }
-        Ok((wal, held))
+        Ok((wal, replayed))
     }
 
     /// Returns the bytes to write back for each segment, with their offset: its replayed blocks, followed by a zeroed
     /// block if one fits.
-    fn settled(&self, bytes: &[u8], runs: &[Run]) -> Vec<(usize, Vec<u8>)> {
+    fn blocks_to_rewrite(&self, bytes: &[u8], scans: &[SegmentScan]) -> Vec<(usize, Vec<u8>)> {
         let segment = |segment: usize| {
-            let used = runs.iter().find(|run| run.segment == segment).map_or(0, |run| run.blocks);
+            let used = scans.iter().find(|scan| scan.segment == segment).map_or(0, |scan| scan.blocks);
             let start = segment * self.segment_blocks * BLOCK_BYTES;
             let mut content = bytes[start..start + used * BLOCK_BYTES].to_vec();
             content.resize((used + 1).min(self.segment_blocks) * BLOCK_BYTES, 0);
@@ -163,12 +163,12 @@ impl Wal {
     /// Rewrites the replayed batches and syncs the medium. After a failed sync they may exist only in the page cache.
     /// Also erases the remains of a failed append, because the next batch reuses its number and may go to the other
     /// segment.
-    pub(crate) fn settle(&self, handle: &Handle, held: &Replayed) -> Result<(), StoreError> {
-        handle.rewrite_wal(&held.settled).map_err(|error| io_error(&error))
+    pub(crate) fn rewrite_replayed(&self, handle: &Handle, replayed: &Replayed) -> Result<(), StoreError> {
+        handle.rewrite_wal(&replayed.blocks_to_rewrite).map_err(|error| io_error(&error))
     }
 
     /// Splits an empty WAL into the two segments of the upgraded layout.
-    pub(crate) fn divide(&mut self, layout: Layout) {
+    pub(crate) fn split_into_segments(&mut self, layout: Layout) {
         *self = Self::new(layout, self.last);
     }
 
@@ -193,16 +193,16 @@ impl Wal {
     }
 
     /// Chooses the batch's destination by its size and the free space.
-    pub(crate) fn place(&self, batch: &WriteBatch) -> Place {
-        let taken = blocks_of(batch);
+    pub(crate) fn destination(&self, batch: &WriteBatch) -> Destination {
+        let taken = block_count(batch);
         if taken > self.segment_blocks / LARGE_SHARE {
-            Place::Redb
+            Destination::Redb
         } else if self.used + taken <= self.segment_blocks {
-            Place::Here
+            Destination::ActiveSegment
         } else if self.segments > 1 {
-            Place::OtherSegment
+            Destination::OtherSegment
         } else {
-            Place::Redb
+            Destination::Redb
         }
     }
 
@@ -244,18 +244,22 @@ fn read_blocks(handle: &Handle, bytes: &mut [u8]) -> usize {
 }
 
 /// Reads the segment that starts with batch `next`, if any. Skips the segments already in `read`.
-fn next_run(segments: &[&[&[u8]]], read: &[Run], mut next: u64) -> Result<Option<Run>, StoreError> {
-    let mut unread = (0..segments.len()).filter(|segment| read.iter().all(|run| run.segment != *segment));
+fn scan_next_segment(
+    segments: &[&[&[u8]]],
+    read: &[SegmentScan],
+    mut next: u64,
+) -> Result<Option<SegmentScan>, StoreError> {
+    let mut unread = (0..segments.len()).filter(|segment| read.iter().all(|scan| scan.segment != *segment));
     let Some(segment) = unread.find(|segment| batch_at(segments[*segment], next).is_some()) else {
         return Ok(None);
     };
-    let mut run = Run { segment, blocks: 0, batches: Vec::new() };
-    while let Some((batch, taken)) = batch_at(&segments[segment][run.blocks..], next) {
-        run.batches.push(decode(&batch)?);
-        run.blocks += taken;
+    let mut scan = SegmentScan { segment, blocks: 0, batches: Vec::new() };
+    while let Some((batch, taken)) = batch_at(&segments[segment][scan.blocks..], next) {
+        scan.batches.push(decode(&batch)?);
+        scan.blocks += taken;
         next += 1;
     }
-    Ok(Some(run))
+    Ok(Some(scan))
 }
 
 #[cfg(test)]

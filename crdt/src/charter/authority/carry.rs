@@ -16,7 +16,7 @@ type Limit = (u64, Option<usize>);
 const UNLIMITED: Limit = (u64::MAX, None);
 
 /// The state of one limit computation.
-struct Carrying<'a> {
+struct LimitComputation<'a> {
     authority: &'a Authority,
     accepted: &'a dyn Fn(usize) -> u64,
     /// The limit for each struck statement on which the titles depend.
@@ -44,40 +44,43 @@ impl Authority {
             }
         }
         // Iterate in causal order instead of recursing: a hostile chain of grants can be thousands deep.
-        let mut carrying = Carrying { authority: self, accepted, struck: BTreeMap::new() };
+        let mut computation = LimitComputation { authority: self, accepted, struck: BTreeMap::new() };
         for link in struck {
-            carrying.struck.insert(link, carrying.by_struck(link));
+            computation.struck.insert(link, computation.struck_limit(link));
         }
-        carrying.by_titles(titles, &|removal| cited.contains(&removal))
+        computation.titles_limit(titles, &|removal| cited.contains(&removal))
     }
 }
 
-impl Carrying<'_> {
-    /// Returns the highest limit among `titles`, ignoring the removals for which `is_excused` returns true.
-    fn by_titles(&self, titles: &[TitleId], is_excused: &dyn Fn(usize) -> bool) -> Limit {
-        let by_title = |id: &TitleId| {
+impl LimitComputation<'_> {
+    /// Returns the highest limit among `titles`, ignoring the removals for which `is_exempt` returns true.
+    fn titles_limit(&self, titles: &[TitleId], is_exempt: &dyn Fn(usize) -> bool) -> Limit {
+        let title_limit = |id: &TitleId| {
             let title = self.authority.title(*id);
-            let enders = self.authority.enders(&self.authority.outcome, title).filter(|at| !is_excused(*at));
-            let limits = enders.map(|removal| ((self.accepted)(removal), Some(removal)));
-            limits.chain(title.links().map(|link| self.by_link(link))).fold(UNLIMITED, Limit::min)
+            let removals_ending =
+                self.authority.removals_ending(&self.authority.outcome, title).filter(|at| !is_exempt(*at));
+            let limits = removals_ending.map(|removal| ((self.accepted)(removal), Some(removal)));
+            limits.chain(title.links().map(|link| self.link_limit(link))).fold(UNLIMITED, Limit::min)
         };
-        titles.iter().map(by_title).max().unwrap_or((0, None))
+        titles.iter().map(title_limit).max().unwrap_or((0, None))
     }
 
-    fn by_link(&self, link: usize) -> Limit {
+    fn link_limit(&self, link: usize) -> Limit {
         self.struck.get(&link).copied().unwrap_or(UNLIMITED)
     }
 
     /// Returns the limit for a struck statement. Only the removals concurrent with it count.
-    fn by_struck(&self, link: usize) -> Limit {
+    fn struck_limit(&self, link: usize) -> Limit {
         let statement = &self.authority.statements[link];
-        let is_excused = |removal| self.authority.is_ordered(removal, link);
-        let own = self.by_titles(&statement.support, &is_excused);
+        let is_exempt = |removal| self.authority.is_ordered(removal, link);
+        let own = self.titles_limit(&statement.support, &is_exempt);
         let Act::Join { invite, witness, .. } = &statement.act else { return own };
         // A close has no frontier, so it accepts no changes.
-        let closes =
-            self.authority.closers(&self.authority.outcome, *invite).filter(|close| !is_excused(*close));
+        let closes = self
+            .authority
+            .standing_closes(&self.authority.outcome, *invite)
+            .filter(|close| !is_exempt(*close));
         let limits = closes.map(|close| (0, Some(close)));
-        limits.chain([self.by_titles(witness, &is_excused), self.by_link(*invite)]).fold(own, Limit::min)
+        limits.chain([self.titles_limit(witness, &is_exempt), self.link_limit(*invite)]).fold(own, Limit::min)
     }
 }

@@ -20,15 +20,15 @@ pub(super) fn decide(
     statements: impl IntoIterator<Item = usize>,
 ) -> Outcome {
     let mut later: BTreeSet<(Level, usize)> =
-        statements.into_iter().map(|at| (authority.floor(at), at)).collect();
-    let mut level = later.first().map_or(MEMBER_LEVEL, |(floor, _)| *floor);
+        statements.into_iter().map(|at| (authority.level_min(at), at)).collect();
+    let mut level = later.first().map_or(MEMBER_LEVEL, |(level_min, _)| *level_min);
     let mut pending = Vec::new();
     loop {
         // No admin acts beyond `depth`, so skip to the last level.
         if level > outcome.depth {
             level = MEMBER_LEVEL;
         }
-        while later.first().is_some_and(|(floor, _)| *floor <= level) {
+        while later.first().is_some_and(|(level_min, _)| *level_min <= level) {
             pending.extend(later.pop_first().map(|(_, at)| at));
         }
         let facets =
@@ -70,7 +70,7 @@ enum Answer {
     Yes,
     No,
     /// Undecided until these are decided.
-    Waits(Vec<Question>),
+    DependsOn(Vec<Question>),
 }
 
 impl Answer {
@@ -84,10 +84,10 @@ impl Answer {
             match answer {
                 Self::Yes => return Self::Yes,
                 Self::No => {}
-                Self::Waits(on) => waits.extend(on),
+                Self::DependsOn(on) => waits.extend(on),
             }
         }
-        if waits.is_empty() { Self::No } else { Self::Waits(waits) }
+        if waits.is_empty() { Self::No } else { Self::DependsOn(waits) }
     }
 
     fn negated(self) -> Self {
@@ -114,27 +114,27 @@ impl Stratum<'_> {
             let (before, mut waits) = (self.open.len(), Edges::new());
             for question in self.open.clone() {
                 match self.answer(question.0) {
-                    Answer::Yes => self.stand(question),
+                    Answer::Yes => self.mark_standing(question),
                     Answer::No => drop(self.open.remove(&question)),
-                    Answer::Waits(on) => drop(waits.insert(question, on)),
+                    Answer::DependsOn(on) => drop(waits.insert(question, on)),
                 }
             }
             if self.open.len() == before {
-                self.resolve(&closed_cycle(&waits));
+                self.break_cycle(&sink_component(&waits));
             }
         }
     }
 
     /// Breaks a dependency cycle. All its removals stand, and a cycle without removals grants nothing.
-    fn resolve(&mut self, cycle: &BTreeSet<Question>) {
+    fn break_cycle(&mut self, cycle: &BTreeSet<Question>) {
         let mut removals = cycle.iter().filter(|(_, facet)| *facet == Facet::Removes).peekable();
         if removals.peek().is_none() {
             self.open.retain(|question| !cycle.contains(question));
         }
-        removals.for_each(|removal| self.stand(*removal));
+        removals.for_each(|removal| self.mark_standing(*removal));
     }
 
-    fn stand(&mut self, (at, facet): Question) {
+    fn mark_standing(&mut self, (at, facet): Question) {
         self.open.remove(&(at, facet));
         match facet {
             Facet::Removes => self.outcome.removals.insert(at, self.level),
@@ -148,7 +148,8 @@ impl Stratum<'_> {
     /// Checks whether the statement `at` stands on this level (rule 3).
     fn answer(&self, at: usize) -> Answer {
         let statement = &self.authority.statements[at];
-        let any_holds = |titles: &[TitleId]| Answer::any(titles.iter().map(|title| self.holds(*title, at)));
+        let any_holds =
+            |titles: &[TitleId]| Answer::any(titles.iter().map(|title| self.supports(*title, at)));
         let Act::Join { invite, witness, .. } = &statement.act else { return any_holds(&statement.support) };
         let closes = self.authority.closes_of(*invite);
         let closes =
@@ -163,18 +164,18 @@ impl Stratum<'_> {
 
     /// Checks whether a title supports the statement `at` on this level: its holder acts on this level or a lower one,
     /// its links stand, and no standing removal concurrent with `at` ends it.
-    fn holds(&self, title: TitleId, at: usize) -> Answer {
+    fn supports(&self, title: TitleId, at: usize) -> Answer {
         let title = self.authority.title(title);
-        let acting = self.outcome.acting(title);
-        let acts_here = if acting > self.level { self.retires_here(at) } else { Answer::Yes };
+        let acting_level = self.outcome.acting_level(title);
+        let acts_here = if acting_level > self.level { self.retires_here(at) } else { Answer::Yes };
         if matches!(acts_here, Answer::No) {
             return Answer::No;
         }
-        let threats = self.authority.threats(title);
-        let threats =
-            threats.filter(|removal| self.authority.outranks(*removal, self.level_of(*removal), acting));
+        let applicable_removals = self.authority.applicable_removals(title);
+        let applicable_removals = applicable_removals
+            .filter(|removal| self.authority.outranks(*removal, self.level_of(*removal), acting_level));
         let links = title.links().map(|link| self.stands((link, Facet::Gives)));
-        Answer::all(links.chain([acts_here, self.survives(at, threats)]))
+        Answer::all(links.chain([acts_here, self.survives(at, applicable_removals)]))
     }
 
     /// Checks whether `at` is a succession whose old key acts on this level through a concurrently granted right.
@@ -214,7 +215,7 @@ impl Stratum<'_> {
         if decided.get(&at).is_some_and(|level| *level <= self.level) {
             Answer::Yes
         } else if self.open.contains(&(at, facet)) {
-            Answer::Waits(vec![(at, facet)])
+            Answer::DependsOn(vec![(at, facet)])
         } else {
             Answer::No
         }
@@ -222,7 +223,7 @@ impl Stratum<'_> {
 }
 
 /// Returns a strongly connected component with no outgoing edges.
-fn closed_cycle(waits: &Edges) -> BTreeSet<Question> {
+fn sink_component(waits: &Edges) -> BTreeSet<Question> {
     let mut awaited_by = Edges::new();
     for (question, on) in waits {
         on.iter().for_each(|other| awaited_by.entry(*other).or_default().push(*question));

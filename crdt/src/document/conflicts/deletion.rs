@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 
-use super::{Conflict, ConflictValue, REPORT_BYTES_MAX, written};
-use crate::document::index::NodeRef;
+use super::{Conflict, ConflictValue, REPORT_BYTES_MAX, attributed_to_change};
+use crate::document::index::ChangeRef;
 use crate::document::merge::Scope;
 use crate::document::pointer::Pointer;
 use crate::document::read::{Crashed, View};
@@ -16,28 +16,29 @@ use crate::document::tag::{Intent, Settlement};
 pub(super) const VERSIONS_MAX: usize = 16;
 
 /// A deletion conflict: the latest deletions, and each actor's last edit that had not seen them.
-pub(in crate::document) struct Revival {
-    deletions: Vec<NodeRef>,
-    edits: Vec<NodeRef>,
+pub(in crate::document) struct DeletionConflict {
+    deletions: Vec<ChangeRef>,
+    edits: Vec<ChangeRef>,
     /// True if the fields were removed, either by a deletion or by recreating the document.
     is_cleared: bool,
 }
 
 /// Returns two changes per actor: its first that no deletion had seen, which may have recreated the document, and its
 /// last that is concurrent with all the deletions.
-fn after_deletions(scope: &Scope<'_>, deletions: &[NodeRef]) -> Vec<[Option<NodeRef>; 2]> {
+fn after_deletions(scope: &Scope<'_>, deletions: &[ChangeRef]) -> Vec<[Option<ChangeRef>; 2]> {
     let (index, deleted) = (scope.index, scope.index.clock(deletions.iter().copied()));
-    let is_unaware = |change: &NodeRef| !deletions.iter().any(|deletion| scope.knows(*change, *deletion));
-    let ends = |changes: &[NodeRef]| {
+    let is_unaware =
+        |change: &ChangeRef| !deletions.iter().any(|deletion| scope.has_seen(*change, *deletion));
+    let ends = |changes: &[ChangeRef]| {
         let later = &changes[changes.partition_point(|change| index.covers(&deleted, *change))..];
         [later.first().copied(), later[..later.partition_point(is_unaware)].last().copied()]
     };
     index.changes_by_actor().filter(|_| !deletions.is_empty()).map(ends).collect()
 }
 
-impl Revival {
+impl DeletionConflict {
     /// The changes, other than deletions and settlements, that decide whether the conflict is open.
-    pub(in crate::document) fn evidence(scope: &Scope<'_>) -> impl Iterator<Item = NodeRef> {
+    pub(in crate::document) fn deciding_changes(scope: &Scope<'_>) -> impl Iterator<Item = ChangeRef> {
         after_deletions(scope, &scope.latest(scope.index.deletions().collect()))
             .into_iter()
             .flat_map(|[first, unaware]| [first.filter(|first| scope.index.creates(*first)), unaware])
@@ -45,7 +46,7 @@ impl Revival {
     }
 
     /// The changes whose versions the conflict may list.
-    pub(in crate::document) fn into_edits(self) -> Vec<NodeRef> {
+    pub(in crate::document) fn into_edits(self) -> Vec<ChangeRef> {
         self.edits
     }
 
@@ -60,10 +61,10 @@ impl Revival {
         let mut is_cleared = deletions.iter().any(|deletion| !index.node(*deletion).is_empty());
         // Release 0.1.0 deletes by removing the fields, resolves the conflict with any later write, and tags nothing.
         // So after such a deletion, an untagged edit is a conflict only while some deletion is still a head.
-        let lasts =
+        let counts_untagged_edits =
             !is_cleared || deletions.iter().any(|deletion| heads.contains(&index.node(*deletion).hash));
-        let is_open = |edit: &NodeRef| {
-            (lasts || index.node(*edit).intent != Intent::Explicit)
+        let is_open = |edit: &ChangeRef| {
+            (counts_untagged_edits || index.node(*edit).intent != Intent::Explicit)
                 && !deletions
                     .iter()
                     .any(|deletion| scope.is_settled(Settlement::Document, &[*edit, *deletion]))
@@ -83,7 +84,8 @@ impl Revival {
     pub(super) fn conflict(&self, view: &View<'_, automerge::Automerge>) -> Result<Conflict, Crashed> {
         let shown = view.json(&view.root().node)?;
         let (mut bytes, mut omitted) = (shown.weight(), self.deletions.len().saturating_sub(VERSIONS_MAX));
-        let mut values: Vec<ConflictValue> = vec![written(view.scope, Some(shown), self.edits[0], 0)];
+        let mut values: Vec<ConflictValue> =
+            vec![attributed_to_change(view.scope, Some(shown), self.edits[0], 0)];
         for (rank, edit) in self.edits.iter().enumerate().filter(|_| self.is_cleared) {
             if rank >= VERSIONS_MAX || bytes >= REPORT_BYTES_MAX {
                 omitted += 1;
@@ -92,11 +94,14 @@ impl Revival {
             let version = view.within(&view.scope.after(*edit)).json(&view.root().node)?;
             if values[0].value.as_ref() != Some(&version) {
                 bytes += version.weight();
-                values.push(written(view.scope, Some(version), *edit, 0));
+                values.push(attributed_to_change(view.scope, Some(version), *edit, 0));
             }
         }
         values.extend(
-            self.deletions.iter().take(VERSIONS_MAX).map(|deletion| written(view.scope, None, *deletion, 0)),
+            self.deletions
+                .iter()
+                .take(VERSIONS_MAX)
+                .map(|deletion| attributed_to_change(view.scope, None, *deletion, 0)),
         );
         Ok(Conflict { pointer: Pointer::root(), values, omitted })
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use automerge::ReadDoc;
 
-use crate::document::index::{Effect, NodeRef, OpRef, Place};
+use crate::document::index::{ChangeRef, Effect, OpRef, Place};
 use crate::document::json::Json;
 use crate::document::read::{Entry, Node, Values, View};
 use crate::document::tag::Settlement;
@@ -26,7 +26,7 @@ pub(in crate::document) struct Lost {
     /// The operation that removed or replaced the value, or a copy of it.
     pub(super) removal: OpRef,
     /// Each actor's last edit of the value, if it is unresolved. For an unedited value, the change that wrote it.
-    pub(super) changes: Vec<NodeRef>,
+    pub(super) changes: Vec<ChangeRef>,
     /// The value with those changes.
     pub(super) node: Node,
 }
@@ -34,33 +34,40 @@ pub(in crate::document) struct Lost {
 impl<R: ReadDoc> View<'_, R> {
     /// Merges the `live` values of one field or element. Returns the visible entry, and the removed values whose lost
     /// edits are unresolved.
-    pub(in crate::document) fn examine(&self, places: &[Place], live: Values) -> (Option<Entry>, Vec<Lost>) {
+    pub(in crate::document) fn merge_with_lost_edits(
+        &self,
+        places: &[Place],
+        live: Values,
+    ) -> (Option<Entry>, Vec<Lost>) {
         let (scope, index) = (self.scope, self.scope.index);
         let merged = scope.merge(places, live);
         // The candidates are values that were removed concurrently with an edit, and values that are still live but
         // hidden because a copy was removed. Each maps to (value, removal, contents if it is live).
         let mut removed = BTreeMap::new();
-        for value in places.iter().flat_map(|place| index.raced_at(*place)) {
+        for value in places.iter().flat_map(|place| index.raced_values_at(*place)) {
             let removal = index.removals(value).max_by_key(|op| index.id(*op));
             removed.extend(removal.map(|removal| (index.id(value), (value, removal, None))));
         }
         for copy in merged.superseded {
             removed.insert(index.id(copy.value), (copy.value, copy.by, Some(copy.node)));
         }
-        let is_summed = |entry: &Entry| scope.op(&entry.id).is_some_and(|op| scope.is_summed(op));
+        let is_tagged_counter =
+            |entry: &Entry| scope.op(&entry.id).is_some_and(|op| scope.is_tagged_counter(op));
         let mut lost = Vec::new();
         for (value, removal, live) in removed.into_values() {
             // A visible tagged counter includes the increments of the counter that it replaced, so they are not lost.
-            if index.op(value).effect == Effect::Counter && merged.entry.as_ref().is_some_and(is_summed) {
+            if index.op(value).effect == Effect::Counter
+                && merged.entry.as_ref().is_some_and(is_tagged_counter)
+            {
                 continue;
             }
-            let mut changes: Vec<NodeRef> = scope.last_edits(value).collect();
+            let mut changes: Vec<ChangeRef> = scope.last_edits(value).collect();
             // Both sides wrote the same value, and one then removed it. The other side's write may have been meant to
             // come after the removal, so report the write itself, unless it was part of creating the parent.
             if changes.is_empty() && merged.entry.is_none() && !scope.is_initial(value) {
                 changes.push(scope.change(value));
             }
-            changes.retain(|change| !self.is_accepted(places, value, *change));
+            changes.retain(|change| !self.is_edit_resolved(places, value, *change));
             changes.sort_by_key(|change| index.rank(*change));
             if !changes.is_empty()
                 && let Some(node) = self.removed_value(places, value, removal).or(live)
@@ -73,7 +80,7 @@ impl<R: ReadDoc> View<'_, R> {
 
     /// Returns true if the loss of `change` is no longer a conflict, because a writer that had seen `change` discarded
     /// or removed the value, wrote to its place or deleted the document.
-    fn is_accepted(&self, places: &[Place], value: OpRef, change: NodeRef) -> bool {
+    fn is_edit_resolved(&self, places: &[Place], value: OpRef, change: ChangeRef) -> bool {
         let (scope, index) = (self.scope, self.scope.index);
         let clock = scope.clock(change);
         let later = places.iter().flat_map(|place| index.unseen_at(*place, &clock));
@@ -83,7 +90,7 @@ impl<R: ReadDoc> View<'_, R> {
             || index
                 .deletions()
                 .chain(writes.map(|op| scope.change(op)))
-                .any(|later| scope.knows(later, change))
+                .any(|later| scope.has_seen(later, change))
     }
 
     /// Rebuilds a removed value: an object together with those that were merged with it, or a counter with its
@@ -99,12 +106,12 @@ impl<R: ReadDoc> View<'_, R> {
         // Select the objects that the remover saw as one with `value`. Each merges with `value`, is concurrent with it,
         // and is not the replacement itself. The remover had seen it, and had not seen an earlier change remove it.
         let copies = others.filter(|op| {
-            scope.read_as_one(value, *op)
-                && !scope.saw(*op, value)
+            scope.merge_into_one(value, *op)
+                && !scope.op_has_seen(*op, value)
                 && *op != removal
-                && scope.saw(removal, *op)
+                && scope.op_has_seen(removal, *op)
                 && index.removals(*op).all(|earlier| {
-                    !scope.saw(removal, earlier) || scope.change(earlier) == scope.change(removal)
+                    !scope.op_has_seen(removal, earlier) || scope.change(earlier) == scope.change(removal)
                 })
         });
         Node::made_by(scope, &std::iter::once(value).chain(copies).collect::<Vec<_>>())

@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use automerge::{ObjId, ReadDoc};
 
 use super::lost::Lost;
-use crate::document::index::{Clock, Effect, NodeRef, OpRef};
+use crate::document::index::{ChangeRef, Clock, Effect, OpRef};
 use crate::document::json::Json;
-use crate::document::merge::{Element, Survey};
+use crate::document::merge::{Element, FullLayout};
 use crate::document::read::{Crashed, Node, View};
 use crate::document::record;
 use crate::document::tag::{Intent, Settlement};
@@ -31,9 +31,9 @@ const COMPARED_MAX: usize = 1_000;
 /// An alternative to the visible list or text.
 pub(in crate::document) struct Alternative {
     /// The change that the alternative comes from.
-    pub(super) change: NodeRef,
+    pub(super) change: ChangeRef,
     /// The change that it lost to.
-    pub(super) winner: NodeRef,
+    pub(super) winner: ChangeRef,
     proposal: Proposal,
 }
 
@@ -51,7 +51,7 @@ enum Proposal {
 
 /// The unresolved conflicts of one list or text.
 #[derive(Default)]
-pub(in crate::document) struct Findings {
+pub(in crate::document) struct SequenceConflicts {
     pub(in crate::document) alternatives: Vec<Alternative>,
     /// Lost values at the visible elements, by position.
     pub(in crate::document) lost: BTreeMap<usize, Vec<Lost>>,
@@ -59,31 +59,31 @@ pub(in crate::document) struct Findings {
 
 impl<R: ReadDoc> View<'_, R> {
     /// Returns the unresolved conflicts of a list or text; none for other values.
-    pub(in crate::document) fn examine_sequence(&self, node: &Node) -> Result<Findings, Crashed> {
-        let (scope, mut findings) = (self.scope, Findings::default());
+    pub(in crate::document) fn sequence_conflicts(&self, node: &Node) -> Result<SequenceConflicts, Crashed> {
+        let (scope, mut findings) = (self.scope, SequenceConflicts::default());
         let (Node::List(ids) | Node::Text(ids)) = node else { return Ok(findings) };
         let mut raced =
-            ids.iter().filter_map(|id| scope.object(id)).flat_map(|list| scope.index.raced_in(list));
-        if !scope.has_copies(ids) && raced.next().is_none() {
+            ids.iter().filter_map(|id| scope.object(id)).flat_map(|list| scope.index.raced_values_in(list));
+        if !scope.may_have_copies(ids) && raced.next().is_none() {
             return Ok(findings);
         }
         let makers: Vec<OpRef> = ids.iter().filter_map(|id| scope.op(id)).collect();
-        let is_open = |changes: &[NodeRef]| {
+        let is_open = |changes: &[ChangeRef]| {
             !makers
                 .iter()
                 .any(|maker| scope.is_settled(Settlement::Sequence(scope.short_id(*maker)), changes))
         };
-        let (survey, shown) = (self.survey(ids)?, self.json(node)?);
+        let (full_layout, shown) = (self.full_layout(ids)?, self.json(node)?);
         if let Json::List(items) = &shown {
-            findings = self.examine_elements(ids, &survey, items, &is_open)?;
+            findings = self.element_conflicts(ids, &full_layout, items, &is_open)?;
         }
-        let mut versions = survey.clashes.clone();
-        if scope.has_copies(ids) {
-            versions.extend(self.missed_version(node, &makers, &survey, &shown)?);
+        let mut versions = full_layout.clashes.clone();
+        if scope.may_have_copies(ids) {
+            versions.extend(self.suspect_merge(node, &makers, &full_layout, &shown)?);
         }
         let mut listed = BTreeSet::new();
         for [winner, change] in versions.into_iter().filter(|changes| is_open(changes)) {
-            if listed.insert(change) && (survey.is_partial || self.version(node, change)? != shown) {
+            if listed.insert(change) && (full_layout.is_partial || self.version(node, change)? != shown) {
                 findings.alternatives.push(Alternative { change, winner, proposal: Proposal::Version });
             }
         }
@@ -92,18 +92,19 @@ impl<R: ReadDoc> View<'_, R> {
 
     /// Finds the conflicts that concern single elements of a list. `items` holds the visible values. `is_open` returns
     /// true if no `resolve` of the list has seen all the given changes.
-    fn examine_elements(
+    fn element_conflicts(
         &self,
         lists: &[ObjId],
-        survey: &Survey,
+        full_layout: &FullLayout,
         items: &[Json],
-        is_open: &dyn Fn(&[NodeRef]) -> bool,
-    ) -> Result<Findings, Crashed> {
+        is_open: &dyn Fn(&[ChangeRef]) -> bool,
+    ) -> Result<SequenceConflicts, Crashed> {
         let shown: Vec<&Element> =
-            survey.elements.iter().filter(|(_, shown)| *shown).map(|(element, _)| element).collect();
-        let (mut findings, mut position, mut compared) = (Findings::default(), 0, 0..COMPARED_MAX);
-        for (element, is_shown) in &survey.elements {
-            let (_, lost) = self.examine(&element.places, self.live_element(lists, &element.spots)?);
+            full_layout.elements.iter().filter(|(_, shown)| *shown).map(|(element, _)| element).collect();
+        let (mut findings, mut position, mut compared) = (SequenceConflicts::default(), 0, 0..COMPARED_MAX);
+        for (element, is_shown) in &full_layout.elements {
+            let (_, lost) =
+                self.merge_with_lost_edits(&element.places, self.live_element(lists, &element.spots)?);
             if *is_shown {
                 findings.lost.insert(position, lost);
                 position += 1;
@@ -119,7 +120,7 @@ impl<R: ReadDoc> View<'_, R> {
                         shown[*at]
                             .places
                             .iter()
-                            .all(|(_, op)| !self.scope.knows(change, self.scope.change(*op)))
+                            .all(|(_, op)| !self.scope.has_seen(change, self.scope.change(*op)))
                     };
                     let proposal =
                         match value.as_ref().and_then(|value| record::find(items, value)).filter(is_new) {
@@ -133,18 +134,18 @@ impl<R: ReadDoc> View<'_, R> {
             // An empty clock selects all operations on the element.
             let ops = self.scope.unseen(&element.places, &Clock::default());
             let deletions = ops.iter().filter(|op| self.scope.index.op(**op).effect == Effect::Delete);
-            let deleters: BTreeSet<NodeRef> = deletions.map(|op| self.scope.change(*op)).collect();
-            let mut deleters: Vec<NodeRef> = deleters.into_iter().collect();
+            let deleters: BTreeSet<ChangeRef> = deletions.map(|op| self.scope.change(*op)).collect();
+            let mut deleters: Vec<ChangeRef> = deleters.into_iter().collect();
             deleters.sort_by_key(|change| self.scope.index.rank(*change));
             if deleters.len() > 1
-                && self.scope.has_copies(lists)
+                && self.scope.may_have_copies(lists)
                 && is_open(&deleters)
                 && compared.next().is_some()
             {
                 findings.alternatives.extend(self.disputed_moves(&ops, &deleters, &shown, items)?);
             }
         }
-        if self.scope.has_copies(lists) {
+        if self.scope.may_have_copies(lists) {
             let ambiguous = self.ambiguous_elements(lists, &shown, items)?.into_iter();
             findings.alternatives.extend(ambiguous.filter(|found| is_open(&[found.change, found.winner])));
         }
@@ -160,7 +161,7 @@ impl<R: ReadDoc> View<'_, R> {
     ) -> Result<Vec<Alternative>, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         let ops: Vec<OpRef> = self.elements(lists)?.iter().filter_map(|entry| scope.op(&entry.id)).collect();
-        let (mut found, mut named) = (Vec::new(), BTreeMap::new());
+        let (mut found, mut positions_by_identity) = (Vec::new(), BTreeMap::new());
         let mut add_alternative = |position: usize, rival: OpRef| {
             found.push(Alternative {
                 change: scope.change(rival),
@@ -168,13 +169,14 @@ impl<R: ReadDoc> View<'_, R> {
                 proposal: Proposal::Remove(position),
             });
         };
-        for (position, op) in ops.iter().copied().enumerate().filter(|(_, op)| scope.is_declared(*op)) {
+        for (position, op) in ops.iter().copied().enumerate().filter(|(_, op)| scope.is_declarative(*op)) {
             let is_single = |at: usize| shown[at].places.len() == 1;
             // One side overwrote the element while the other removed it.
             if is_single(position) && !index.op(op).insert {
                 let unseen = scope.unseen(&shown[position].places, &scope.clock(scope.change(op)));
-                let is_removal =
-                    |other: &OpRef| index.op(*other).effect == Effect::Delete && !scope.saw(*other, op);
+                let is_removal = |other: &OpRef| {
+                    index.op(*other).effect == Effect::Delete && !scope.op_has_seen(*other, op)
+                };
                 if let Some(removal) = unseen.into_iter().find(is_removal) {
                     add_alternative(position, removal);
                 }
@@ -184,11 +186,12 @@ impl<R: ReadDoc> View<'_, R> {
                 items[*at] == items[position] && index.op(ops[*at]).insert != index.op(op).insert
             });
             // Or the two sides added records with the same identity.
-            let namesake = record::name(&items[position]).and_then(|name| named.insert(name, position));
-            if let Some(other) = namesake.or(neighbour)
+            let same_record =
+                record::name(&items[position]).and_then(|name| positions_by_identity.insert(name, position));
+            if let Some(other) = same_record.or(neighbour)
                 && is_single(position)
                 && is_single(other)
-                && scope.is_declared(ops[other])
+                && scope.is_declarative(ops[other])
                 && scope.concurrent(op, ops[other])
             {
                 add_alternative(position, ops[other]);
@@ -205,7 +208,7 @@ impl<R: ReadDoc> View<'_, R> {
     fn disputed_moves(
         &self,
         ops: &[OpRef],
-        deleters: &[NodeRef],
+        deleters: &[ChangeRef],
         shown: &[&Element],
         items: &[Json],
     ) -> Result<Vec<Alternative>, Crashed> {
@@ -221,10 +224,10 @@ impl<R: ReadDoc> View<'_, R> {
                 Some(object) => record::find(&items[position..=position], object).is_some(),
                 None => scope.content(moved) == scope.content(value),
             };
-            let disagrees = |deleter: &NodeRef| {
+            let disagrees = |deleter: &ChangeRef| {
                 insertions()
                     .map(|op| scope.change(op))
-                    .all(|mover| !scope.knows(mover, *deleter) && !scope.knows(*deleter, mover))
+                    .all(|mover| !scope.has_seen(mover, *deleter) && !scope.has_seen(*deleter, mover))
             };
             if is_same && let Some(change) = deleters.iter().copied().find(disagrees) {
                 found.push(Alternative {
@@ -240,28 +243,28 @@ impl<R: ReadDoc> View<'_, R> {
     /// Checks whether the merge may be wrong: either the search for copies hit its work limit, or all writers declared
     /// the same version by different steps and the merge shows another. If so, returns the highest and lowest ranked of
     /// the latest edits, to be reported as winner and alternative.
-    fn missed_version(
+    fn suspect_merge(
         &self,
         node: &Node,
         makers: &[OpRef],
-        survey: &Survey,
+        full_layout: &FullLayout,
         shown: &Json,
-    ) -> Result<Option<[NodeRef; 2]>, Crashed> {
+    ) -> Result<Option<[ChangeRef; 2]>, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         let mut tips = scope.latest(makers.iter().flat_map(|maker| scope.last_edits(*maker)).collect());
         tips.sort_by_key(|tip| index.rank(*tip));
         let Some(ends) = tips.last().zip(tips.first()).map(|(last, first)| [*last, *first]) else {
             return Ok(None);
         };
-        if survey.is_partial {
+        if full_layout.is_partial {
             return Ok(Some(ends));
         }
         // All edits since the writers diverged must be declarative.
-        let is_apart = |edit: &&NodeRef| !tips.iter().all(|tip| scope.knows(*tip, **edit));
+        let is_divergent = |edit: &&ChangeRef| !tips.iter().all(|tip| scope.has_seen(*tip, **edit));
         let mut apart = makers
             .iter()
             .flat_map(|maker| index.edits(*maker))
-            .flat_map(|edits| edits.iter().rev().take_while(is_apart));
+            .flat_map(|edits| edits.iter().rev().take_while(is_divergent));
         if tips.len() < 2 || apart.any(|edit| index.node(*edit).intent != Intent::Set) {
             return Ok(None);
         }
@@ -275,7 +278,7 @@ impl<R: ReadDoc> View<'_, R> {
     }
 
     /// The list or text as of `change`.
-    fn version(&self, node: &Node, change: NodeRef) -> Result<Json, Crashed> {
+    fn version(&self, node: &Node, change: ChangeRef) -> Result<Json, Crashed> {
         self.within(&self.scope.after(change)).json(node)
     }
 

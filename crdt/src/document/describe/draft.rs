@@ -33,11 +33,11 @@ pub(super) struct Drafts {
 }
 
 impl Drafts {
-    /// Adds the value that operation `own` creates, and returns its index.
-    pub(super) fn make(&mut self, own: u64, value: Value) -> usize {
+    /// Adds the value that operation `this_op` creates, and returns its index.
+    pub(super) fn make(&mut self, this_op: u64, value: Value) -> usize {
         let place = self.values.len();
         if !matches!(value, Value::Scalar(_)) {
-            self.made.insert(own, place);
+            self.made.insert(this_op, place);
         }
         self.values.push(value);
         place
@@ -49,9 +49,9 @@ impl Drafts {
     }
 
     /// Sets or removes a map field.
-    pub(super) fn member(&mut self, holder: usize, key: &str, own: u64, value: Option<Value>) {
-        let part = value.map(|value| self.make(own, value));
-        if let Some(Value::Map(members)) = self.values.get_mut(holder) {
+    pub(super) fn member(&mut self, parent_object: usize, key: &str, this_op: u64, value: Option<Value>) {
+        let part = value.map(|value| self.make(this_op, value));
+        if let Some(Value::Map(members)) = self.values.get_mut(parent_object) {
             match part {
                 Some(part) => members.insert(key.to_owned(), part),
                 None => members.remove(key),
@@ -60,11 +60,11 @@ impl Drafts {
     }
 
     /// Inserts, replaces or removes an element.
-    pub(super) fn element(&mut self, holder: usize, spot: Spot, own: u64, value: Option<Value>) {
-        if let Some(Value::Text(characters)) = self.values.get_mut(holder) {
+    pub(super) fn element(&mut self, parent_object: usize, spot: Spot, this_op: u64, value: Option<Value>) {
+        if let Some(Value::Text(characters)) = self.values.get_mut(parent_object) {
             match (spot, value) {
                 (Spot::After(key), Some(Value::Scalar(Json::String(text)))) => {
-                    characters.insert(place(characters, key).map_or(0, |place| place + 1), (own, text));
+                    characters.insert(place(characters, key).map_or(0, |place| place + 1), (this_op, text));
                 }
                 (Spot::On(key), None) => drop(place(characters, key).map(|place| characters.remove(place))),
                 // The validator admits nothing else in a text.
@@ -72,11 +72,11 @@ impl Drafts {
             }
             return;
         }
-        let part = value.map(|value| self.make(own, value));
-        let Some(Value::List(elements)) = self.values.get_mut(holder) else { return };
+        let part = value.map(|value| self.make(this_op, value));
+        let Some(Value::List(elements)) = self.values.get_mut(parent_object) else { return };
         match (spot, part) {
             (Spot::After(key), Some(part)) => {
-                elements.insert(place(elements, key).map_or(0, |place| place + 1), (own, part));
+                elements.insert(place(elements, key).map_or(0, |place| place + 1), (this_op, part));
             }
             (Spot::On(key), part) => {
                 let Some(place) = place(elements, key) else { return };

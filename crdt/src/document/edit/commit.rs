@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use automerge::transaction::{CommitOptions, Transactable};
 use automerge::{Change, ExpandedChange, ReadDoc};
 
-use super::made::{self, Made};
+use super::made::{self, RecordedOps};
 use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, steps};
 use crate::chunk::ChangeChunk;
 use crate::document::merge::Scope;
@@ -52,7 +52,7 @@ impl Document {
     ) -> Result<Option<Outcome>, EditError> {
         let exists = self.index.heads_count() > 0 && !self.is_deleted(None);
         let counters_left = self.counters_left();
-        let capacity = self.capacity.left_in(&self.index, matches!(edit, Edit::Remove));
+        let capacity = self.capacity.ops_available(&self.index, matches!(edit, Edit::Remove));
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();
         let mut scope = Scope::new(&self.index, None);
@@ -64,9 +64,9 @@ impl Document {
             scope: &scope,
             base: base.as_ref(),
             value_bytes: 0,
-            made: Made::default(),
+            made: RecordedOps::default(),
             tag: Tag { intent: Intent::of(edit, false), ..Tag::default() },
-            settles: false,
+            resolves_conflict: false,
         };
         let write = || {
             if start.clears {
@@ -80,7 +80,7 @@ impl Document {
             self.damaged = true;
             return Err(EditError::Crash);
         };
-        let Writer { made, mut tag, settles, .. } = writer;
+        let Writer { made, mut tag, resolves_conflict, .. } = writer;
         let ops = tx.pending_ops();
         let created = match written {
             Ok(created) if (ops as u64) < counters_left => created,
@@ -91,7 +91,7 @@ impl Document {
         };
         // Creating or deleting a document needs a change even if no field changes.
         let exists_after = !matches!(edit, Edit::Remove);
-        if ops == 0 && exists == exists_after && !settles {
+        if ops == 0 && exists == exists_after && !resolves_conflict {
             tx.rollback();
             return Ok(None);
         }
@@ -140,7 +140,7 @@ impl Document {
         };
         // In a trimmed document, automerge's change follows the shortened history. Rebuild it on the real heads.
         let change = match self.index.base() {
-            Some(_) => made::change_of(change.decode().operations, commit, self.heads(), &self.index),
+            Some(_) => made::build_change(change.decode().operations, commit, self.heads(), &self.index),
             None => change,
         };
         let verdict = made::admit(&change, &mut self.index);
@@ -170,7 +170,8 @@ impl Document {
         let mut merges = Vec::new();
         while self.index.heads_count() > MERGED_HEADS_MAX {
             // A full document accepts only deletions, so the merge changes must be marked as deletions too.
-            let deletes = matches!(edit, Edit::Remove) && self.capacity.left_in(&self.index, false) == 0;
+            let deletes =
+                matches!(edit, Edit::Remove) && self.capacity.ops_available(&self.index, false) == 0;
             let tip = self.index.tip(commit.actor);
             let mut dependencies: BTreeSet<ChangeHash> =
                 self.heads().into_iter().take(MERGED_HEADS_MAX).collect();

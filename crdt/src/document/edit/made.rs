@@ -21,20 +21,20 @@ const OPERATIONS_MAX: usize = 64;
 
 /// The operations on map fields that an edit has written to its transaction.
 #[derive(Default)]
-pub(in crate::document) struct Made {
+pub(in crate::document) struct RecordedOps {
     operations: Vec<Op>,
     /// Set when the limit was exceeded or an operation could not be recorded.
-    lost: bool,
+    is_incomplete: bool,
 }
 
-impl Made {
+impl RecordedOps {
     /// Returns true if another operation can be recorded.
     pub(in crate::document) fn can_record(&self) -> bool {
-        !self.lost && self.operations.len() < OPERATIONS_MAX
+        !self.is_incomplete && self.operations.len() < OPERATIONS_MAX
     }
 
     /// Records an operation on a field. `values` are its predecessors.
-    pub(in crate::document) fn note(&mut self, map: &ObjId, key: &str, action: OpType, values: &[ObjId]) {
+    pub(in crate::document) fn record(&mut self, map: &ObjId, key: &str, action: OpType, values: &[ObjId]) {
         let obj = match map {
             ObjId::Root => Some(ObjectId::Root),
             id => op_id(id).map(ObjectId::Id),
@@ -45,7 +45,7 @@ impl Made {
                 let key = Key::Map(key.into());
                 self.operations.push(Op { action, obj, key, pred: pred.into(), insert: false });
             }
-            None => self.lost = true,
+            None => self.is_incomplete = true,
         }
     }
 
@@ -58,13 +58,13 @@ impl Made {
         heads: Vec<ChangeHash>,
         index: &Index,
     ) -> Option<Change> {
-        let is_whole = !self.lost && self.operations.len() == ops;
-        is_whole.then(|| change_of(self.operations, commit, heads, index))
+        let is_whole = !self.is_incomplete && self.operations.len() == ops;
+        is_whole.then(|| build_change(self.operations, commit, heads, index))
     }
 }
 
 /// Builds a change with exactly these operations on top of `heads`.
-pub(in crate::document) fn change_of(
+pub(in crate::document) fn build_change(
     operations: Vec<Op>,
     commit: Commit<'_>,
     heads: Vec<ChangeHash>,

@@ -6,7 +6,7 @@
 
 use super::EditError;
 use super::steps::set;
-use crate::document::conflicts::{Revival, hidden};
+use crate::document::conflicts::{DeletionConflict, hidden};
 use crate::document::json::Json;
 use crate::document::pointer::{Pointer, list_position};
 use crate::document::read::Node;
@@ -20,21 +20,21 @@ pub(super) fn write(
 ) -> Result<(), EditError> {
     let scope = writer.scope;
     let Some((parent, step)) = pointer.split_last() else {
-        if Revival::find(scope).is_some() {
+        if DeletionConflict::find(scope).is_some() {
             writer.settle(Settlement::Document);
         }
         return value.map_or(Ok(()), |value| set(writer, pointer, value));
     };
     let missing = || EditError::NotFound(pointer.clone());
-    let holder = writer.enter(&parent)?;
+    let holder = writer.find_for_write(&parent)?;
     let view = writer.view();
     let (slot, (entry, lost)) = match (&holder, list_position(step)) {
         (Some(Node::Map(maps)), _) => {
-            let found = view.examine(&view.places(maps, step), view.live_member(maps, step)?);
+            let found = view.merge_with_lost_edits(&view.places(maps, step), view.live_member(maps, step)?);
             (Slot::Member { maps: maps.clone(), key: step.to_owned() }, found)
         }
         (Some(list @ Node::List(lists)), Some(position)) => {
-            let lost = view.examine_sequence(list)?.lost.remove(&position).unwrap_or_default();
+            let lost = view.sequence_conflicts(list)?.lost.remove(&position).unwrap_or_default();
             (Slot::Element { lists: lists.clone(), position }, (view.element(lists, position)?, lost))
         }
         _ => return set(writer, pointer, value.ok_or_else(missing)?),
@@ -46,7 +46,7 @@ pub(super) fn write(
         let view = writer.view();
         // Rewrite the value if it hides concurrent ones, or is a conflicted list or text whose search for copies hit
         // the work limit. Any other conflicted list or text only needs a settlement.
-        let is_disputed = !view.examine_sequence(&entry.node)?.alternatives.is_empty();
+        let is_disputed = !view.sequence_conflicts(&entry.node)?.alternatives.is_empty();
         let is_partial =
             is_disputed && view.layout(entry.node.objects())?.is_some_and(|layout| layout.is_partial);
         if is_partial || !hidden(&view, entry)?.is_empty() {

@@ -44,20 +44,20 @@ pub(super) fn set(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Json) 
     };
     match container(writer, &parent)? {
         Node::Map(maps) => {
-            let now = writer.view().member(&maps, step)?;
+            let current = writer.view().member(&maps, step)?;
             let slot = Slot::Member { maps, key: step.to_owned() };
-            Ok(writer.change(&slot, now.as_ref(), now.as_ref(), value)?)
+            Ok(writer.change(&slot, current.as_ref(), current.as_ref(), value)?)
         }
-        Node::List(list) => match list_place(writer.view().length(&list)?, step) {
-            Some(Place::End(position)) => {
+        Node::List(list) => match list_target(writer.view().length(&list)?, step) {
+            Some(ListTarget::End(position)) => {
                 if step == "-" {
                     writer.tag.intent = Intent::Add;
                 }
                 Ok(writer.insert(&list, position, value)?)
             }
-            Some(Place::At(position)) => {
-                let now = writer.view().element(&list, position)?.ok_or(EditError::Crash)?;
-                Ok(writer.set_element(&list, position, &now, value)?)
+            Some(ListTarget::At(position)) => {
+                let current = writer.view().element(&list, position)?.ok_or(EditError::Crash)?;
+                Ok(writer.set_element(&list, position, &current, value)?)
             }
             None => Err(EditError::NoPosition(pointer.clone())),
         },
@@ -69,27 +69,27 @@ fn increment(writer: &mut Writer<'_, '_>, pointer: &Pointer, by: i64) -> Result<
     let Some((parent, step)) = pointer.split_last() else {
         return Err(EditError::NotACounter(Pointer::root()));
     };
-    let (slot, now) = match container(writer, &parent)? {
+    let (slot, current) = match container(writer, &parent)? {
         Node::Map(maps) => {
-            let now = writer.view().member(&maps, step)?;
-            (Slot::Member { maps, key: step.to_owned() }, now)
+            let current = writer.view().member(&maps, step)?;
+            (Slot::Member { maps, key: step.to_owned() }, current)
         }
-        Node::List(list) => match list_place(writer.view().length(&list)?, step) {
-            Some(Place::End(position)) => {
+        Node::List(list) => match list_target(writer.view().length(&list)?, step) {
+            Some(ListTarget::End(position)) => {
                 writer.insert(&list, position, &Json::Counter(by))?;
                 return Ok(true);
             }
-            Some(Place::At(position)) => {
-                let now = writer.view().element(&list, position)?;
-                (Slot::Element { lists: list, position }, now)
+            Some(ListTarget::At(position)) => {
+                let current = writer.view().element(&list, position)?;
+                (Slot::Element { lists: list, position }, current)
             }
             None => return Err(EditError::NoPosition(pointer.clone())),
         },
         Node::Scalar(_) | Node::Text(_) => return Err(EditError::NotAContainer(parent)),
     };
-    match now {
-        Some(now) if matches!(now.node, Node::Scalar(Json::Counter(_))) => {
-            writer.increment(&slot, &now, by)?;
+    match current {
+        Some(current) if matches!(current.node, Node::Scalar(Json::Counter(_))) => {
+            writer.increment(&slot, &current, by)?;
             Ok(false)
         }
         Some(_) => Err(EditError::NotACounter(pointer.clone())),
@@ -108,8 +108,8 @@ pub(super) fn unset(writer: &mut Writer<'_, '_>, pointer: &Pointer) -> Result<()
         Node::Map(maps) if writer.view().member(&maps, step)?.is_some() => {
             Ok(writer.remove_member(&maps, step)?)
         }
-        Node::List(list) => match list_place(writer.view().length(&list)?, step) {
-            Some(Place::At(position)) => Ok(writer.remove_elements(&list, position..position + 1)?),
+        Node::List(list) => match list_target(writer.view().length(&list)?, step) {
+            Some(ListTarget::At(position)) => Ok(writer.remove_elements(&list, position..position + 1)?),
             _ => Err(EditError::NotFound(pointer.clone())),
         },
         Node::Map(_) | Node::Scalar(_) | Node::Text(_) => Err(EditError::NotFound(pointer.clone())),
@@ -137,7 +137,7 @@ fn splice(
     gone: Range<usize>,
     insert: &str,
 ) -> Result<(), EditError> {
-    let text = match writer.enter(pointer)? {
+    let text = match writer.find_for_write(pointer)? {
         Some(Node::Text(text)) => text,
         Some(_) => return Err(EditError::NotAText(pointer.clone())),
         None => return Err(EditError::NotFound(pointer.clone())),
@@ -176,25 +176,25 @@ pub(in crate::document) fn patched(present: Option<Json>, patch: &Json) -> Json 
 
 /// Looks up the parent of an edit's target.
 fn container(writer: &mut Writer<'_, '_>, parent: &Pointer) -> Result<Node, EditError> {
-    writer.enter(parent)?.ok_or_else(|| EditError::MissingParent(parent.clone()))
+    writer.find_for_write(parent)?.ok_or_else(|| EditError::MissingParent(parent.clone()))
 }
 
 /// Target of a pointer step in a list.
-enum Place {
+enum ListTarget {
     /// An existing element.
     At(usize),
     /// The position after the last element.
     End(usize),
 }
 
-fn list_place(length: usize, step: &str) -> Option<Place> {
+fn list_target(length: usize, step: &str) -> Option<ListTarget> {
     if step == "-" {
-        return Some(Place::End(length));
+        return Some(ListTarget::End(length));
     }
     let position = list_position(step)?;
     match position.cmp(&length) {
-        std::cmp::Ordering::Less => Some(Place::At(position)),
-        std::cmp::Ordering::Equal => Some(Place::End(length)),
+        std::cmp::Ordering::Less => Some(ListTarget::At(position)),
+        std::cmp::Ordering::Equal => Some(ListTarget::End(length)),
         std::cmp::Ordering::Greater => None,
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Clock, Index, Node, NodeRef};
+use super::{ChangeNode, ChangeRef, Clock, Index};
 use crate::id::ChangeHash;
 use crate::limits::{VALIDATOR_CLOCKS_MAX, VALIDATOR_FAR_CLOCKS_MAX};
 
@@ -13,12 +13,12 @@ use crate::limits::{VALIDATOR_CLOCKS_MAX, VALIDATOR_FAR_CLOCKS_MAX};
 /// avoid these positions, so a traversal of this many changes also caches clocks along its path.
 const CLOCK_STEP: usize = 128;
 /// Minimum number of changes visited per clock cached during a traversal.
-const PASSED_PER_CLOCK: usize = 8;
+const VISITS_PER_CLOCK: usize = 8;
 
 impl Index {
     /// Returns the clock of `dependencies` and their causal past. All of them must be in the index.
     pub(in crate::document) fn past(&mut self, dependencies: &[ChangeHash]) -> Clock {
-        let tips: BTreeSet<NodeRef> =
+        let tips: BTreeSet<ChangeRef> =
             dependencies.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
         // Usually a cached clock is near. If the traversal turns out to be long, abandon it and fill the cache.
         if let Ok(clock) = self.walk(tips.clone(), |_, _| true) {
@@ -27,8 +27,8 @@ impl Index {
         let mut clock = Clock::default();
         for tip in tips {
             self.cache_clock(tip);
-            if let Some(known) = self.clocks.get(&tip) {
-                clock.merge(known);
+            if let Some(cached) = self.clocks.get(&tip) {
+                clock.merge(cached);
             }
         }
         while self.far_clocks.len() > VALIDATOR_FAR_CLOCKS_MAX
@@ -40,34 +40,34 @@ impl Index {
     }
 
     /// Returns the clock of `changes` and their causal past, without caching anything.
-    pub(in crate::document) fn clock(&self, changes: impl IntoIterator<Item = NodeRef>) -> Clock {
+    pub(in crate::document) fn clock(&self, changes: impl IntoIterator<Item = ChangeRef>) -> Clock {
         self.walk(changes.into_iter().collect(), |_, _| false).unwrap_or_default()
     }
 
-    /// Computes a change's clock, reusing the clocks that `known` supplies for its dependencies.
+    /// Computes a change's clock, reusing the clocks that `cached` supplies for its dependencies.
     pub(in crate::document) fn clock_from<'a>(
         &self,
-        change: NodeRef,
-        known: impl Fn(&NodeRef) -> Option<&'a Clock>,
+        change: ChangeRef,
+        cached: impl Fn(&ChangeRef) -> Option<&'a Clock>,
     ) -> Clock {
         if let Some(clock) = self.clocks.get(&change) {
             return clock.clone();
         }
         let node = self.node(change);
-        let mut clock = self.clock(node.dependencies.iter().copied().filter(|below| known(below).is_none()));
-        node.dependencies.iter().filter_map(known).for_each(|below| clock.merge(below));
+        let mut clock = self.clock(node.dependencies.iter().copied().filter(|below| cached(below).is_none()));
+        node.dependencies.iter().filter_map(cached).for_each(|below| clock.merge(below));
         clock.raise(node.actor, node.seq);
         clock
     }
 
     /// Returns true if `clock` includes `change`.
-    pub(in crate::document) fn covers(&self, clock: &Clock, change: NodeRef) -> bool {
+    pub(in crate::document) fn covers(&self, clock: &Clock, change: ChangeRef) -> bool {
         let node = self.node(change);
         clock.0.get(node.actor as usize).is_some_and(|seq| node.seq <= u64::from(*seq))
     }
 
     /// Computes and caches a change's clock. A long traversal caches intermediate clocks too.
-    fn cache_clock(&mut self, tip: NodeRef) {
+    fn cache_clock(&mut self, tip: ChangeRef) {
         let mut wanted = vec![tip];
         while let Some(node) = wanted.pop() {
             if self.clocks.contains_key(&node) {
@@ -77,53 +77,54 @@ impl Index {
                 (2 * VALIDATOR_FAR_CLOCKS_MAX).saturating_sub(self.far_clocks.len() + wanted.len());
             // Pause to cache one clock per open branch, but only if those fit in the cache and are few compared with
             // the changes visited.
-            let stops = |passed: usize, branches: usize| branches <= capacity.min(passed / PASSED_PER_CLOCK);
+            let stops =
+                |visited: usize, branches: usize| branches <= capacity.min(visited / VISITS_PER_CLOCK);
             match self.walk(BTreeSet::from([node]), stops) {
                 Ok(clock) => {
                     self.clocks.insert(node, clock);
                     self.far_clocks.push_back(node);
                 }
-                Err(ahead) => {
+                Err(pending) => {
                     wanted.push(node);
                     // Compute the oldest first, since traversals from the others may pass through it.
-                    wanted.extend(ahead.into_iter().rev());
+                    wanted.extend(pending.into_iter().rev());
                 }
             }
         }
     }
 
-    /// Computes the clock of the changes in `ahead` and their ancestors.
+    /// Computes the clock of the changes in `pending` and their ancestors.
     ///
     /// `stops` is called periodically with the number of changes visited and of open branches. If it returns true, the
     /// traversal stops and returns the changes it had reached as `Err`. Caching their clocks makes a retry short.
     fn walk(
         &self,
-        mut ahead: BTreeSet<NodeRef>,
+        mut pending: BTreeSet<ChangeRef>,
         stops: impl Fn(usize, usize) -> bool,
-    ) -> Result<Clock, BTreeSet<NodeRef>> {
-        let (mut clock, mut passed) = (Clock::default(), 0_usize);
+    ) -> Result<Clock, BTreeSet<ChangeRef>> {
+        let (mut clock, mut visited) = (Clock::default(), 0_usize);
         // Positions follow causal order, so no change is visited twice.
-        while let Some(node) = ahead.pop_last() {
-            if let Some(known) = self.clocks.get(&node) {
-                clock.merge(known);
+        while let Some(node) = pending.pop_last() {
+            if let Some(cached) = self.clocks.get(&node) {
+                clock.merge(cached);
                 continue;
             }
-            if passed > 0 && passed.is_multiple_of(CLOCK_STEP) && stops(passed, ahead.len() + 1) {
-                ahead.insert(node);
-                ahead.retain(|node| !self.clocks.contains_key(node));
-                return Err(ahead);
+            if visited > 0 && visited.is_multiple_of(CLOCK_STEP) && stops(visited, pending.len() + 1) {
+                pending.insert(node);
+                pending.retain(|node| !self.clocks.contains_key(node));
+                return Err(pending);
             }
-            let Node { actor, seq, dependencies, .. } = &self.nodes[node as usize];
+            let ChangeNode { actor, seq, dependencies, .. } = &self.nodes[node as usize];
             clock.raise(*actor, *seq);
-            ahead.extend(dependencies.iter().copied());
-            passed += 1;
+            pending.extend(dependencies.iter().copied());
+            visited += 1;
         }
         Ok(clock)
     }
 
     /// Evicts the clock that leaves the window of recent changes, unless it is cached permanently.
-    pub(super) fn evict_clock(&mut self, newest: NodeRef) {
-        if let Some(old) = newest.checked_sub(VALIDATOR_CLOCKS_MAX as NodeRef)
+    pub(super) fn evict_clock(&mut self, newest: ChangeRef) {
+        if let Some(old) = newest.checked_sub(VALIDATOR_CLOCKS_MAX as ChangeRef)
             && !(old as usize).is_multiple_of(CLOCK_STEP)
         {
             self.clocks.remove(&old);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Index, NodeRef};
+use super::{ChangeRef, Index};
 use crate::id::{Actor, ChangeHash};
 
 /// Minimum hash prefix length in a trimmed document. A shorter prefix could easily also match a dropped change.
@@ -27,23 +27,23 @@ pub struct PastChange {
 }
 
 impl Index {
-    /// Up to `most` hashes that begin with these lower-case hex digits.
-    pub(in crate::document) fn with_prefix(&self, digits: &str, most: usize) -> Vec<ChangeHash> {
+    /// Up to `limit` hashes that begin with these lower-case hex digits.
+    pub(in crate::document) fn with_prefix(&self, digits: &str, limit: usize) -> Vec<ChangeHash> {
         if self.base().is_some() && digits.len() < TRIMMED_PREFIX_DIGITS_MIN {
             return Vec::new();
         }
         let padded = format!("{digits:0<64}");
         let Ok(first) = padded.parse::<ChangeHash>() else { return Vec::new() };
         let following = self.by_hash.range(first..).map(|(hash, _)| *hash);
-        following.take_while(|hash| hash.to_string().starts_with(digits)).take(most).collect()
+        following.take_while(|hash| hash.to_string().starts_with(digits)).take(limit).collect()
     }
 
     /// Returns the changes `at` and their ancestors, or all changes if `at` is `None`. The order is unspecified. A
     /// trimmed document lists only changes that are deeper than all those in its snapshot.
     pub(in crate::document) fn past_changes(&self, at: Option<&[ChangeHash]>) -> Vec<PastChange> {
         let below = at.map(|heads| self.below(heads));
-        let unlisted = self.unlisted_step();
-        let kept = |node: &NodeRef| below.as_ref().is_none_or(|below| below.contains(node));
+        let unlisted = self.snapshot_step_max();
+        let kept = |node: &ChangeRef| below.as_ref().is_none_or(|below| below.contains(node));
         let nodes = self.by_hash.iter().filter(|(_, node)| kept(node) && self.node(**node).step > unlisted);
         nodes
             .map(|(hash, place)| {
@@ -96,7 +96,7 @@ impl Index {
                 node.dependencies.iter().for_each(|below| covered[*below as usize] = true);
             }
         }
-        let is_head = |node: &NodeRef| shown[*node as usize] && !covered[*node as usize];
+        let is_head = |node: &ChangeRef| shown[*node as usize] && !covered[*node as usize];
         self.by_hash.iter().filter(|(_, node)| is_head(node)).map(|(hash, _)| *hash).collect()
     }
 
@@ -106,8 +106,8 @@ impl Index {
     }
 
     /// The changes `heads` and their ancestors.
-    fn below(&self, heads: &[ChangeHash]) -> BTreeSet<NodeRef> {
-        let mut walk: Vec<NodeRef> =
+    fn below(&self, heads: &[ChangeHash]) -> BTreeSet<ChangeRef> {
+        let mut walk: Vec<ChangeRef> =
             heads.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
         let mut seen = BTreeSet::new();
         while let Some(node) = walk.pop() {

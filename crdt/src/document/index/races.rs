@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ActorRef, Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRef};
+use super::{ActorRef, ChangeRef, Clock, Effect, Index, Kind, NONE, ObjectRef, OpRef};
 use crate::document::snapshot::KeptRaces;
 use crate::document::tag::{Intent, Settlement};
 
@@ -29,7 +29,7 @@ pub(super) struct Races {
     /// Places with concurrent operations.
     contested: BTreeSet<Place>,
     /// For each object or counter, each actor's changes that edited it at any depth after it was created.
-    edits: BTreeMap<(OpRef, ActorRef), Vec<NodeRef>>,
+    edits: BTreeMap<(OpRef, ActorRef), Vec<ChangeRef>>,
     /// Objects and counters with concurrent edits.
     shared: BTreeSet<OpRef>,
     /// Lists and texts that a declarative write changed after they were created.
@@ -39,9 +39,9 @@ pub(super) struct Races {
     /// Objects and counters with an edit that one of their removals had not seen.
     raced: BTreeSet<(Place, OpRef)>,
     /// Conflict resolutions, each with the change whose tag carries it.
-    settlements: BTreeSet<(Settlement, NodeRef)>,
+    settlements: BTreeSet<(Settlement, ChangeRef)>,
     /// Each actor's last deletion of the document.
-    deletions: BTreeMap<ActorRef, NodeRef>,
+    deletions: BTreeMap<ActorRef, ChangeRef>,
 }
 
 /// Estimated bytes of one entry of these tables.
@@ -55,7 +55,7 @@ impl Races {
 
 impl Index {
     /// Records the newest change. `clock` covers it and its past.
-    pub(super) fn record(&mut self, change: NodeRef, clock: &Clock, settlements: &BTreeSet<Settlement>) {
+    pub(super) fn record(&mut self, change: ChangeRef, clock: &Clock, settlements: &BTreeSet<Settlement>) {
         let node = &self.nodes[change as usize];
         let (actor, first, intent) = (node.actor, node.first_op, node.intent);
         if node.deletion {
@@ -68,16 +68,16 @@ impl Index {
             let object = self.op(op).object;
             let holder = self.object(object);
             // `holder.maker < first` below means that an earlier change created the object. It is false for the root.
-            let is_declared = intent == Intent::Set || (intent == Intent::Add && !self.op(op).insert);
-            if holder.maker < first && holder.kind != Kind::Map && is_declared {
+            let is_declarative = intent == Intent::Set || (intent == Intent::Add && !self.op(op).insert);
+            if holder.maker < first && holder.kind != Kind::Map && is_declarative {
                 self.races.rewritten.insert(object);
             }
             if std::mem::replace(&mut last_object, object) != object && holder.maker < first {
                 self.record_edit(holder.maker, change, clock);
             }
         }
-        for target in 0..self.new_targets.len() {
-            let (value, op) = self.new_targets[target];
+        for target in 0..self.new_predecessors.len() {
+            let (value, op) = self.new_predecessors[target];
             if self.op(value).effect == Effect::Scalar {
                 continue;
             }
@@ -108,7 +108,7 @@ impl Index {
     }
 
     /// Records that a change edited a value, and with it everything that contains the value.
-    fn record_edit(&mut self, mut value: OpRef, change: NodeRef, clock: &Clock) {
+    fn record_edit(&mut self, mut value: OpRef, change: ChangeRef, clock: &Clock) {
         let actor = self.nodes[change as usize].actor;
         while value != NONE {
             let changes = self.races.edits.entry((value, actor)).or_default();
@@ -165,7 +165,7 @@ impl Index {
         self.races.raced.contains(&(self.place(value), value))
     }
 
-    pub(in crate::document) fn settlements(&self) -> impl Iterator<Item = (Settlement, NodeRef)> {
+    pub(in crate::document) fn settlements(&self) -> impl Iterator<Item = (Settlement, ChangeRef)> {
         self.races.settlements.iter().copied()
     }
 
@@ -212,7 +212,7 @@ impl Index {
     }
 
     /// For each actor that edited an object or counter, those changes, oldest first.
-    pub(in crate::document) fn edits(&self, value: OpRef) -> impl Iterator<Item = &[NodeRef]> {
+    pub(in crate::document) fn edits(&self, value: OpRef) -> impl Iterator<Item = &[ChangeRef]> {
         self.races.edits.range((value, 0)..=(value, NONE)).map(|(_, changes)| changes.as_slice())
     }
 
@@ -222,22 +222,22 @@ impl Index {
     }
 
     /// The values at a place that were edited and removed concurrently.
-    pub(in crate::document) fn raced_at(&self, place: Place) -> impl Iterator<Item = OpRef> {
+    pub(in crate::document) fn raced_values_at(&self, place: Place) -> impl Iterator<Item = OpRef> {
         self.races.raced.range((place, 0)..=(place, NONE)).map(|(_, value)| *value)
     }
 
-    /// Like `raced_at`, for all places of an object.
-    pub(in crate::document) fn raced_in(&self, object: ObjectRef) -> impl Iterator<Item = OpRef> {
+    /// Like `raced_values_at`, for all places of an object.
+    pub(in crate::document) fn raced_values_in(&self, object: ObjectRef) -> impl Iterator<Item = OpRef> {
         self.races.raced.range(((object, 0), 0)..=((object, NONE), NONE)).map(|(_, value)| *value)
     }
 
     /// The changes that carry a settlement.
-    pub(in crate::document) fn settled_by(&self, settlement: Settlement) -> impl Iterator<Item = NodeRef> {
+    pub(in crate::document) fn settled_by(&self, settlement: Settlement) -> impl Iterator<Item = ChangeRef> {
         self.races.settlements.range((settlement, 0)..=(settlement, NONE)).map(|(_, change)| *change)
     }
 
     /// Each actor's last deletion of the document.
-    pub(in crate::document) fn deletions(&self) -> impl Iterator<Item = NodeRef> {
+    pub(in crate::document) fn deletions(&self) -> impl Iterator<Item = ChangeRef> {
         self.races.deletions.values().copied()
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{Clock, Effect, Index, NONE, Node, NodeRef, Object, Op, OpRef, ROOT, Run};
+use super::{ChangeNode, ChangeRef, Clock, Effect, Index, NONE, Object, Op, OpRange, OpRef, ROOT};
 use crate::document::snapshot::{Aliases, Extent, KeptAction, KeptChange, KeptKey, KeptOp, Snapshot};
 use crate::history::Frontier;
 use crate::id::{Actor, ChangeHash};
@@ -65,14 +65,14 @@ impl Index {
 
     /// The greatest depth of any change in the snapshot, or 0 without a snapshot. Changes up to this depth may have
     /// been dropped, so a timeline lists only deeper ones.
-    pub(super) fn unlisted_step(&self) -> u32 {
+    pub(super) fn snapshot_step_max(&self) -> u32 {
         let kept = &self.nodes[..self.base().map_or(0, |base| base.creates.len())];
         kept.iter().map(|node| node.step).max().unwrap_or(0)
     }
 
     /// The latest timestamp of the changes that a timeline omits.
     pub(in crate::document) fn latest_unlisted_time(&self) -> i64 {
-        self.latest_time_up_to(self.unlisted_step())
+        self.latest_time_up_to(self.snapshot_step_max())
     }
 
     fn latest_time_up_to(&self, step: u32) -> i64 {
@@ -80,18 +80,18 @@ impl Index {
         times.chain(self.base().map(|base| base.latest_time)).max().unwrap_or(0)
     }
 
-    pub(in crate::document) fn dependencies(&self, change: NodeRef) -> &[NodeRef] {
+    pub(in crate::document) fn dependencies(&self, change: ChangeRef) -> &[ChangeRef] {
         &self.node(change).dependencies
     }
 
-    pub(in crate::document) fn ops_of(&self, change: NodeRef) -> Range<OpRef> {
+    pub(in crate::document) fn ops_of(&self, change: ChangeRef) -> Range<OpRef> {
         self.node(change).first_op
             ..self.nodes.get(change as usize + 1).map_or(self.next_op(), |next| next.first_op)
     }
 
     /// Returns a change's metadata for a snapshot, without dependencies, settlements or operations.
-    pub(in crate::document) fn kept_change(&self, change: NodeRef) -> KeptChange {
-        let Node { hash, seq, start_op, max_op, time, step, intent, deletion, .. } = *self.node(change);
+    pub(in crate::document) fn kept_change(&self, change: ChangeRef) -> KeptChange {
+        let ChangeNode { hash, seq, start_op, max_op, time, step, intent, deletion, .. } = *self.node(change);
         KeptChange {
             hash,
             actor: self.actor_of(change),
@@ -141,16 +141,27 @@ impl Index {
 
     fn restore_change(&mut self, kept: &KeptChange, base: &mut Base) -> Option<()> {
         let KeptChange { hash, actor, seq, start_op, max_op, time, step, intent, deletion, .. } = *kept;
-        let (actor, first_op) = (self.enter_actor(actor), self.mark().ops as OpRef);
+        let (actor, first_op) = (self.intern_actor(actor), self.mark().ops as OpRef);
         for op in &kept.ops {
-            let run = Run { start: op.counter, length: 1, first: self.next_op() };
-            self.runs[actor as usize].push(run);
+            let op_range = OpRange { start: op.counter, length: 1, first: self.next_op() };
+            self.op_ranges[actor as usize].push(op_range);
             self.restore_op(op)?;
         }
         let hashes: Vec<_> = kept.dependencies.iter().map(|change| self.node(*change).hash).collect();
         let (past, dependencies) = (self.past(&hashes), kept.dependencies.as_slice().into());
-        let node =
-            Node { hash, actor, intent, first_op, start_op, seq, max_op, deletion, time, step, dependencies };
+        let node = ChangeNode {
+            hash,
+            actor,
+            intent,
+            first_op,
+            start_op,
+            seq,
+            max_op,
+            deletion,
+            time,
+            step,
+            dependencies,
+        };
         self.link(node, past, &kept.settlements);
         base.creates.push(kept.creates);
         base.end.raise(actor, seq);
@@ -183,13 +194,13 @@ impl Index {
             KeptAction::Counter => Effect::Counter,
             _ => Effect::Scalar,
         };
-        kept.predecessors.iter().for_each(|value| self.push_target(*value));
+        kept.predecessors.iter().for_each(|value| self.push_predecessor(*value));
         self.ops.push(Op {
             object,
             key,
             effect,
             insert: matches!(kept.key, KeptKey::Insert),
-            change: self.nodes.len() as NodeRef,
+            change: self.nodes.len() as ChangeRef,
             link: kept.link.unwrap_or(NONE),
             previous: NONE,
             content: kept.content,

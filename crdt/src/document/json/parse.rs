@@ -123,9 +123,9 @@ impl Parser<'_> {
             Some(b'[') => self.nested(Self::array),
             Some(b'"') => self.string().map(Json::String),
             Some(b'-' | b'0'..=b'9') => self.number(),
-            Some(b't') => self.word("true", Json::Bool(true)),
-            Some(b'f') => self.word("false", Json::Bool(false)),
-            Some(b'n') => self.word("null", Json::Null),
+            Some(b't') => self.literal("true", Json::Bool(true)),
+            Some(b'f') => self.literal("false", Json::Bool(false)),
+            Some(b'n') => self.literal("null", Json::Null),
             Some(_) => Err(self.expected("a JSON value")),
             None => Err(self.fault(JsonErrorKind::End)),
         }
@@ -182,7 +182,8 @@ impl Parser<'_> {
             members.insert(key, value);
             self.skip_space();
             if self.eat(b'}') {
-                return special(members).map_err(|why| Fault { kind: JsonErrorKind::Form(why), at: start });
+                return special(members)
+                    .map_err(|reason| Fault { kind: JsonErrorKind::Form(reason), at: start });
             }
             self.need(b',', "`,` or `}`")?;
         }
@@ -299,11 +300,11 @@ impl Parser<'_> {
         }
     }
 
-    fn word(&mut self, word: &'static str, value: Json) -> Result<Json, Fault> {
-        if !self.text[self.at..].starts_with(word) {
+    fn literal(&mut self, literal: &'static str, value: Json) -> Result<Json, Fault> {
+        if !self.text[self.at..].starts_with(literal) {
             return Err(self.expected("a JSON value"));
         }
-        self.at += word.len();
+        self.at += literal.len();
         Ok(value)
     }
 

@@ -12,7 +12,7 @@ use automerge::{ObjId, ReadDoc};
 
 use super::Scope;
 use super::replay::replay;
-use crate::document::index::{Effect, Kind, NodeRef, OpRef, Place};
+use crate::document::index::{ChangeRef, Effect, Kind, OpRef, Place};
 use crate::document::read::{Crashed, View};
 
 /// The location of a live element in automerge.
@@ -34,11 +34,11 @@ pub(in crate::document) struct Element {
 
 /// Every element that a list or text has ever contained.
 #[derive(Default)]
-pub(in crate::document) struct Survey {
+pub(in crate::document) struct FullLayout {
     /// The elements in order, each with a flag that is true if it is visible.
     pub(in crate::document) elements: Vec<(Element, bool)>,
     /// Pairs of concurrent changes that rewrote the same characters of a text differently, the winner first.
-    pub(in crate::document) clashes: Vec<[NodeRef; 2]>,
+    pub(in crate::document) clashes: Vec<[ChangeRef; 2]>,
     /// True if the search for copies stopped at its work limit.
     pub(in crate::document) is_partial: bool,
     /// As [`Layout::losers`].
@@ -53,7 +53,7 @@ pub(in crate::document) struct Layout {
     /// Live characters that are hidden because they lost a clash (see `replay`). The next edit must delete them, or
     /// they would become visible.
     pub(in crate::document) losers: Vec<Spot>,
-    /// As [`Survey::is_partial`].
+    /// As [`FullLayout::is_partial`].
     pub(in crate::document) is_partial: bool,
 }
 
@@ -69,28 +69,28 @@ impl Layout {
 
     /// Removes a range of visible elements and all losers. Returns the spots to delete, in ascending order.
     pub(in crate::document) fn remove(&mut self, range: Range<usize>) -> Vec<Spot> {
-        let mut gone = std::mem::take(&mut self.losers);
-        gone.extend(self.elements.drain(range).flat_map(|element| element.spots));
-        self.close(gone)
+        let mut removed = std::mem::take(&mut self.losers);
+        removed.extend(self.elements.drain(range).flat_map(|element| element.spots));
+        self.shift_after_removal(removed)
     }
 
     /// Removes all but one copy of an element. Returns the spots to delete, in ascending order.
     pub(in crate::document) fn thin(&mut self, position: usize) -> Vec<Spot> {
-        let gone = self.elements[position].spots.split_off(1);
-        self.close(gone)
+        let removed = self.elements[position].spots.split_off(1);
+        self.shift_after_removal(removed)
     }
 
-    /// Shifts each remaining spot down by the number of `gone` spots before it in the same object. Returns `gone`,
+    /// Shifts each remaining spot down by the number of `removed` spots before it in the same object. Returns `removed`,
     /// sorted.
-    fn close(&mut self, mut gone: Vec<Spot>) -> Vec<Spot> {
-        gone.sort_unstable();
-        if !gone.is_empty() {
+    fn shift_after_removal(&mut self, mut removed: Vec<Spot>) -> Vec<Spot> {
+        removed.sort_unstable();
+        if !removed.is_empty() {
             for spot in self.spots() {
-                let before = &gone[..gone.partition_point(|gone| gone < spot)];
-                spot.position -= before.len() - before.partition_point(|gone| gone.copy < spot.copy);
+                let before = &removed[..removed.partition_point(|removed| removed < spot)];
+                spot.position -= before.len() - before.partition_point(|removed| removed.copy < spot.copy);
             }
         }
-        gone
+        removed
     }
 
     fn spots(&mut self) -> impl Iterator<Item = &mut Spot> {
@@ -100,7 +100,7 @@ impl Layout {
 
 impl Scope<'_> {
     /// Returns true if a list or text may contain copies, and so may differ from automerge's version.
-    pub(in crate::document) fn has_copies(&self, copies: &[ObjId]) -> bool {
+    pub(in crate::document) fn may_have_copies(&self, copies: &[ObjId]) -> bool {
         match copies {
             [only] => self.object(only).is_some_and(|object| self.index.may_hold_copies(object)),
             _ => true,
@@ -109,20 +109,20 @@ impl Scope<'_> {
 
     /// Returns true if a live character is hidden because a writer that had not seen it deleted one of its copies.
     fn is_erased(&self, character: OpRef, ops: &[OpRef]) -> bool {
-        ops.iter().any(|op| self.index.op(*op).effect == Effect::Delete && !self.saw(*op, character))
+        ops.iter().any(|op| self.index.op(*op).effect == Effect::Delete && !self.op_has_seen(*op, character))
     }
 }
 
 impl<R: ReadDoc> View<'_, R> {
     /// Returns the layout, or `None` if the visible positions are the same as automerge's.
     pub(in crate::document) fn layout(&self, copies: &[ObjId]) -> Result<Option<Rc<Layout>>, Crashed> {
-        if !self.scope.has_copies(copies) {
+        if !self.scope.may_have_copies(copies) {
             return Ok(None);
         }
         if let Some(known) = self.scope.layouts.borrow().get(copies) {
             return Ok(Some(known.clone()));
         }
-        let Survey { elements, losers, is_partial, .. } = self.survey(copies)?;
+        let FullLayout { elements, losers, is_partial, .. } = self.full_layout(copies)?;
         let elements = elements.into_iter().filter_map(|(element, shown)| shown.then_some(element)).collect();
         let layout = Rc::new(Layout { elements, losers, is_partial });
         self.scope.layouts.borrow_mut().insert(copies.to_vec(), layout.clone());
@@ -140,7 +140,7 @@ impl<R: ReadDoc> View<'_, R> {
     }
 
     /// Lists all elements, including hidden ones. The open transaction must not have edited the list or text yet.
-    pub(in crate::document) fn survey(&self, copies: &[ObjId]) -> Result<Survey, Crashed> {
+    pub(in crate::document) fn full_layout(&self, copies: &[ObjId]) -> Result<FullLayout, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         let objects: Vec<_> = copies.iter().filter_map(|id| scope.object(id)).collect();
         let is_text = objects.iter().any(|object| index.object(*object).kind == Kind::Text);
@@ -154,8 +154,11 @@ impl<R: ReadDoc> View<'_, R> {
             }
         }
         let replayed = replay(self, &objects, is_text)?;
-        let mut survey =
-            Survey { clashes: replayed.clashes, is_partial: replayed.is_partial, ..Survey::default() };
+        let mut full_layout = FullLayout {
+            clashes: replayed.clashes,
+            is_partial: replayed.is_partial,
+            ..FullLayout::default()
+        };
         for group in replayed.groups {
             let inserts = || group.ops.iter().copied().filter(|op| index.op(*op).insert);
             let kept = inserts()
@@ -166,7 +169,7 @@ impl<R: ReadDoc> View<'_, R> {
             };
             element.spots.sort_unstable();
             if group.is_loser {
-                survey.losers.append(&mut element.spots);
+                full_layout.losers.append(&mut element.spots);
             }
             let values = element.spots.iter().flat_map(|spot| live[spot.copy][spot.position].iter().cloned());
             // If a copy of a list element was overwritten or deleted, the rules in `place` decide whether any value
@@ -174,8 +177,8 @@ impl<R: ReadDoc> View<'_, R> {
             let is_untouched = is_text || group.ops.len() == element.places.len();
             let shown = !element.spots.is_empty()
                 && (is_untouched || scope.merge(&element.places, values.collect()).entry.is_some());
-            survey.elements.push((element, shown));
+            full_layout.elements.push((element, shown));
         }
-        Ok(survey)
+        Ok(full_layout)
     }
 }

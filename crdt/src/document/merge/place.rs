@@ -44,21 +44,23 @@ impl Scope<'_> {
         // tagged counter that must be recomputed.
         let is_simple = |(node, id): &(Node, ObjId)| {
             !matches!(node, Node::Scalar(Json::Counter(_)))
-                || self.op(id).is_none_or(|op| !self.is_summed(op) || self.index.is_only_incremented(op))
+                || self
+                    .op(id)
+                    .is_none_or(|op| !self.is_tagged_counter(op) || self.index.is_only_incremented(op))
         };
-        let is_quiet = match places {
+        let is_trivial = match places {
             [place] => {
                 matches!(values.as_slice(), [only] if is_simple(only)) && !self.index.is_contested(*place)
             }
             _ => values.is_empty(),
         };
         let ops: Option<Vec<OpRef>> =
-            if is_quiet { None } else { values.iter().map(|(_, id)| self.op(id)).collect() };
+            if is_trivial { None } else { values.iter().map(|(_, id)| self.op(id)).collect() };
         // `ops` is also `None` if the open transaction wrote a value, which has then replaced all others.
         let Some(mut ops) = ops else {
             return Merged { entry: Entry::new(values, true), superseded: Vec::new() };
         };
-        let is_plain = values.len() == 1;
+        let is_only_value = values.len() == 1;
         let mut superseded = Vec::new();
         for (rank, by) in self.superseded(places, &ops).into_iter().rev() {
             superseded.push(Superseded { node: values.remove(rank).0, value: ops.remove(rank), by });
@@ -67,8 +69,8 @@ impl Scope<'_> {
         if values.len() > 1 && !values.iter().all(|(_, op)| self.is_discarded(*op)) {
             values.retain(|(_, op)| !self.is_discarded(*op));
         }
-        self.count(places, &mut values);
-        Merged { entry: Entry::new(self.unite(values), is_plain), superseded }
+        self.compute_counters(places, &mut values);
+        Merged { entry: Entry::new(self.group_merged_objects(values), is_only_value), superseded }
     }
 
     /// The operations at these places that a clock does not cover, in the order of their ids.
@@ -87,7 +89,7 @@ impl Scope<'_> {
 
     /// Returns the index in `live` of each superseded value, with the operation that superseded it.
     fn superseded(&self, places: &[Place], live: &[OpRef]) -> Vec<(usize, OpRef)> {
-        let declared = || live.iter().copied().enumerate().filter(|(_, op)| self.is_declared(*op));
+        let declared = || live.iter().copied().enumerate().filter(|(_, op)| self.is_declarative(*op));
         let clocks = declared().map(|(_, op)| Clock::clone(&self.clock(self.change(op))));
         let Some(common) = clocks.reduce(Clock::meet).filter(|_| live.len() <= COPIES_MAX) else {
             return Vec::new();
@@ -106,8 +108,8 @@ impl Scope<'_> {
             dead.iter().rev().filter(|op| self.are_copies(value, **op)).take(COPIES_MAX).find_map(|copy| {
                 let place = self.index.place(*copy);
                 let follows =
-                    |op: &OpRef| op != copy && self.index.place(*op) == place && self.saw(*op, *copy);
-                writes.iter().copied().find(|op| follows(op) && !self.saw(*op, value))
+                    |op: &OpRef| op != copy && self.index.place(*op) == place && self.op_has_seen(*op, *copy);
+                writes.iter().copied().find(|op| follows(op) && !self.op_has_seen(*op, value))
             })
         };
         let found: Vec<_> = declared().filter_map(|(rank, op)| Some((rank, superseder(op)?))).collect();
@@ -115,7 +117,7 @@ impl Scope<'_> {
         // only a removal may do. In that case nothing is hidden.
         let is_last_removal = |op: &OpRef| {
             self.index.op(*op).effect == Effect::Delete
-                && !live.iter().any(|value| self.knows(self.change(*value), self.change(*op)))
+                && !live.iter().any(|value| self.has_seen(self.change(*value), self.change(*op)))
         };
         if found.len() == live.len() && !dead.iter().any(is_last_removal) { Vec::new() } else { found }
     }
@@ -130,7 +132,7 @@ impl Scope<'_> {
             (false, false) => is_equal && self.replaced(one) == self.replaced(other),
             _ => is_equal,
         };
-        is_same && self.is_declared(one) && self.is_declared(other) && self.concurrent(one, other)
+        is_same && self.is_declarative(one) && self.is_declarative(other) && self.concurrent(one, other)
     }
 
     /// An operation's effect and digest. They are equal for operations that write equal values.
@@ -153,24 +155,25 @@ impl Scope<'_> {
 
     /// Returns true if the value is a counter whose change has a merge tag. Such a counter also receives concurrent
     /// increments of other counters at its place. An untagged counter receives only its own, as in automerge.
-    pub(in crate::document) fn is_summed(&self, value: OpRef) -> bool {
+    pub(in crate::document) fn is_tagged_counter(&self, value: OpRef) -> bool {
         self.index.op(value).effect == Effect::Counter && self.intent(value) != Intent::Explicit
     }
 
     /// Computes each tagged counter's value: its initial value plus every increment at the place that no write had
     /// seen. If A resets a counter to 0 while B adds 3, the result is 3.
-    fn count(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) {
+    fn compute_counters(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) {
         // A counter that `inc` created counts as an increment if there is another tagged counter to add it to.
-        let creates = |op: OpRef| self.is_summed(op) && self.intent(op) == Intent::Increment;
-        if values.iter().any(|(_, op)| self.is_summed(*op) && !creates(*op)) {
-            values.retain(|(_, op)| !creates(*op));
+        let is_created_by_inc =
+            |op: OpRef| self.is_tagged_counter(op) && self.intent(op) == Intent::Increment;
+        if values.iter().any(|(_, op)| self.is_tagged_counter(*op) && !is_created_by_inc(*op)) {
+            values.retain(|(_, op)| !is_created_by_inc(*op));
         }
-        let Some(first) = values.iter().map(|(_, op)| *op).find(|op| self.is_summed(*op)) else {
+        let Some(first) = values.iter().map(|(_, op)| *op).find(|op| self.is_tagged_counter(*op)) else {
             return;
         };
         let amount = |op: OpRef| self.index.op(op).content.cast_signed();
         let mut seen = Clock::clone(&self.clock(self.change(first)));
-        let adds = |op: &OpRef| self.index.op(*op).effect == Effect::Increment || creates(*op);
+        let adds = |op: &OpRef| self.index.op(*op).effect == Effect::Increment || is_created_by_inc(*op);
         let (increments, writes): (Vec<_>, Vec<_>) = self.unseen(places, &seen).into_iter().partition(adds);
         for write in writes.into_iter().rev().map(|op| self.change(op)) {
             if !self.index.covers(&seen, write) {
@@ -181,18 +184,20 @@ impl Scope<'_> {
         let sum = counted.map(amount).fold(0, i64::wrapping_add);
         // Other tagged counters remain as rivals only if they were set to a different initial value.
         values.retain(|(_, op)| {
-            *op == first || !self.is_summed(*op) || (!creates(*op) && amount(*op) != amount(first))
+            *op == first
+                || !self.is_tagged_counter(*op)
+                || (!is_created_by_inc(*op) && amount(*op) != amount(first))
         });
-        for ((node, _), op) in values.iter_mut().filter(|(_, op)| self.is_summed(*op)) {
+        for ((node, _), op) in values.iter_mut().filter(|(_, op)| self.is_tagged_counter(*op)) {
             *node = Node::Scalar(Json::Counter(amount(*op).wrapping_add(sum)));
         }
     }
 
     /// Groups the objects that merge into one.
-    fn unite(&self, values: Vec<((Node, ObjId), OpRef)>) -> Vec<(Node, ObjId)> {
+    fn group_merged_objects(&self, values: Vec<((Node, ObjId), OpRef)>) -> Vec<(Node, ObjId)> {
         let mut united: Vec<((Node, ObjId), OpRef)> = Vec::new();
         for ((node, id), op) in values {
-            match united.iter_mut().take(COPIES_MAX).find(|(_, first)| self.read_as_one(*first, op)) {
+            match united.iter_mut().take(COPIES_MAX).find(|(_, first)| self.merge_into_one(*first, op)) {
                 Some(((Node::Map(ids) | Node::List(ids) | Node::Text(ids), _), _)) => ids.push(id),
                 _ => united.push(((node, id), op)),
             }
@@ -202,20 +207,24 @@ impl Scope<'_> {
 
     /// Returns true if two concurrent values at one place are objects that merge into one. Lists and texts merge only
     /// if they were declared with equal contents. Maps in a field always merge.
-    pub(in crate::document) fn read_as_one(&self, one: OpRef, other: OpRef) -> bool {
+    pub(in crate::document) fn merge_into_one(&self, one: OpRef, other: OpRef) -> bool {
         let kind = |op| self.index.made(op).map(|object| self.index.object(object).kind);
         if kind(one).is_none() || kind(one) != kind(other) {
             return false;
         }
         let (first, second) = (self.index.op(one), self.index.op(other));
-        let (is_tagged, other_is_tagged) = (self.is_declared(one), self.is_declared(other));
-        let is_equal = is_tagged && other_is_tagged && first.content == second.content;
+        let (one_is_declarative, other_is_declarative) =
+            (self.is_declarative(one), self.is_declarative(other));
+        let is_equal = one_is_declarative && other_is_declarative && first.content == second.content;
         if kind(one) != Some(Kind::Map) {
             return is_equal;
         }
         // In a list, different records that replaced one element must not be mixed. Maps there merge only if they are
         // equal, were inserted as copies, or are both non-declarative.
-        let is_member = self.index.object(first.object).kind == Kind::Map;
-        is_member || is_equal || (first.insert && second.insert) || !(is_tagged || other_is_tagged)
+        let is_in_field = self.index.object(first.object).kind == Kind::Map;
+        is_in_field
+            || is_equal
+            || (first.insert && second.insert)
+            || !(one_is_declarative || other_is_declarative)
     }
 }

@@ -28,7 +28,7 @@ use automerge::ReadDoc;
 
 use super::Scope;
 use crate::document::digest;
-use crate::document::index::{Clock, NodeRef, ObjectRef, OpRef};
+use crate::document::index::{ChangeRef, Clock, ObjectRef, OpRef};
 use crate::document::read::{Crashed, View};
 use crate::id::Actor;
 use order::{Group, GroupRef, Order};
@@ -45,7 +45,7 @@ const EQUAL_WRITES_MAX: usize = 16;
 
 pub(super) struct Replayed {
     pub(super) groups: Vec<Group>,
-    pub(super) clashes: Vec<[NodeRef; 2]>,
+    pub(super) clashes: Vec<[ChangeRef; 2]>,
     /// True if the search for copies stopped at the work limit.
     pub(super) is_partial: bool,
 }
@@ -69,20 +69,22 @@ pub(super) fn replay<R: ReadDoc>(
     earlier.into_iter().for_each(|op| order.add(op, index.op(op)));
     if !ops.is_empty() {
         let firsts = scope.first_by_actor(&ops);
-        let named = ops.iter().flat_map(|op| [index.op(*op).key, index.op(*op).link]).collect();
-        order.retire(index, &named, |op| firsts.iter().all(|first| scope.saw(*first, op)));
+        let referenced = ops.iter().flat_map(|op| [index.op(*op).key, index.op(*op).link]).collect();
+        order.exclude_droppable(index, &referenced, |op| {
+            firsts.iter().all(|first| scope.op_has_seen(*first, op))
+        });
     }
-    let mut writers: BTreeMap<Actor, Writer> = BTreeMap::new();
+    let mut actors: BTreeMap<Actor, ActorOps> = BTreeMap::new();
     for op in &ops {
-        writers.entry(index.id(*op).1).or_default().ops.push(*op);
+        actors.entry(index.id(*op).1).or_default().ops.push(*op);
     }
     let mut replay = Replay {
         view,
         scope,
         is_text,
         order,
-        writers,
-        written: BTreeMap::new(),
+        actors,
+        changes_by_value: BTreeMap::new(),
         clashes: Vec::new(),
         work_left: Cell::new(WORK_MAX),
     };
@@ -92,7 +94,7 @@ pub(super) fn replay<R: ReadDoc>(
 
 /// One actor's operations in the list or text, oldest first.
 #[derive(Default)]
-struct Writer {
+struct ActorOps {
     ops: Vec<OpRef>,
     /// Number of operations replayed so far.
     replayed: usize,
@@ -102,7 +104,7 @@ struct Writer {
 
 /// One side of a comparison: the version as of one change.
 struct Side {
-    change: NodeRef,
+    change: ChangeRef,
     clock: Rc<Clock>,
 }
 
@@ -114,10 +116,10 @@ struct Replay<'a, R> {
     scope: &'a Scope<'a>,
     is_text: bool,
     order: Order,
-    writers: BTreeMap<Actor, Writer>,
+    actors: BTreeMap<Actor, ActorOps>,
     /// For the digest of each list value or inserted string, the changes that declared it.
-    written: BTreeMap<u64, Vec<NodeRef>>,
-    clashes: Vec<[NodeRef; 2]>,
+    changes_by_value: BTreeMap<u64, Vec<ChangeRef>>,
+    clashes: Vec<[ChangeRef; 2]>,
     work_left: Cell<usize>,
 }
 
@@ -132,31 +134,31 @@ impl<R: ReadDoc> Replay<'_, R> {
     fn step(&mut self, op: OpRef) -> Result<(), Crashed> {
         let (scope, change) = (self.scope, self.scope.change(op));
         self.order.add(op, scope.index.op(op));
-        let writer = self.writers.entry(scope.index.id(op).1).or_default();
-        writer.replayed += 1;
-        let next = writer.ops.get(writer.replayed).map(|op| scope.change(*op));
+        let actor_ops = self.actors.entry(scope.index.id(op).1).or_default();
+        actor_ops.replayed += 1;
+        let next = actor_ops.ops.get(actor_ops.replayed).map(|op| scope.change(*op));
         if next == Some(change) {
             return Ok(());
         }
-        let own = writer.ops[writer.finished..writer.replayed].to_vec();
-        writer.finished = writer.replayed;
+        let change_ops = actor_ops.ops[actor_ops.finished..actor_ops.replayed].to_vec();
+        actor_ops.finished = actor_ops.replayed;
         if !self.spend(0) {
             return Ok(());
         }
-        self.work_left.set(self.work_left.get().saturating_add(own.len() * WORK_PER_OP));
+        self.work_left.set(self.work_left.get().saturating_add(change_ops.len() * WORK_PER_OP));
         // First compare with concurrent changes that declared an equal value, even if their actors have since moved on.
-        for other in self.concurrent_equal_writes(change, &own) {
-            self.join_copies(&self.sides([change, other]), &own)?;
+        for other in self.concurrent_equal_writes(change, &change_ops) {
+            self.join_copies(&self.sides([change, other]), &change_ops)?;
         }
         // Then compare with each actor's latest replayed change, if it is concurrent.
-        let latest = self.writers.values().filter_map(|writer| writer.ops[..writer.finished].last());
-        let concurrent = latest.map(|op| scope.change(*op)).filter(|other| !scope.knows(change, *other));
+        let latest = self.actors.values().filter_map(|actor_ops| actor_ops.ops[..actor_ops.finished].last());
+        let concurrent = latest.map(|op| scope.change(*op)).filter(|other| !scope.has_seen(change, *other));
         // If this actor's next change has not seen `other` either, defer the comparison to that change.
         let others: Vec<_> =
-            concurrent.filter(|other| next.is_none_or(|next| scope.knows(next, *other))).collect();
+            concurrent.filter(|other| next.is_none_or(|next| scope.has_seen(next, *other))).collect();
         for other in others {
             // Stop at an equal version, which has already been compared with the remaining ones.
-            if !self.spend(self.writers.len()) || self.compare([change, other])? {
+            if !self.spend(self.actors.len()) || self.compare([change, other])? {
                 break;
             }
         }
@@ -165,19 +167,19 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Records the values that a change declared, and returns concurrent changes that declared any of them too. For
     /// each value, only the newest and oldest of the recent matches are returned.
-    fn concurrent_equal_writes(&mut self, change: NodeRef, own: &[OpRef]) -> Vec<NodeRef> {
+    fn concurrent_equal_writes(&mut self, change: ChangeRef, change_ops: &[OpRef]) -> Vec<ChangeRef> {
         let (scope, index, is_text) = (self.scope, self.scope.index, self.is_text);
         let mut found = BTreeSet::new();
         // In a text, characters that were inserted one after another count as one value.
-        for run in own.chunk_by(|one, next| is_text && index.op(*next).link == *one) {
-            if !scope.is_declared(run[0]) || !index.op(run[0]).effect.is_value() {
+        for span in change_ops.chunk_by(|one, next| is_text && index.op(*next).link == *one) {
+            if !scope.is_declarative(span[0]) || !index.op(span[0]).effect.is_value() {
                 continue;
             }
-            let content = run.iter().map(|op| index.op(*op).content).fold(0, digest::fold);
-            let changes = self.written.entry(content).or_default();
+            let content = span.iter().map(|op| index.op(*op).content).fold(0, digest::fold);
+            let changes = self.changes_by_value.entry(content).or_default();
             if changes.last() != Some(&change) {
                 let recent = changes.iter().rev().take(EQUAL_WRITES_MAX).copied();
-                let mut concurrent = recent.filter(|other| !scope.knows(change, *other));
+                let mut concurrent = recent.filter(|other| !scope.has_seen(change, *other));
                 found.extend([concurrent.next(), concurrent.next_back()].into_iter().flatten());
                 changes.push(change);
             }
@@ -187,30 +189,31 @@ impl<R: ReadDoc> Replay<'_, R> {
         found
     }
 
-    fn sides(&self, changes: [NodeRef; 2]) -> [Side; 2] {
+    fn sides(&self, changes: [ChangeRef; 2]) -> [Side; 2] {
         changes.map(|change| Side { change, clock: self.scope.clock(change) })
     }
 
-    fn sees(&self, side: &Side, op: OpRef) -> bool {
+    fn side_has_seen(&self, side: &Side, op: OpRef) -> bool {
         self.scope.index.covers(&side.clock, self.scope.change(op))
     }
 
     /// Joins copies and records clashes among the operations that only one of two changes has seen. Returns true if the
     /// two versions are then equal.
-    fn compare(&mut self, changes: [NodeRef; 2]) -> Result<bool, Crashed> {
+    fn compare(&mut self, changes: [ChangeRef; 2]) -> Result<bool, Crashed> {
         let sides = self.sides(changes);
-        let mut sites = Vec::new();
-        for Writer { ops, .. } in self.writers.values() {
-            let [one, other] = sides.each_ref().map(|side| ops.partition_point(|op| self.sees(side, *op)));
-            sites.extend(&ops[one.min(other)..one.max(other)]);
+        let mut differing_ops = Vec::new();
+        for ActorOps { ops, .. } in self.actors.values() {
+            let [one, other] =
+                sides.each_ref().map(|side| ops.partition_point(|op| self.side_has_seen(side, *op)));
+            differing_ops.extend(&ops[one.min(other)..one.max(other)]);
         }
-        self.join_copies(&sides, &sites)?;
+        self.join_copies(&sides, &differing_ops)?;
         if self.is_text {
-            for gap in self.gaps(&sides, &sites) {
+            for gap in self.gaps(&sides, &differing_ops) {
                 self.check_clash(&sides, &gap);
             }
         }
-        Ok(self.groups(sites).into_iter().all(|group| {
+        Ok(self.groups(differing_ops).into_iter().all(|group| {
             let [one, other] =
                 sides.each_ref().map(|side| self.shown(side, group).map(|op| self.scope.content(op)));
             one == other
@@ -227,14 +230,14 @@ impl<R: ReadDoc> Replay<'_, R> {
     fn shown(&self, side: &Side, group: GroupRef) -> Option<OpRef> {
         let (index, ops) = (self.scope.index, self.order.ops(group));
         self.spend(1 + ops.len() / 8);
-        let seen = || ops.iter().copied().filter(|op| self.sees(side, *op));
+        let seen = || ops.iter().copied().filter(|op| self.side_has_seen(side, *op));
         let last = seen().max_by_key(|op| index.id(*op))?;
         if !index.op(last).insert {
             return Some(last).filter(|op| index.op(*op).effect.is_value());
         }
         // The last operation inserted a copy. A concurrent overwrite or deletion of another copy takes precedence.
         let concurrent = seen().filter(|op| {
-            !index.op(*op).insert && !self.scope.knows(self.scope.change(last), self.scope.change(*op))
+            !index.op(*op).insert && !self.scope.has_seen(self.scope.change(last), self.scope.change(*op))
         });
         concurrent.max_by_key(|op| index.id(*op)).or(Some(last)).filter(|op| index.op(*op).effect.is_value())
     }
@@ -243,16 +246,16 @@ impl<R: ReadDoc> Replay<'_, R> {
         sides.iter().all(|side| self.shown(side, group).is_some())
     }
 
-    /// Returns the gaps that contain the declarative operations among `sites`.
-    fn gaps(&self, sides: &[Side; 2], sites: &[OpRef]) -> Vec<Vec<GroupRef>> {
+    /// Returns the gaps that contain the declarative operations among `differing_ops`.
+    fn gaps(&self, sides: &[Side; 2], differing_ops: &[OpRef]) -> Vec<Vec<GroupRef>> {
         let (mut gaps, mut visited) = (Vec::new(), BTreeSet::new());
-        for group in self.groups(sites.iter().copied().filter(|op| self.scope.is_declared(*op))) {
+        for group in self.groups(differing_ops.iter().copied().filter(|op| self.scope.is_declarative(*op))) {
             if !visited.contains(&group) && !self.both_show(sides, group) {
                 let is_new = |group: &GroupRef| !visited.contains(group);
-                let mut gap = self.to_edge(sides, self.order.before(group).take_while(is_new));
+                let mut gap = self.take_to_gap_edge(sides, self.order.before(group).take_while(is_new));
                 gap.reverse();
                 gap.push(group);
-                gap.extend(self.to_edge(sides, self.order.after(group).take_while(is_new)));
+                gap.extend(self.take_to_gap_edge(sides, self.order.after(group).take_while(is_new)));
                 visited.extend(gap.iter().copied());
                 gaps.push(gap);
             }
@@ -261,11 +264,11 @@ impl<R: ReadDoc> Replay<'_, R> {
     }
 
     /// Takes from `groups` until it reaches an element that both sides show, or `STALE_MAX` ends the gap.
-    fn to_edge(&self, sides: &[Side; 2], groups: impl Iterator<Item = GroupRef>) -> Vec<GroupRef> {
+    fn take_to_gap_edge(&self, sides: &[Side; 2], groups: impl Iterator<Item = GroupRef>) -> Vec<GroupRef> {
         let (mut found, mut stale) = (Vec::new(), 0);
         for group in groups.take_while(|group| !self.both_show(sides, *group)) {
             let is_stale =
-                self.order.ops(group).iter().all(|op| sides.iter().all(|side| self.sees(side, *op)));
+                self.order.ops(group).iter().all(|op| sides.iter().all(|side| self.side_has_seen(side, *op)));
             stale = if is_stale { stale + 1 } else { 0 };
             if stale > STALE_MAX && self.work_left.get() < WORK_MAX - WORK_MAX / 16 {
                 break;
@@ -281,9 +284,9 @@ impl<R: ReadDoc> Replay<'_, R> {
             let is_new = |(group, op): &(GroupRef, OpRef)| {
                 let is_known = |known: &OpRef| {
                     self.scope.content(*known) == self.scope.content(*op)
-                        && self.sees(&sides[1 - side], *known)
+                        && self.side_has_seen(&sides[1 - side], *known)
                 };
-                self.scope.is_declared(*op) && !self.order.ops(*group).iter().any(is_known)
+                self.scope.is_declarative(*op) && !self.order.ops(*group).iter().any(is_known)
             };
             gap.iter()
                 .filter_map(|group| Some((*group, self.shown(&sides[side], *group)?)))
@@ -292,9 +295,9 @@ impl<R: ReadDoc> Replay<'_, R> {
         })
     }
 
-    /// Joins the copies in each gap that contains a declarative operation among `sites`.
-    fn join_copies(&mut self, sides: &[Side; 2], sites: &[OpRef]) -> Result<(), Crashed> {
-        for gap in self.gaps(sides, sites) {
+    /// Joins the copies in each gap that contains a declarative operation among `differing_ops`.
+    fn join_copies(&mut self, sides: &[Side; 2], differing_ops: &[OpRef]) -> Result<(), Crashed> {
+        for gap in self.gaps(sides, differing_ops) {
             let added = self.additions(sides, &gap);
             if added.iter().any(Vec::is_empty) {
                 continue;
@@ -309,14 +312,15 @@ impl<R: ReadDoc> Replay<'_, R> {
                 let later = usize::from(ranks[&pair[1]] > ranks[&pair[0]]);
                 let moved = self.order.ops(pair[1 - later]);
                 let is_behind = |op: &OpRef| {
-                    self.sees(&sides[1 - later], *op) || moved.iter().any(|copy| self.scope.saw(*op, *copy))
+                    self.side_has_seen(&sides[1 - later], *op)
+                        || moved.iter().any(|copy| self.scope.op_has_seen(*op, *copy))
                 };
                 // An element moves along if it is unpaired and the later copy's side has not seen it. It must also
                 // belong to the earlier copy's side, or come from a change that had seen that copy.
                 let follows = |group: &GroupRef| {
                     !paired.contains(group)
                         && self.order.ops(*group).iter().any(is_behind)
-                        && !self.order.ops(*group).iter().any(|op| self.sees(&sides[later], *op))
+                        && !self.order.ops(*group).iter().any(|op| self.side_has_seen(&sides[later], *op))
                 };
                 let followers: Vec<_> = self.order.after(pair[1 - later]).take_while(follows).collect();
                 self.order.join(pair[1 - later], pair[later], &followers);
@@ -355,13 +359,13 @@ impl<R: ReadDoc> Replay<'_, R> {
     ) -> Result<Vec<[usize; 2]>, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         // Each side's unpaired objects, each with its last edit that had not seen the other side.
-        let left = [0, 1].map(|side| {
+        let unpaired = [0, 1].map(|side| {
             let paired: BTreeSet<usize> = pairs.iter().map(|pair| pair[side]).collect();
-            let is_apart =
-                |edit: &NodeRef| scope.includes(*edit) && !scope.knows(*edit, sides[1 - side].change);
+            let is_divergent =
+                |edit: &ChangeRef| scope.includes(*edit) && !scope.has_seen(*edit, sides[1 - side].change);
             let last_edit = |op| {
                 let edits =
-                    index.edits(op).filter_map(|edits| edits[..edits.partition_point(is_apart)].last());
+                    index.edits(op).filter_map(|edits| edits[..edits.partition_point(is_divergent)].last());
                 edits.copied().max_by_key(|edit| index.rank(*edit))
             };
             let objects = added[side]
@@ -370,11 +374,12 @@ impl<R: ReadDoc> Replay<'_, R> {
                 .filter(|(rank, (_, op))| !paired.contains(rank) && index.made(*op).is_some());
             objects.map(|(rank, (_, op))| (rank, *op, last_edit(*op))).collect::<Vec<_>>()
         });
-        if left.iter().any(Vec::is_empty) || left.iter().flatten().all(|(_, _, edit)| edit.is_none()) {
+        if unpaired.iter().any(Vec::is_empty) || unpaired.iter().flatten().all(|(_, _, edit)| edit.is_none())
+        {
             return Ok(Vec::new());
         }
         let mut contents = [Vec::new(), Vec::new()];
-        for (contents, objects) in contents.iter_mut().zip(&left) {
+        for (contents, objects) in contents.iter_mut().zip(&unpaired) {
             for (_, op, edit) in objects.iter().take_while(|_| self.spend(WORK_PER_OP)) {
                 let then = scope.after(edit.unwrap_or(scope.change(*op)));
                 contents.push(self.view.within(&then).unmerged_digest(*op)?);
@@ -382,7 +387,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         }
         Ok(align::elements(&contents)
             .into_iter()
-            .map(|[one, other]| [left[0][one].0, left[1][other].0])
+            .map(|[one, other]| [unpaired[0][one].0, unpaired[1][other].0])
             .collect())
     }
 
@@ -390,12 +395,16 @@ impl<R: ReadDoc> Replay<'_, R> {
     fn check_clash(&mut self, sides: &[Side; 2], gap: &[GroupRef]) {
         let (scope, index) = (self.scope, self.scope.index);
         let deletions = |group: GroupRef| {
-            self.order.ops(group).iter().copied().filter(|op| !index.op(*op).insert && scope.is_declared(*op))
+            self.order
+                .ops(group)
+                .iter()
+                .copied()
+                .filter(|op| !index.op(*op).insert && scope.is_declarative(*op))
         };
         // A clash needs a character that the two sides deleted independently.
         let both_deleted = |group: &GroupRef| {
-            sides.iter().all(|side| deletions(*group).any(|op| self.sees(side, op)))
-                && !deletions(*group).any(|op| sides.iter().all(|side| self.sees(side, op)))
+            sides.iter().all(|side| deletions(*group).any(|op| self.side_has_seen(side, op)))
+                && !deletions(*group).any(|op| sides.iter().all(|side| self.side_has_seen(side, op)))
         };
         if !gap.iter().any(both_deleted) {
             return;
@@ -408,7 +417,7 @@ impl<R: ReadDoc> Replay<'_, R> {
             added.each_ref().map(|side| side.iter().any(|(_, op)| deleters.contains(&scope.change(*op))));
         // Number of characters that each side still shows although the other side deleted them.
         let kept = [0, 1].map(|side| {
-            let is_deleted = |group| deletions(group).any(|op| self.sees(&sides[1 - side], op));
+            let is_deleted = |group| deletions(group).any(|op| self.side_has_seen(&sides[1 - side], op));
             gap.iter()
                 .filter(|group| is_deleted(**group) && self.shown(&sides[side], **group).is_some())
                 .count()
@@ -429,22 +438,22 @@ impl<R: ReadDoc> Replay<'_, R> {
             self.clashes.push(changes);
         }
         // An edit that had seen both sides has already deleted the unwanted characters.
-        let mut latest = self.writers.values().filter_map(|writer| writer.ops.last());
-        if !latest.any(|op| changes.iter().all(|change| scope.knows(scope.change(*op), *change))) {
+        let mut latest = self.actors.values().filter_map(|actor_ops| actor_ops.ops.last());
+        if !latest.any(|op| changes.iter().all(|change| scope.has_seen(scope.change(*op), *change))) {
             added[1 - winner].iter().for_each(|(group, _)| self.order.hide(*group));
         }
     }
 
     /// Returns true if any writer edited the version of `change` further without having seen `other`.
-    fn was_edited_further(&self, change: NodeRef, other: NodeRef) -> bool {
+    fn was_edited_further(&self, change: ChangeRef, other: ChangeRef) -> bool {
         let scope = self.scope;
-        self.spend(self.writers.len());
-        self.writers.values().any(|Writer { ops, .. }| {
-            let apart = &ops[..ops.partition_point(|op| !scope.knows(scope.change(*op), other))];
+        self.spend(self.actors.len());
+        self.actors.values().any(|ActorOps { ops, .. }| {
+            let apart = &ops[..ops.partition_point(|op| !scope.has_seen(scope.change(*op), other))];
             apart
                 .last()
                 .map(|op| scope.change(*op))
-                .is_some_and(|last| last != change && scope.knows(last, change))
+                .is_some_and(|last| last != change && scope.has_seen(last, change))
         })
     }
 }

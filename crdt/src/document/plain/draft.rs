@@ -8,7 +8,7 @@ use automerge::{ActorId, ObjType, ScalarValue};
 use super::{Member, Members, Value};
 use crate::document::bridge;
 use crate::document::json::Json;
-use crate::document::write::stopgap;
+use crate::document::write::intermediate_value;
 use crate::id::Actor;
 use crate::limits::COUNTER_STEP_MAX;
 
@@ -82,7 +82,7 @@ impl Draft {
         wanted: &Json,
     ) -> Option<()> {
         let Some(member) = members.get_mut(key) else {
-            let member = self.place(map, key, None, wanted)?;
+            let member = self.write_value(map, key, None, wanted)?;
             members.insert(key.to_owned(), member);
             return Some(());
         };
@@ -101,11 +101,11 @@ impl Draft {
             _ => {}
         }
         if let Value::Scalar(old) = &member.value
-            && let Some(stopgap) = stopgap(old, wanted)
+            && let Some(intermediate_value) = intermediate_value(old, wanted)
         {
-            *member = self.place(map, key, Some(&member.id), &stopgap)?;
+            *member = self.write_value(map, key, Some(&member.id), &intermediate_value)?;
         }
-        *member = self.place(map, key, Some(&member.id), wanted)?;
+        *member = self.write_value(map, key, Some(&member.id), wanted)?;
         Some(())
     }
 
@@ -126,7 +126,13 @@ impl Draft {
     }
 
     /// Writes a whole value to a field, with `before` as its predecessor.
-    fn place(&mut self, map: &ObjectId, key: &str, before: Option<&OpId>, value: &Json) -> Option<Member> {
+    fn write_value(
+        &mut self,
+        map: &ObjectId,
+        key: &str,
+        before: Option<&OpId>,
+        value: &Json,
+    ) -> Option<Member> {
         let id = self.push(action(value)?, map, Key::Map(key.into()), before)?;
         let value = self.fill(&id, value)?;
         Some(Member { id, value })
@@ -140,7 +146,7 @@ impl Draft {
                 let map = made();
                 let members = members
                     .iter()
-                    .map(|(key, value)| Some((key.clone(), self.place(&map, key, None, value)?)));
+                    .map(|(key, value)| Some((key.clone(), self.write_value(&map, key, None, value)?)));
                 members.collect::<Option<_>>().map(Value::Map)
             }
             Json::List(items) => {

@@ -151,7 +151,7 @@ fn the_fast_path_declines_unsupported_edits() {
     ] {
         assert_eq!(plain().edit(by(1), &edit), Ok(None), "{edit:?}");
     }
-    let many: BTreeMap<String, Json> = (0..=MEMBERS_MAX).map(|n| (n.to_string(), Json::Null)).collect();
+    let many: BTreeMap<String, Json> = (0..=FIELDS_MAX).map(|n| (n.to_string(), Json::Null)).collect();
     document.edit(by(1), &Edit::Put { value: Json::Map(many), base: None }).expect("an edit");
     assert!(PlainDocument::take(&mut document).is_none());
 }

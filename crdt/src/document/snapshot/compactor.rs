@@ -4,9 +4,9 @@ use super::prune::prune;
 use super::{Aliases, KeptAction, Snapshot, extract};
 use crate::chunk::{Action, ChangeChunk, Scalar};
 use crate::document::capacity::Capacity;
-use crate::document::index::{Clock, Index, Kind, NodeRef, OpRef};
+use crate::document::index::{ChangeRef, Clock, Index, Kind, OpRef};
 use crate::document::{PoisonReason, validate};
-use crate::history::Held;
+use crate::history::HistoryTotals;
 use crate::id::ChangeHash;
 
 /// Maximum bytes and operations in the recent changes that stay outside the horizon.
@@ -20,43 +20,49 @@ const BRANCH_FACTOR: usize = if cfg!(test) { 2 } else { 16 };
 pub(crate) struct Compactor {
     index: Index,
     /// Sorted (operation, predecessor) pairs.
-    targets: Vec<(OpRef, OpRef)>,
+    predecessor_pairs: Vec<(OpRef, OpRef)>,
     /// The action of each operation in the base snapshot.
     actions: Vec<KeptAction>,
     /// The changes after the snapshot.
     added: Vec<(ChangeChunk, Vec<u8>)>,
     /// True if any added change was concurrent with another change.
-    is_shared: bool,
+    has_concurrency: bool,
 }
 
 impl Compactor {
     pub(crate) fn new() -> Self {
         Self {
             index: Index::new(),
-            targets: Vec::new(),
+            predecessor_pairs: Vec::new(),
             actions: Vec::new(),
             added: Vec::new(),
-            is_shared: false,
+            has_concurrency: false,
         }
     }
 
     /// Continues from a snapshot. Returns `None` if the snapshot is inconsistent.
     pub(crate) fn resume(snapshot: &Snapshot) -> Option<Self> {
         let index = std::panic::catch_unwind(|| Index::restore(snapshot, Aliases::default())).ok()??;
-        let targets = (0..)
+        let predecessor_pairs = (0..)
             .zip(snapshot.ops())
             .flat_map(|(op, kept)| kept.predecessors.iter().map(move |value| (op, *value)));
         let actions = snapshot.ops().map(|op| op.action.clone()).collect();
-        Some(Self { index, targets: targets.collect(), actions, added: Vec::new(), is_shared: false })
+        Some(Self {
+            index,
+            predecessor_pairs: predecessor_pairs.collect(),
+            actions,
+            added: Vec::new(),
+            has_concurrency: false,
+        })
     }
 
     /// Totals of the part of the history that is in memory.
-    pub(crate) fn working(&self) -> &Held {
+    pub(crate) fn working(&self) -> &HistoryTotals {
         self.index.working()
     }
 
     /// Returns true if a rejection is final, meaning that the whole history would give it too.
-    pub(crate) fn is_verdict(&self, reason: PoisonReason) -> bool {
+    pub(crate) fn is_final_rejection(&self, reason: PoisonReason) -> bool {
         use PoisonReason::{Dependency, Predecessor, UnknownElement, UnknownObject};
         self.index.base().is_none()
             || !matches!(reason, Dependency(_) | Predecessor | UnknownElement | UnknownObject)
@@ -64,12 +70,12 @@ impl Compactor {
 
     /// Validates a change and adds it to the history.
     pub(crate) fn add(&mut self, chunk: ChangeChunk, bytes: Vec<u8>) -> Result<(), PoisonReason> {
-        if !Capacity::new().takes(self.index.working(), &chunk) {
+        if !Capacity::new().accepts(self.index.working(), &chunk) {
             return Err(PoisonReason::NoRoom);
         }
         validate::admit(&mut self.index, &chunk, &bytes)?;
-        self.targets.extend(self.index.last_targets().iter().map(|(value, op)| (*op, *value)));
-        self.is_shared |= self.index.heads_count() > 1;
+        self.predecessor_pairs.extend(self.index.last_predecessors().iter().map(|(value, op)| (*op, *value)));
+        self.has_concurrency |= self.index.heads_count() > 1;
         self.added.push((chunk, bytes));
         Ok(())
     }
@@ -84,18 +90,18 @@ impl Compactor {
     ) -> Option<Snapshot> {
         let (index, mut ops, mut bytes) = (&self.index, 0, 0);
         let (branch, mut has_branches) = (BRANCH_FACTOR * (recent + 1), false);
-        let recent = if self.is_shared { recent * BRANCH_FACTOR / 2 } else { recent };
+        let recent = if self.has_concurrency { recent * BRANCH_FACTOR / 2 } else { recent };
         // Count fewer changes as recent if they are large. If all added changes fit, the rest come from the base
         // snapshot.
-        let light = self.added.iter().rev().take(recent).take_while(|(chunk, change)| {
+        let within_limits = self.added.iter().rev().take(recent).take_while(|(chunk, change)| {
             (ops, bytes) = (ops + chunk.ops, bytes + change.len());
             ops <= RECENT_OPS_MAX && bytes <= RECENT_BYTES_MAX
         });
-        let light = light.count();
-        let recent = if light == self.added.len() { recent } else { light };
+        let within_limits = within_limits.count();
+        let recent = if within_limits == self.added.len() { recent } else { within_limits };
         let mut upcoming = upcoming.peekable();
-        let is_last = upcoming.peek().is_none();
-        let newest = (0..index.changes() as NodeRef).rev().take(recent + 1).map(|change| vec![change]);
+        let is_end_of_history = upcoming.peek().is_none();
+        let newest = (0..index.changes() as ChangeRef).rev().take(recent + 1).map(|change| vec![change]);
         // Skip an upcoming change with an unknown dependency: it follows another upcoming change, which is counted.
         let next = upcoming.filter_map(|hashes| {
             hashes
@@ -108,7 +114,7 @@ impl Compactor {
             newest.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default();
         // At the end of the history, move the horizon into any long branch left by a partition. Replaying the branch
         // again later costs less than loading all of it into automerge.
-        for changes in index.changes_by_actor().filter(|_| is_last) {
+        for changes in index.changes_by_actor().filter(|_| is_end_of_history) {
             if changes.iter().rev().nth(branch).is_some_and(|change| !index.covers(&horizon, *change)) {
                 has_branches = true;
                 horizon.merge(&index.clock([changes[changes.len() - 1 - recent]]));
@@ -118,14 +124,14 @@ impl Compactor {
             horizon.merge(&base.horizon);
         }
         let snapshot =
-            extract::snapshot(index, &horizon, &prune(index, &horizon, &self.targets), |change| {
+            extract::snapshot(index, &horizon, &prune(index, &horizon, &self.predecessor_pairs), |change| {
                 self.actions(change)
             })?;
         Some(Snapshot { has_branches, ..snapshot })
     }
 
     /// The action of each operation of an indexed change.
-    fn actions(&self, change: NodeRef) -> Option<Vec<KeptAction>> {
+    fn actions(&self, change: ChangeRef) -> Option<Vec<KeptAction>> {
         let Some(added) = (change as usize + self.added.len()).checked_sub(self.index.changes()) else {
             return Some(self.index.ops_of(change).map(|op| self.actions[op as usize].clone()).collect());
         };

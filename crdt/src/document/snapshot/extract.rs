@@ -6,8 +6,8 @@ use std::rc::Rc;
 use super::prune::{Keep, Pruned};
 use super::{KeptAction, KeptChange, KeptKey, KeptOp, KeptRaces, Snapshot};
 use crate::document::RULES;
-use crate::document::conflicts::Revival;
-use crate::document::index::{Clock, Effect, Index, Kind, NONE, NodeRef, OpRef};
+use crate::document::conflicts::DeletionConflict;
+use crate::document::index::{ChangeRef, Clock, Effect, Index, Kind, NONE, OpRef};
 use crate::document::merge::Scope;
 use crate::document::tag::Settlement;
 use crate::history::Frontier;
@@ -39,47 +39,48 @@ pub(super) fn snapshot(
     index: &Index,
     horizon: &Clock,
     pruned: &Pruned,
-    actions: impl Fn(NodeRef) -> Option<Vec<KeptAction>>,
+    actions: impl Fn(ChangeRef) -> Option<Vec<KeptAction>>,
 ) -> Option<Snapshot> {
     let scope = Scope::new(index, None);
     let mut kept = needed_changes(&scope, pruned);
     let retired = keep_tips(index, horizon, &mut kept);
-    let from = Extraction {
-        changes: Positions::new((0..index.changes() as NodeRef).map(|change| kept.contains(&change))),
+    let extraction = Extraction {
+        changes: Positions::new((0..index.changes() as ChangeRef).map(|change| kept.contains(&change))),
         ops: Positions::new(pruned.keep.iter().map(|keep| *keep != Keep::Nothing)),
         scope,
         pruned,
     };
     // For each change, the nearest kept ones in its past, itself included.
-    let (mut nearest, mut changes) = (Vec::<Rc<[NodeRef]>>::new(), Vec::new());
-    for change in 0..index.changes() as NodeRef {
+    let (mut nearest, mut changes) = (Vec::<Rc<[ChangeRef]>>::new(), Vec::new());
+    for change in 0..index.changes() as ChangeRef {
         let below = match index.dependencies(change) {
             [only] => nearest[*only as usize].clone(),
             // The change and its dependencies are all kept, so skip `latest`. It needs clocks, and only serves to
             // shorten the lists that dropped changes pass on.
-            several if several.iter().chain([&change]).all(|one| from.changes.of(*one).is_some()) => {
+            several if several.iter().chain([&change]).all(|one| extraction.changes.of(*one).is_some()) => {
                 several.into()
             }
-            several => from
+            several => extraction
                 .scope
                 .latest(several.iter().flat_map(|one| nearest[*one as usize].iter().copied()).collect())
                 .into(),
         };
-        if from.changes.of(change).is_none() {
+        if extraction.changes.of(change).is_none() {
             nearest.push(below);
             continue;
         }
         nearest.push([change].into());
-        let ops = index.ops_of(change).zip(actions(change)?).filter(|(op, _)| from.ops.of(*op).is_some());
+        let ops =
+            index.ops_of(change).zip(actions(change)?).filter(|(op, _)| extraction.ops.of(*op).is_some());
         changes.push(KeptChange {
             in_horizon: index.covers(horizon, change),
-            dependencies: below.iter().filter_map(|change| from.changes.of(*change)).collect(),
-            ops: ops.map(|(op, action)| from.op(op, action)).collect::<Option<_>>()?,
+            dependencies: below.iter().filter_map(|change| extraction.changes.of(*change)).collect(),
+            ops: ops.map(|(op, action)| extraction.op(op, action)).collect::<Option<_>>()?,
             ..index.kept_change(change)
         });
     }
     for (settlement, change) in index.settlements() {
-        if let Some(position) = from.changes.of(change) {
+        if let Some(position) = extraction.changes.of(change) {
             changes[position as usize].settlements.insert(settlement);
         }
     }
@@ -95,10 +96,10 @@ pub(super) fn snapshot(
 
 /// Adds to `kept` each actor's last change within the horizon and all its later changes. An actor is retired instead if
 /// all its changes are within the horizon and none is needed. Returns all retired actors.
-fn keep_tips(index: &Index, horizon: &Clock, kept: &mut BTreeSet<NodeRef>) -> Frontier {
+fn keep_tips(index: &Index, horizon: &Clock, kept: &mut BTreeSet<ChangeRef>) -> Frontier {
     // The heads of the horizon are always needed, to check that a new change has seen it. `is_inner` marks the rest.
     let mut is_inner = vec![false; index.changes()];
-    for change in (0..index.changes() as NodeRef).filter(|change| index.covers(horizon, *change)) {
+    for change in (0..index.changes() as ChangeRef).filter(|change| index.covers(horizon, *change)) {
         index.dependencies(change).iter().for_each(|below| is_inner[*below as usize] = true);
     }
     let mut retired = index.base().map(|base| base.retired.clone()).unwrap_or_default();
@@ -120,13 +121,14 @@ fn keep_tips(index: &Index, horizon: &Clock, kept: &mut BTreeSet<NodeRef>) -> Fr
 }
 
 /// The changes that the kept operations and the merge rules refer to.
-fn needed_changes(scope: &Scope<'_>, pruned: &Pruned) -> BTreeSet<NodeRef> {
+fn needed_changes(scope: &Scope<'_>, pruned: &Pruned) -> BTreeSet<ChangeRef> {
     let index = scope.index;
-    let mut kept: BTreeSet<NodeRef> = index.deletions().chain(Revival::evidence(scope)).collect();
+    let mut kept: BTreeSet<ChangeRef> =
+        index.deletions().chain(DeletionConflict::deciding_changes(scope)).collect();
     let (mut values, has_settlements) = (BTreeSet::new(), index.settlements().next().is_some());
     for (op, keep) in (0..).zip(&pruned.keep).filter(|(_, keep)| **keep != Keep::Nothing) {
         kept.insert(scope.change(op));
-        let is_needed = |edit: &NodeRef| *keep == Keep::Whole && !pruned.old_edits.contains(&(op, *edit));
+        let is_needed = |edit: &ChangeRef| *keep == Keep::Whole && !pruned.old_edits.contains(&(op, *edit));
         kept.extend(scope.last_edits(op).filter(is_needed));
         values.extend(has_settlements.then(|| scope.short_id(op)));
     }

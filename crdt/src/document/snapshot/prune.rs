@@ -16,8 +16,8 @@ mod sequence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::document::conflicts::Revival;
-use crate::document::index::{Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRef, ROOT};
+use crate::document::conflicts::DeletionConflict;
+use crate::document::index::{ChangeRef, Clock, Effect, Index, Kind, NONE, ObjectRef, OpRef, ROOT};
 use crate::document::merge::Scope;
 
 /// Maximum number of values at one place to compare with each expired operation there.
@@ -46,7 +46,7 @@ pub(super) struct Pruned {
     /// Removed values that may have a lost edit.
     pub(super) raced: BTreeSet<OpRef>,
     /// Objects and counters, each with an actor's last edit of it that a later edit supersedes.
-    pub(super) old_edits: BTreeSet<(OpRef, NodeRef)>,
+    pub(super) old_edits: BTreeSet<(OpRef, ChangeRef)>,
 }
 
 /// The horizon that applies in one part of the document. Inside a list or text it may be earlier than the snapshot's.
@@ -60,7 +60,7 @@ struct Pruner<'a> {
     index: &'a Index,
     scope: Scope<'a>,
     /// Sorted (operation, predecessor) pairs.
-    targets: &'a [(OpRef, OpRef)],
+    predecessor_pairs: &'a [(OpRef, OpRef)],
     /// Sorted pairs of a value and an operation that removed or replaced it.
     removals: Vec<(OpRef, OpRef)>,
     /// The clocks of the first and last change in each chain of laggards. A chain is either one actor's changes outside
@@ -71,30 +71,37 @@ struct Pruner<'a> {
     pruned: Pruned,
 }
 
-/// Decides which operations to keep. `targets` holds the sorted (operation, predecessor) pairs.
-pub(super) fn prune(index: &Index, horizon: &Clock, targets: &[(OpRef, OpRef)]) -> Pruned {
+/// Decides which operations to keep. `predecessor_pairs` holds the sorted (operation, predecessor) pairs.
+pub(super) fn prune(index: &Index, horizon: &Clock, predecessor_pairs: &[(OpRef, OpRef)]) -> Pruned {
     let scope = Scope::new(index, None);
-    let counts =
+    let is_counter_increment =
         |op, value| index.op(op).effect == Effect::Increment && index.op(value).effect == Effect::Counter;
-    let mut removals: Vec<_> =
-        targets.iter().filter(|(op, value)| !counts(*op, *value)).map(|(op, value)| (*value, *op)).collect();
+    let mut removals: Vec<_> = predecessor_pairs
+        .iter()
+        .filter(|(op, value)| !is_counter_increment(*op, *value))
+        .map(|(op, value)| (*value, *op))
+        .collect();
     removals.sort_unstable();
     let behind = index.changes_by_actor().filter_map(|changes| {
         let outside = &changes[changes.partition_point(|change| index.covers(horizon, *change))..];
         let behind = &outside[..outside.partition_point(|change| !scope.clock(*change).includes(horizon))];
         Some([*behind.first()?, *behind.last()?])
     });
-    let listed = Revival::find(&scope).into_iter().flat_map(Revival::into_edits).map(|edit| [edit; 2]);
+    let listed = DeletionConflict::find(&scope)
+        .into_iter()
+        .flat_map(DeletionConflict::into_edits)
+        .map(|edit| [edit; 2]);
     let laggards = behind.chain(listed).map(|run| run.map(|change| scope.clock(change))).collect();
     let ops = index.next_op() as usize;
     let pruned = Pruned { keep: vec![Keep::Nothing; ops], ..Pruned::default() };
-    let mut pruner = Pruner { index, scope, targets, removals, laggards, expiry: vec![NONE; ops], pruned };
+    let mut pruner =
+        Pruner { index, scope, predecessor_pairs, removals, laggards, expiry: vec![NONE; ops], pruned };
     pruner.maps(&[ROOT], &Bound { horizon: horizon.clone(), in_sequence: false });
     pruner.finish()
 }
 
 /// The second halves of the sorted pairs that start with `first`.
-fn partners(pairs: &[(OpRef, OpRef)], first: OpRef) -> impl Iterator<Item = OpRef> {
+fn paired_with(pairs: &[(OpRef, OpRef)], first: OpRef) -> impl Iterator<Item = OpRef> {
     let from = pairs.partition_point(|pair| pair.0 < first);
     pairs[from..].iter().take_while(move |pair| pair.0 == first).map(|pair| pair.1)
 }
@@ -118,7 +125,7 @@ impl Pruner<'_> {
     }
 
     fn is_live(&self, op: OpRef) -> bool {
-        self.effect(op).is_value() && partners(&self.removals, op).next().is_none()
+        self.effect(op).is_value() && paired_with(&self.removals, op).next().is_none()
     }
 
     /// Returns true if `later` is within the horizon, and no laggard includes `earlier` without `later`.
@@ -126,7 +133,7 @@ impl Pruner<'_> {
         self.change_supersedes(bound, self.scope.change(later), self.scope.change(earlier))
     }
 
-    fn change_supersedes(&self, bound: &Bound, later: NodeRef, earlier: NodeRef) -> bool {
+    fn change_supersedes(&self, bound: &Bound, later: ChangeRef, earlier: ChangeRef) -> bool {
         let covers = |clock: &Clock, change| self.index.covers(clock, change);
         covers(&bound.horizon, later)
             && self.laggards.iter().all(|[first, last]| covers(first, later) || !covers(last, earlier))
@@ -135,18 +142,18 @@ impl Pruner<'_> {
     /// Marks the edits of a value that a later edit supersedes, so that their changes need not be kept. Does nothing if
     /// a conflict may list them: the value is removed, or a removed value at its place may be its copy. `ops` are the
     /// operations at that place.
-    fn forget_editors(&mut self, value: OpRef, ops: &[OpRef], bound: &Bound) {
+    fn mark_old_edits(&mut self, value: OpRef, ops: &[OpRef], bound: &Bound) {
         let (index, scope) = (self.index, &self.scope);
         let edits: BTreeSet<_> =
             scope.last_edits(value).filter(|edit| index.covers(&bound.horizon, *edit)).collect();
         let may_supersede =
-            |op: &OpRef| self.effect(*op).is_value() && !self.is_live(*op) && !scope.saw(value, *op);
+            |op: &OpRef| self.effect(*op).is_value() && !self.is_live(*op) && !scope.op_has_seen(value, *op);
         if edits.len() < 2 || !self.is_live(value) || ops.iter().any(may_supersede) {
             return;
         }
         let latest = scope.latest(edits.clone());
-        let is_old = |edit: &NodeRef| {
-            let follows = |later: &NodeRef| later != edit && scope.knows(*later, *edit);
+        let is_old = |edit: &ChangeRef| {
+            let follows = |later: &ChangeRef| later != edit && scope.has_seen(*later, *edit);
             latest.iter().any(|later| follows(later) && self.change_supersedes(bound, *later, *edit))
         };
         let old = Vec::from_iter(edits.into_iter().filter(is_old));
@@ -156,25 +163,25 @@ impl Pruner<'_> {
     /// Prunes the maps at one path together, since they may merge into one. Recursion is bounded by the depth limit.
     fn maps(&mut self, maps: &[ObjectRef], bound: &Bound) {
         let index = self.index;
-        self.places(maps.iter().flat_map(|map| index.ops_in(*map)), bound, |_, _| false);
+        self.prune_places(maps.iter().flat_map(|map| index.ops_in(*map)), bound, |_, _| false);
     }
 
-    /// Groups `ops` by key, and prunes each group and the objects in it. A group is kept whole if `stays` returns true.
-    fn places(
+    /// Groups `ops` by key, and prunes each group and the objects in it. A group is kept whole if `must_keep` returns true.
+    fn prune_places(
         &mut self,
         ops: impl Iterator<Item = OpRef>,
         bound: &Bound,
-        stays: impl Fn(&Self, &[OpRef]) -> bool,
+        must_keep: impl Fn(&Self, &[OpRef]) -> bool,
     ) {
         let mut ops: Vec<_> = ops.map(|op| (self.index.op(op).key, op)).collect();
         ops.sort_unstable();
         for place in ops.chunk_by(|one, next| one.0 == next.0) {
             let ops: Vec<OpRef> = place.iter().map(|(_, op)| *op).collect();
-            if stays(self, &ops) {
+            if must_keep(self, &ops) {
                 ops.iter().for_each(|op| self.keep(*op, Keep::Whole));
             }
             self.place(&ops, bound);
-            self.descend(&ops, bound);
+            self.prune_contents(&ops, bound);
         }
     }
 
@@ -187,10 +194,10 @@ impl Pruner<'_> {
         // Drop the expired operations that every remaining value has seen.
         if !expired.is_empty() {
             let firsts = self.scope.first_by_actor(&values);
-            expired.retain(|op| !firsts.iter().all(|value| self.scope.saw(*value, *op)));
+            expired.retain(|op| !firsts.iter().all(|value| self.scope.op_has_seen(*value, *op)));
         }
         if !expired.is_empty() && !bound.in_sequence {
-            self.thin(ops, values, &mut expired);
+            self.retain_needed(ops, values, &mut expired);
         }
         expired.iter().for_each(|op| self.keep(*op, Keep::Whole));
         self.sum_increments(ops, bound);
@@ -202,17 +209,17 @@ impl Pruner<'_> {
         if !self.effect(op).is_value() {
             return self.covers(&bound.horizon, op);
         }
-        let removal = partners(&self.removals, op).find(|removal| self.supersedes(bound, *removal, op));
+        let removal = paired_with(&self.removals, op).find(|removal| self.supersedes(bound, *removal, op));
         if self.effect(op) != Effect::Scalar && index.is_raced(op) {
             // An edit is no longer reported as lost once a write to the place, within the horizon, has seen it.
-            let is_accepted = |edit| {
+            let is_edit_resolved = |edit| {
                 index.unseen_at(index.place(op), &scope.clock(edit)).any(|write| {
                     self.effect(write) != Effect::Increment
                         && self.supersedes(bound, write, op)
-                        && scope.knows(scope.change(write), edit)
+                        && scope.has_seen(scope.change(write), edit)
                 })
             };
-            if removal.is_none() || !scope.last_edits(op).all(is_accepted) {
+            if removal.is_none() || !scope.last_edits(op).all(is_edit_resolved) {
                 self.pruned.raced.insert(op);
                 return false;
             }
@@ -223,7 +230,7 @@ impl Pruner<'_> {
 
     /// Reduces `unseen`, the expired operations that some value had not seen, to those that can affect the merge rules:
     /// possible copies of a value, each actor's first write after a value or copy, and its last write and last removal.
-    fn thin(&self, ops: &[OpRef], mut values: Vec<OpRef>, unseen: &mut Vec<OpRef>) {
+    fn retain_needed(&self, ops: &[OpRef], mut values: Vec<OpRef>, unseen: &mut Vec<OpRef>) {
         let (index, scope) = (self.index, &self.scope);
         if values.len() > COMPARED_MAX {
             values.retain(|op| self.is_live(*op) || self.effect(*op) != Effect::Scalar);
@@ -245,8 +252,9 @@ impl Pruner<'_> {
             chains.entry((index.op(op).object, index.node(scope.change(op)).actor)).or_default().push(op);
         }
         for chain in chains.values() {
-            let after =
-                |value: &OpRef| chain.get(chain.partition_point(|op| op == value || !scope.saw(*op, *value)));
+            let after = |value: &OpRef| {
+                chain.get(chain.partition_point(|op| op == value || !scope.op_has_seen(*op, *value)))
+            };
             needed.extend(values.iter().filter_map(after));
             needed.extend(chain.last());
             needed.extend(chain.iter().rfind(|op| self.effect(**op) == Effect::Delete));
@@ -255,7 +263,7 @@ impl Pruner<'_> {
     }
 
     /// Prunes the contents of the kept objects among `ops`, and the recorded edits of those objects and of counters.
-    fn descend(&mut self, ops: &[OpRef], bound: &Bound) {
+    fn prune_contents(&mut self, ops: &[OpRef], bound: &Bound) {
         let index = self.index;
         let objects = ops.iter().filter(|op| self.kept(**op) == Keep::Whole).filter_map(|op| index.made(*op));
         let (maps, mut sequences): (Vec<_>, Vec<_>) =
@@ -265,7 +273,7 @@ impl Pruner<'_> {
             if self.effect(op) == Effect::Counter
                 || index.made(op).is_some_and(|made| maps.binary_search(&made).is_ok())
             {
-                self.forget_editors(op, ops, bound);
+                self.mark_old_edits(op, ops, bound);
             }
         }
         // Lists or texts with equal initial contents may be copies of each other.
@@ -274,7 +282,7 @@ impl Pruner<'_> {
         for equal in sequences.chunk_by(|one, next| content(one) == content(next)) {
             for &object in equal {
                 let inner = self.sequence(object, bound, equal.len() > 1);
-                self.forget_editors(index.object(object).maker, ops, &inner);
+                self.mark_old_edits(index.object(object).maker, ops, &inner);
             }
         }
     }
@@ -282,28 +290,31 @@ impl Pruner<'_> {
     /// Adds the stubs that kept operations refer to, and makes sure that every removed value stays removed.
     fn finish(mut self) -> Pruned {
         let index = self.index;
-        let mut open: Vec<OpRef> =
+        let mut pending: Vec<OpRef> =
             (0..index.next_op()).filter(|op| self.kept(*op) != Keep::Nothing).collect();
-        while let Some(op) = open.pop() {
+        while let Some(op) = pending.pop() {
             // An operation needs the insertion of its element, the counters that it increments, and the removal that
             // keeps it hidden. If it is kept whole, it also needs the value that it replaced and all its own removals.
             let (found, mut needed) = (index.op(op), Vec::new());
             needed.extend((index.object(found.object).kind != Kind::Map).then_some(found.key));
-            needed.extend(partners(self.targets, op).filter(|_| found.effect == Effect::Increment));
+            needed.extend(
+                paired_with(self.predecessor_pairs, op).filter(|_| found.effect == Effect::Increment),
+            );
             if self.kept(op) == Keep::Whole {
                 needed.extend((!found.insert && found.link != NONE).then_some(found.link));
-                needed.extend(partners(&self.removals, op));
+                needed.extend(paired_with(&self.removals, op));
             }
             needed.extend(self.last_removal(op));
             for op in needed {
                 if self.kept(op) == Keep::Nothing {
                     self.keep(op, Keep::Stub);
-                    open.push(op);
+                    pending.push(op);
                 }
             }
         }
         let is_kept = |op: &OpRef| self.kept(*op) != Keep::Nothing;
-        let direct = self.targets.iter().copied().filter(|(op, value)| is_kept(op) && is_kept(value));
+        let direct =
+            self.predecessor_pairs.iter().copied().filter(|(op, value)| is_kept(op) && is_kept(value));
         let indirect =
             (0..index.next_op()).filter(is_kept).filter_map(|op| Some((self.last_removal(op)?, op)));
         self.pruned.predecessors = direct.chain(indirect).collect();

@@ -56,7 +56,7 @@ impl Aliases {
 }
 
 /// Consecutive operations of a kept change, which become one synthetic change.
-struct Run {
+struct SyntheticChange {
     start: u64,
     /// Position of the kept change in the snapshot.
     change: usize,
@@ -65,20 +65,21 @@ struct Run {
 
 /// Builds the automerge document of a snapshot. Returns `None` if the snapshot is inconsistent.
 pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
-    let (mut aliases, mut made) = (Aliases::default(), Vec::new());
+    let (mut aliases, mut built) = (Aliases::default(), Vec::new());
     // For each kept change, the hash of its latest synthetic change.
-    let mut ends = vec![None; snapshot.changes.len()];
+    let mut last_hashes = vec![None; snapshot.changes.len()];
     let highest = snapshot.changes.iter().map(|change| change.max_op).max();
-    for Run { start, change, operations } in runs(snapshot, highest)? {
+    for SyntheticChange { start, change, operations } in synthetic_changes(snapshot, highest)? {
         let kept = &snapshot.changes[change];
-        let below = kept.dependencies.iter().map(|below| *ends.get(*below as usize)?);
-        let deps: BTreeSet<_> = ends[change].map_or_else(|| below.collect(), |end| Some([end].into()))?;
+        let below = kept.dependencies.iter().map(|below| *last_hashes.get(*below as usize)?);
+        let deps: BTreeSet<_> =
+            last_hashes[change].map_or_else(|| below.collect(), |end| Some([end].into()))?;
         // Skip an empty change, unless it merges branches or restores the highest operation counter.
         if operations.is_empty() && deps.len() == 1 && Some(kept.max_op) != highest {
-            ends[change] = deps.first().copied();
+            last_hashes[change] = deps.first().copied();
             continue;
         }
-        made.push(Change::from(ExpandedChange {
+        built.push(Change::from(ExpandedChange {
             operations,
             actor_id: bridge::actor_id(kept.actor),
             hash: None,
@@ -90,33 +91,33 @@ pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
             extra_bytes: Vec::new(),
             author: None,
         }));
-        ends[change] = made.last().map(Change::hash);
+        last_hashes[change] = built.last().map(Change::hash);
     }
     aliases.hashes =
-        snapshot.changes.iter().zip(ends).filter_map(|(kept, end)| Some((kept.hash, end?))).collect();
-    let (mut automerge, mut part, mut ops) = (bridge::empty(), Vec::new(), 0);
-    for change in made {
+        snapshot.changes.iter().zip(last_hashes).filter_map(|(kept, end)| Some((kept.hash, end?))).collect();
+    let (mut automerge, mut batch, mut ops) = (bridge::empty(), Vec::new(), 0);
+    for change in built {
         ops += change.len() as u64;
-        part.push(change);
+        batch.push(change);
         if ops >= APPLY_OPS_MAX {
-            automerge.apply_changes(std::mem::take(&mut part)).ok()?;
+            automerge.apply_changes(std::mem::take(&mut batch)).ok()?;
             ops = 0;
         }
     }
-    automerge.apply_changes(part).ok()?;
+    automerge.apply_changes(batch).ok()?;
     Some((automerge, aliases))
 }
 
 /// Splits the snapshot into synthetic changes, ordered so that every operation follows those it refers to. Every kept
 /// change yields at least one. `highest` is the highest operation counter.
-fn runs(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Run>> {
+fn synthetic_changes(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<SyntheticChange>> {
     let ids = snapshot
         .changes
         .iter()
         .flat_map(|change| change.ops.iter().map(|op| (u64::from(op.counter), change.actor)));
-    let (ids, mut runs) = (ids.collect::<Vec<_>>(), Vec::<Run>::new());
+    let (ids, mut synthetic_changes) = (ids.collect::<Vec<_>>(), Vec::<SyntheticChange>::new());
     for (change, kept) in snapshot.changes.iter().enumerate() {
-        let first = runs.len();
+        let first = synthetic_changes.len();
         for op in kept
             .ops
             .iter()
@@ -125,26 +126,35 @@ fn runs(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Run>> {
             let (start, operation) = (u64::from(op.counter), operation(op, &ids)?);
             // Pruning can give an insertion a new anchor that is concurrent with its change. Split the change there if
             // necessary, so that sorting by first counter applies the anchor first.
-            let follows = |run: &Run| {
+            let follows = |synthetic: &SyntheticChange| {
                 op.link
                     .map(|link| ids[link as usize])
-                    .is_none_or(|(counter, actor)| actor == kept.actor || counter < run.start)
+                    .is_none_or(|(counter, actor)| actor == kept.actor || counter < synthetic.start)
             };
-            match runs[first..].last_mut() {
-                Some(run) if run.start + run.operations.len() as u64 == start && follows(run) => {
-                    run.operations.push(operation)
+            match synthetic_changes[first..].last_mut() {
+                Some(synthetic)
+                    if synthetic.start + synthetic.operations.len() as u64 == start && follows(synthetic) =>
+                {
+                    synthetic.operations.push(operation)
                 }
-                _ => runs.push(Run { start, change, operations: vec![operation] }),
+                _ => synthetic_changes.push(SyntheticChange { start, change, operations: vec![operation] }),
             }
         }
-        if runs.len() == first || Some(kept.max_op) == highest {
-            runs.push(Run { start: u64::from(kept.max_op) + 1, change, operations: Vec::new() });
+        if synthetic_changes.len() == first || Some(kept.max_op) == highest {
+            synthetic_changes.push(SyntheticChange {
+                start: u64::from(kept.max_op) + 1,
+                change,
+                operations: Vec::new(),
+            });
         }
     }
-    runs.sort_by_key(|run| {
-        (run.start, (!run.operations.is_empty()).then(|| snapshot.changes[run.change].actor))
+    synthetic_changes.sort_by_key(|synthetic| {
+        (
+            synthetic.start,
+            (!synthetic.operations.is_empty()).then(|| snapshot.changes[synthetic.change].actor),
+        )
     });
-    Some(runs)
+    Some(synthetic_changes)
 }
 
 fn operation(op: &KeptOp, ids: &[(u64, Actor)]) -> Option<Op> {

@@ -115,7 +115,7 @@ impl Pair {
         };
         let verdict = pair.whole.apply(&[&bytes]).first().map(|poison| poison.reason);
         let found = compactor.add(chunk, bytes.clone()).err();
-        if found.is_none_or(|reason| compactor.is_verdict(reason)) {
+        if found.is_none_or(|reason| compactor.is_final_rejection(reason)) {
             assert_eq!(found, verdict);
             pair.trimmed.apply(&[&bytes]);
             pair.compare();

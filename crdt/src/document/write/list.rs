@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use automerge::ObjId;
 
 use super::sequence::Drift;
-use super::{Slot, WriteError, Writer, Written};
+use super::{Slot, WriteError, WriteResult, Writer};
 use crate::document::diff::{self, Hunk};
 use crate::document::json::Json;
 use crate::document::read::Entry;
@@ -27,31 +27,31 @@ struct Plan {
 }
 
 impl Writer<'_, '_> {
-    pub(super) fn change_list(&mut self, read: &[ObjId], now: &[ObjId], wanted: &[Json]) -> Written {
+    pub(super) fn change_list(&mut self, read: &[ObjId], current: &[ObjId], wanted: &[Json]) -> WriteResult {
         let entries = self.base_view().elements(read)?;
         let old: Vec<Json> =
             entries.iter().map(|entry| self.base_view().json(&entry.node)).collect::<Result<_, _>>()?;
         if old == wanted {
             return Ok(());
         }
-        let present = self.base.map(|_| self.items(now)).transpose()?;
-        let drift = self.drift(read, now)?;
+        let present = self.base.map(|_| self.items(current)).transpose()?;
+        let drift = self.drift(read, current)?;
         let mut plan =
-            Planner::new(&old, wanted, present.as_deref().unwrap_or(&old), &drift, self.replaced(now)?)
+            Planner::new(&old, wanted, present.as_deref().unwrap_or(&old), &drift, self.replaced(current)?)
                 .plan();
-        let slot = |position| Slot::Element { lists: now.to_vec(), position };
+        let slot = |position| Slot::Element { lists: current.to_vec(), position };
         // Work backwards, so that earlier positions stay valid.
         for position in (0..=drift.length).rev() {
             if let Some((from, value)) = plan.edits.remove(&position) {
-                let entry = self.view().element(now, position)?;
+                let entry = self.view().element(current, position)?;
                 self.change(&slot(position), Some(&entries[from]), entry.as_ref(), &value)?;
             } else if let Some(value) = plan.overwrites.remove(&position) {
                 self.replace(&slot(position), &value)?;
             } else if plan.removals.contains(&position) {
-                self.remove_elements(now, position..position + 1)?;
+                self.remove_elements(current, position..position + 1)?;
             }
             for (offset, value) in plan.insertions.remove(&position).unwrap_or_default().iter().enumerate() {
-                self.insert(now, position + offset, value)?;
+                self.insert(current, position + offset, value)?;
             }
         }
         Ok(())
@@ -62,15 +62,19 @@ impl Writer<'_, '_> {
         &mut self,
         lists: &[ObjId],
         position: usize,
-        now: &Entry,
+        current: &Entry,
         wanted: &Json,
-    ) -> Written {
-        let old = self.view().json(&now.node)?;
+    ) -> WriteResult {
+        let old = self.view().json(&current.node)?;
         let is_same = old == *wanted
             || record::is_revision(&old, wanted)
             || (wanted.depth() > 0 && record::find(&self.items(lists)?, wanted) == Some(position));
         let slot = Slot::Element { lists: lists.to_vec(), position };
-        if is_same { self.change(&slot, Some(now), Some(now), wanted) } else { self.replace(&slot, wanted) }
+        if is_same {
+            self.change(&slot, Some(current), Some(current), wanted)
+        } else {
+            self.replace(&slot, wanted)
+        }
     }
 
     /// Positions that do not hold an object from the version that the client read.
@@ -144,21 +148,22 @@ impl<'a> Planner<'a> {
         let mut done = (0, 0);
         for Hunk { old, new } in hunks.into_iter().chain([last]) {
             (done.0..old.start).zip(done.1..).for_each(|(from, to)| self.edit(from, to));
-            let (mut replaceable, mut behind) = (old.clone().filter(|from| !moved.contains(from)), old.start);
+            let (mut replaceable, mut insert_after) =
+                (old.clone().filter(|from| !moved.contains(from)), old.start);
             // Pair old and new elements in order, unless the old ones are all plain scalars and the lengths differ:
             // then there is no way to know which replaced which.
-            let is_plain = self.old[old.clone()]
+            let are_plain_scalars = self.old[old.clone()]
                 .iter()
                 .all(|value| value.depth() == 0 && !matches!(value, Json::Counter(_)));
-            let overwrites = old.len() == new.len() || !is_plain;
+            let overwrites = old.len() == new.len() || !are_plain_scalars;
             for to in new.clone() {
                 if let Some(from) = moves.get(&to) {
-                    self.relocate(*from, to, behind);
+                    self.relocate(*from, to, insert_after);
                 } else if overwrites && let Some(from) = replaceable.next() {
                     self.overwrite(from, to);
-                    behind = from + 1;
+                    insert_after = from + 1;
                 } else {
-                    self.insert(to, behind);
+                    self.insert(to, insert_after);
                 }
             }
             replaceable.for_each(|from| self.remove(from));
@@ -187,8 +192,8 @@ impl<'a> Planner<'a> {
         if self.old[from] == self.new[to] {
             return;
         }
-        let is_in_place = self.drift.positions[from].filter(|at| !self.replaced.contains(at));
-        match is_in_place.or_else(|| self.position_of_record(from)) {
+        let unreplaced_position = self.drift.positions[from].filter(|at| !self.replaced.contains(at));
+        match unreplaced_position.or_else(|| self.position_of_record(from)) {
             Some(position) => drop(self.plan.edits.insert(position, (from, self.new[to].clone()))),
             None => self.insert(to, from),
         }
@@ -213,9 +218,9 @@ impl<'a> Planner<'a> {
         self.plan.removals.extend(self.position(from).filter(|at| self.present[*at] == self.old[from]));
     }
 
-    /// Inserts after the first `behind` old elements, unless another write has since inserted the same value there.
-    fn insert(&mut self, to: usize, behind: usize) {
-        let gap = self.drift.gap(&(behind..behind));
+    /// Inserts after the first `insert_after` old elements, unless another write has since inserted the same value there.
+    fn insert(&mut self, to: usize, insert_after: usize) {
+        let gap = self.drift.gap(&(insert_after..insert_after));
         match self.declared.range(gap.clone()).copied().find(|at| self.present[*at] == self.new[to]) {
             Some(position) => drop(self.declared.remove(&position)),
             None => {
@@ -234,10 +239,10 @@ impl<'a> Planner<'a> {
 
     /// Moves an element by removing and reinserting it, since automerge has no move. That would lose edits that others
     /// have made since, so an element that they changed is left where it is.
-    fn relocate(&mut self, from: usize, to: usize, behind: usize) {
+    fn relocate(&mut self, from: usize, to: usize, insert_after: usize) {
         if self.drift.positions[from].is_some_and(|at| self.present[at] == self.old[from]) {
             self.remove(from);
-            self.insert(to, behind);
+            self.insert(to, insert_after);
         } else {
             self.edit(from, to);
         }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use automerge::ObjId;
 use automerge::transaction::Transactable;
 
-use super::{Target, WriteError, Writer, Written};
+use super::{Target, WriteError, WriteResult, Writer};
 use crate::document::json::Json;
 use crate::document::merge::{Layout, Spot};
 use crate::limits::CHANGE_OPS_MAX;
@@ -41,14 +41,14 @@ impl Drift {
 
 impl Writer<'_, '_> {
     /// Computes the drift, matching elements by the operations that inserted them.
-    pub(super) fn drift(&self, read: &[ObjId], now: &[ObjId]) -> Result<Drift, WriteError> {
-        let length = self.view().length(now)?;
+    pub(super) fn drift(&self, read: &[ObjId], current: &[ObjId]) -> Result<Drift, WriteError> {
+        let length = self.view().length(current)?;
         let Some(base) = self.base else {
             return Ok(Drift { positions: (0..length).map(Some).collect(), declared: Vec::new(), length });
         };
         let (mut by_insertion, mut declared) = (BTreeMap::new(), Vec::new());
-        for (position, ops) in self.view().insertions(now)?.into_iter().enumerate() {
-            if ops.iter().all(|op| base.is_declared(*op) && !base.includes(base.change(*op))) {
+        for (position, ops) in self.view().insertions(current)?.into_iter().enumerate() {
+            if ops.iter().all(|op| base.is_declarative(*op) && !base.includes(base.change(*op))) {
                 declared.push(position);
             }
             by_insertion.extend(ops.into_iter().map(|op| (op, position)));
@@ -63,24 +63,33 @@ impl Writer<'_, '_> {
     ///
     /// A diff needs the object that the client read to be still in place, and a layout in which the search for copies
     /// finished. Each extra copy may cost a deletion, so copies must not exceed half a change's operation limit.
-    pub(super) fn can_apply_diff(&self, read: &[ObjId], now: &[ObjId]) -> Result<bool, WriteError> {
-        let is_sound = |layout: &Layout| {
+    pub(super) fn can_apply_diff(&self, read: &[ObjId], current: &[ObjId]) -> Result<bool, WriteError> {
+        let is_diffable = |layout: &Layout| {
             let copies: usize = layout.elements.iter().map(|element| element.spots.len() - 1).sum();
             !layout.is_partial && copies as u64 <= CHANGE_OPS_MAX / 2
         };
-        Ok(read.iter().any(|id| now.contains(id))
-            && self.view().layout(now)?.is_none_or(|layout| is_sound(&layout)))
+        Ok(read.iter().any(|id| current.contains(id))
+            && self.view().layout(current)?.is_none_or(|layout| is_diffable(&layout)))
     }
 
     /// Inserts a value into a list.
-    pub(in crate::document) fn insert(&mut self, lists: &[ObjId], position: usize, value: &Json) -> Written {
-        let spot = self.open(lists, position, 1)?;
-        self.place(&Target::Insert(&lists[spot.copy], spot.position), value)
+    pub(in crate::document) fn insert(
+        &mut self,
+        lists: &[ObjId],
+        position: usize,
+        value: &Json,
+    ) -> WriteResult {
+        let spot = self.prepare_insertion(lists, position, 1)?;
+        self.write_value(&Target::Insert(&lists[spot.copy], spot.position), value)
     }
 
     /// Removes a range of list elements, which must exist.
-    pub(in crate::document) fn remove_elements(&mut self, lists: &[ObjId], range: Range<usize>) -> Written {
-        let gone = self.take(lists, range)?;
+    pub(in crate::document) fn remove_elements(
+        &mut self,
+        lists: &[ObjId],
+        range: Range<usize>,
+    ) -> WriteResult {
+        let gone = self.prepare_removal(lists, range)?;
         self.delete(lists, &gone)
     }
 
@@ -90,20 +99,20 @@ impl Writer<'_, '_> {
         texts: &[ObjId],
         gone: Range<usize>,
         insert: &str,
-    ) -> Written {
+    ) -> WriteResult {
         let count = insert.chars().count();
         self.charge_bytes(insert.len(), count + gone.len())?;
-        if !self.scope.has_copies(texts) {
+        if !self.scope.may_have_copies(texts) {
             return Ok(self.tx.splice_text(&texts[0], gone.start, gone.len().cast_signed(), insert)?);
         }
         if count + gone.len() == 0 {
             return Ok(());
         }
-        let spots = self.take(texts, gone.clone())?;
+        let spots = self.prepare_removal(texts, gone.clone())?;
         for run in spots.chunk_by(|one, next| *next == Spot { position: one.position + 1, ..*one }).rev() {
             self.tx.splice_text(&texts[run[0].copy], run[0].position, run.len().cast_signed(), "")?;
         }
-        let spot = self.open(texts, gone.start, count)?;
+        let spot = self.prepare_insertion(texts, gone.start, count)?;
         Ok(self.tx.splice_text(&texts[spot.copy], spot.position, 0, insert)?)
     }
 
@@ -124,7 +133,12 @@ impl Writer<'_, '_> {
     }
 
     /// Updates the layout for `count` new elements visible from `position` on, and returns the spot to insert them at.
-    fn open(&self, sequences: &[ObjId], position: usize, count: usize) -> Result<Spot, WriteError> {
+    fn prepare_insertion(
+        &self,
+        sequences: &[ObjId],
+        position: usize,
+        count: usize,
+    ) -> Result<Spot, WriteError> {
         let before = position.checked_sub(1).map(|before| self.spots(sequences, before)).transpose()?;
         let spot = before.map_or(Spot { copy: 0, position: 0 }, |spots| Spot {
             position: spots[0].position + 1,
@@ -135,14 +149,14 @@ impl Writer<'_, '_> {
     }
 
     /// Removes a visible range from the layout, and returns the spots to delete.
-    fn take(&mut self, sequences: &[ObjId], range: Range<usize>) -> Result<Vec<Spot>, WriteError> {
+    fn prepare_removal(&mut self, sequences: &[ObjId], range: Range<usize>) -> Result<Vec<Spot>, WriteError> {
         let gone = self.view().rearrange(sequences, |layout| layout.remove(range.clone()))?;
         let gone = gone.unwrap_or_else(|| range.map(|position| Spot { copy: 0, position }).collect());
         self.charge_bytes(0, gone.len())?;
         Ok(gone)
     }
 
-    fn delete(&mut self, lists: &[ObjId], spots: &[Spot]) -> Written {
+    fn delete(&mut self, lists: &[ObjId], spots: &[Spot]) -> WriteResult {
         Ok(spots.iter().rev().try_for_each(|spot| self.tx.delete(&lists[spot.copy], spot.position))?)
     }
 }

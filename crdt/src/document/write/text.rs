@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use automerge::ObjId;
 
-use super::{Writer, Written};
+use super::{WriteResult, Writer};
 use crate::document::diff::{self, Hunk};
 use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
@@ -15,14 +15,14 @@ use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 const CJK_START: char = '\u{2e80}';
 
 impl Writer<'_, '_> {
-    pub(super) fn change_text(&mut self, read: &[ObjId], now: &[ObjId], wanted: &str) -> Written {
+    pub(super) fn change_text(&mut self, read: &[ObjId], current: &[ObjId], wanted: &str) -> WriteResult {
         let old: Vec<char> = self.base_view().text(read)?.chars().collect();
         let new: Vec<char> = wanted.chars().collect();
         if old == new {
             return Ok(());
         }
-        let drift = self.drift(read, now)?;
-        let present: Vec<char> = self.view().text(now)?.chars().collect();
+        let drift = self.drift(read, current)?;
+        let present: Vec<char> = self.view().text(current)?.chars().collect();
         // Work backwards, so that earlier positions stay valid.
         let mut end = present.len();
         for hunk in hunks(&old, &new).into_iter().rev() {
@@ -41,10 +41,10 @@ impl Writer<'_, '_> {
             gone.sort_unstable();
             gone.dedup();
             for run in gone.chunk_by(|one, next| one + 1 == *next).rev() {
-                self.splice(now, run[0]..run[0] + run.len(), "")?;
+                self.splice(current, run[0]..run[0] + run.len(), "")?;
             }
             end = end.min(gap.start);
-            self.splice(now, end..end, &inserted)?;
+            self.splice(current, end..end, &inserted)?;
         }
         Ok(())
     }

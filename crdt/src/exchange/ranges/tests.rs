@@ -35,7 +35,10 @@ fn reconcile_measured(mine: &Items, theirs: &Items) -> (Reconciliation, usize, f
         rounds += 1;
         assert!(rounds < 50);
     }
-    assert!(run.hashes > HASHED_TIMES_MAX / 2 * mine.len(), "honest answers come near the bound of a lie");
+    assert!(
+        run.hash_budget > HASHED_TIMES_MAX / 2 * mine.len(),
+        "honest answers come near the bound of a lie"
+    );
     (run, rounds, bytes as f64)
 }
 

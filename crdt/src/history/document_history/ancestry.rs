@@ -15,7 +15,7 @@ impl DocumentHistory {
     }
 
     /// The actor's changes after number `seq`, in order.
-    pub(crate) fn run_after(&self, actor: Actor, seq: u64) -> impl Iterator<Item = ChangeHash> {
+    pub(crate) fn chain_after(&self, actor: Actor, seq: u64) -> impl Iterator<Item = ChangeHash> {
         self.by_actor.range((actor, seq.saturating_add(1))..=(actor, u64::MAX)).map(|(_, hash)| *hash)
     }
 
@@ -33,23 +33,23 @@ impl DocumentHistory {
     }
 
     /// These changes and everything they depend on.
-    pub(crate) fn ancestors(&self, of: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
-        let (mut open, mut found) = (Vec::from_iter(of), BTreeSet::new());
-        while let Some(hash) = open.pop() {
+    pub(crate) fn ancestors(&self, roots: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
+        let (mut to_visit, mut found) = (Vec::from_iter(roots), BTreeSet::new());
+        while let Some(hash) = to_visit.pop() {
             if let Some(node) = self.nodes.get(&hash).filter(|_| found.insert(hash)) {
-                open.extend(&node.dependencies);
+                to_visit.extend(&node.dependencies);
             }
         }
         found
     }
 
     /// These changes and everything that depends on them.
-    pub(crate) fn descendants(&self, of: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
-        let (mut open, mut found) = (Vec::from_iter(of), BTreeSet::new());
-        let mut dependents = if open.is_empty() { BTreeMap::new() } else { self.dependents() };
-        while let Some(hash) = open.pop() {
+    pub(crate) fn descendants(&self, roots: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
+        let (mut to_visit, mut found) = (Vec::from_iter(roots), BTreeSet::new());
+        let mut dependents = if to_visit.is_empty() { BTreeMap::new() } else { self.dependents() };
+        while let Some(hash) = to_visit.pop() {
             found.insert(hash);
-            open.extend(dependents.remove(&hash).unwrap_or_default());
+            to_visit.extend(dependents.remove(&hash).unwrap_or_default());
         }
         found
     }

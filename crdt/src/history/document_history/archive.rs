@@ -21,7 +21,7 @@ use minicbor::{Decode, Encode};
 
 use super::{DocumentHistory, Node};
 use crate::chunk::ChangeChunk;
-use crate::history::{Floor, Frontier, Growth, Held, Source, Stream};
+use crate::history::{Floor, Frontier, Growth, HistoryTotals, Source, Stream};
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{FrontierRecord, SpaceIndex, Transaction, walk_prefix};
@@ -30,7 +30,7 @@ use crate::store::{Row, StoreError, StoreRead, Table};
 /// Bytes kept of each old hash. A match is confirmed by reading the change.
 const PREFIX_BYTES: usize = 4;
 /// Most hashes in one row.
-const RUN_MAX: usize = 4_096;
+const ROW_HASHES_MAX: usize = 4_096;
 /// Capacity of each set of unknown hashes, `missed` and `absent`. A full set is cleared.
 const MISSED_MAX: usize = 64;
 
@@ -43,7 +43,7 @@ pub(crate) struct Summary {
     #[n(1)]
     heads: Vec<ChangeHash>,
     #[n(2)]
-    pub(crate) held: Held,
+    pub(crate) held: HistoryTotals,
     #[n(3)]
     pub(crate) growth: Growth,
 }
@@ -77,7 +77,7 @@ impl Summary {
 
 /// Hash prefixes of consecutive changes of one actor.
 #[derive(Encode, Decode)]
-struct Run<'a> {
+struct PrefixRow<'a> {
     #[n(0)]
     actor: Actor,
     #[n(1)]
@@ -86,7 +86,7 @@ struct Run<'a> {
     prefixes: &'a ByteSlice,
 }
 
-fn run_key(space: SpaceIndex, name: &DocumentName, actor: Actor, first_seq: u64) -> Vec<u8> {
+fn prefix_row_key(space: SpaceIndex, name: &DocumentName, actor: Actor, first_seq: u64) -> Vec<u8> {
     Cache::Hashes.key(space, name, &[actor.0.as_slice(), &first_seq.to_be_bytes()].concat())
 }
 
@@ -126,7 +126,7 @@ impl DocumentHistory {
             archive: Archive { seqs, changes: held.changes, is_stored: true, ..Archive::default() },
             ..Self::default()
         };
-        tips.into_iter().for_each(|(hash, tip)| history.remember(hash, tip));
+        tips.into_iter().for_each(|(hash, tip)| history.index_node(hash, tip));
         (history, !heads.is_empty())
     }
 
@@ -135,13 +135,13 @@ impl DocumentHistory {
         tips.map(|(actor, (seq, hash))| (actor, FrontierRecord { seq, hash })).collect()
     }
 
-    /// Inserts the stored changes up to `tips`. Returns true if each actor's hash chain reaches its tip. If `archives`
+    /// Inserts the stored changes up to `tips`. Returns true if each actor's hash chain reaches its tip. If `may_archive`
     /// is set, old changes are evicted along the way to bound memory.
     pub(in crate::history) fn catch_up(
         &mut self,
         source: Source<'_>,
         tips: &Frontier,
-        archives: bool,
+        may_archive: bool,
     ) -> Result<bool, StoreError> {
         let mut stream = Stream::new(source, &self.tips(), tips)?;
         while let Some(group) = stream.next_group()? {
@@ -152,7 +152,7 @@ impl DocumentHistory {
                 }
                 self.insert(chunk);
             }
-            if archives && self.changes >= self.archive.changes + 8 * cache::interval() {
+            if may_archive && self.changes >= self.archive.changes + 8 * cache::interval() {
                 self.archive(source.space, source.name);
             }
         }
@@ -171,7 +171,7 @@ impl DocumentHistory {
         });
         let mut stream = Stream::new(source, &below.collect(), &source.frontier()?)?;
         while let Some(group) = stream.next_group()? {
-            group.iter().for_each(|change| self.remember(change.chunk.hash, Node::of(&change.chunk)));
+            group.iter().for_each(|change| self.index_node(change.chunk.hash, Node::of(&change.chunk)));
         }
         self.floor = Some(Box::new(floor));
         Ok(())
@@ -219,13 +219,15 @@ impl DocumentHistory {
         let (mut kept_from, mut rows) = (BTreeMap::new(), Vec::<Row>::new());
         for (&actor, &last) in &seqs {
             let saved = self.archive.seqs.get(&actor).copied().unwrap_or(0);
-            let prefixes: Vec<u8> =
-                self.run_after(actor, saved).flat_map(|hash| hash.0.into_iter().take(PREFIX_BYTES)).collect();
+            let prefixes: Vec<u8> = self
+                .chain_after(actor, saved)
+                .flat_map(|hash| hash.0.into_iter().take(PREFIX_BYTES))
+                .collect();
             for (prefixes, first_seq) in
-                prefixes.chunks(RUN_MAX * PREFIX_BYTES).zip((saved + 1..).step_by(RUN_MAX))
+                prefixes.chunks(ROW_HASHES_MAX * PREFIX_BYTES).zip((saved + 1..).step_by(ROW_HASHES_MAX))
             {
-                let run = Run { actor, first_seq, prefixes: prefixes.into() };
-                rows.push(cache::seal(run_key(space, name, actor, first_seq), &run));
+                let prefix_row = PrefixRow { actor, first_seq, prefixes: prefixes.into() };
+                rows.push(cache::seal(prefix_row_key(space, name, actor, first_seq), &prefix_row));
             }
             // Keep each actor's last few changes in memory, because concurrent changes mostly depend on recent ones.
             kept_from.insert(actor, saved.max(last.saturating_sub(cache::interval() / 8)));
@@ -233,14 +235,19 @@ impl DocumentHistory {
         (self.by_actor, self.bytes, self.floor) = (BTreeMap::new(), 0, None);
         for (hash, node) in std::mem::take(&mut self.nodes) {
             if node.seq >= kept_from[&node.actor] || self.view_heads.contains(&hash) {
-                self.remember(hash, node);
+                self.index_node(hash, node);
             }
         }
         let tips = self.nodes.iter().filter(|(_, node)| node.seq == seqs[&node.actor]);
         let summary = Summary {
             tips: tips.map(|(hash, tip)| (*hash, tip.clone())).collect(),
             heads: if self.excluded.is_empty() { self.view_heads() } else { Vec::new() },
-            held: Held { changes: self.changes, bytes: self.change_bytes, ops: self.ops, ..self.shown },
+            held: HistoryTotals {
+                changes: self.changes,
+                bytes: self.change_bytes,
+                ops: self.ops,
+                ..self.shown
+            },
             growth: self.growth,
         };
         rows.push(cache::seal(Cache::Summary.key(space, name, &[]), &summary));
@@ -282,33 +289,35 @@ impl DocumentHistory {
             self.archive.seqs.get(&chunk.actor).is_some_and(|saved| chunk.seq <= *saved)
         };
         let (old, new): (Vec<_>, Vec<_>) = chunks.iter().partition(is_saved);
-        let given: BTreeSet<ChangeHash> = chunks.iter().map(|chunk| chunk.hash).collect();
+        let chunk_hashes: BTreeSet<ChangeHash> = chunks.iter().map(|chunk| chunk.hash).collect();
         let wanted = new
             .iter()
             .flat_map(|chunk| &chunk.dependencies)
             .chain(hashes)
-            .filter(|hash| !given.contains(hash));
+            .filter(|hash| !chunk_hashes.contains(hash));
         let unknown = |history: &Self| -> BTreeSet<ChangeHash> {
             let is_unknown =
                 |hash: &&ChangeHash| !history.contains(hash) && !history.archive.absent.contains(hash);
             wanted.clone().filter(is_unknown).copied().collect()
         };
-        let mut places: Vec<(Actor, u64)> = old.iter().map(|chunk| (chunk.actor, chunk.seq)).collect();
+        let mut locations: Vec<(Actor, u64)> = old.iter().map(|chunk| (chunk.actor, chunk.seq)).collect();
         let is_early = hashes.is_empty() && chunks.first().is_some_and(|chunk| self.is_early(chunk));
         if !is_early {
-            places.extend(self.find_recent(source, &prefixes(&unknown(self)))?);
+            locations.extend(self.find_recent(source, &prefixes(&unknown(self)))?);
         }
-        if !self.fetch(source, places)? {
+        if !self.fetch(source, locations)? {
             return Ok(false);
         }
-        let sought = prefixes(&unknown(self));
-        if sought.is_empty() || is_early {
+        let missing_prefixes = prefixes(&unknown(self));
+        if missing_prefixes.is_empty() || is_early {
             return Ok(true);
         }
-        let Some(places) = self.archive.find(source, |prefix| sought.binary_search(&prefix).is_ok())? else {
+        let Some(locations) =
+            self.archive.find(source, |prefix| missing_prefixes.binary_search(&prefix).is_ok())?
+        else {
             return Ok(false);
         };
-        if !self.fetch(source, places)? {
+        if !self.fetch(source, locations)? {
             return Ok(false);
         }
         let absent = unknown(self);
@@ -326,11 +335,11 @@ impl DocumentHistory {
     }
 
     /// Loads changes into memory by actor and sequence number. Returns true if all could be read.
-    fn fetch(&mut self, source: Source<'_>, places: Vec<(Actor, u64)>) -> Result<bool, StoreError> {
-        for (actor, seq) in places {
+    fn fetch(&mut self, source: Source<'_>, locations: Vec<(Actor, u64)>) -> Result<bool, StoreError> {
+        for (actor, seq) in locations {
             if !self.by_actor.contains_key(&(actor, seq)) {
                 let Some(chunk) = source.chunk(actor, seq)? else { return Ok(false) };
-                self.remember(chunk.hash, Node::of(&chunk));
+                self.index_node(chunk.hash, Node::of(&chunk));
             }
         }
         Ok(true)

@@ -33,11 +33,11 @@ impl Core {
         let genesis = Genesis::new(name, step.now.wall, nonce, founders)
             .map_err(|_| Refusal::TooMany { what: "founders" })?;
         let id = genesis.space_id();
-        self.hold_space(step, genesis, key, None)?;
+        self.add_space(step, genesis, key, None)?;
         Ok(Reply::Space(id))
     }
 
-    fn hold_space(
+    fn add_space(
         &mut self,
         step: &mut Step<'_>,
         genesis: Genesis,
@@ -77,14 +77,15 @@ impl Core {
         match self.spaces.get_mut(&space) {
             None => {
                 let (genesis, key) = (ticket.genesis.clone(), ticket.epoch_key.clone());
-                self.hold_space(step, genesis, key, Some(ticket))?;
+                self.add_space(step, genesis, key, Some(ticket))?;
             }
-            Some(held)
-                if held.ticket.is_none() && held.charter.has_joined(self.identity.key(), ticket.invite) => {}
-            Some(held) => {
-                held.ticket = Some(ticket);
-                held.join_refused = None;
-                let record = held.record();
+            Some(space_state)
+                if space_state.ticket.is_none()
+                    && space_state.charter.has_joined(self.identity.key(), ticket.invite) => {}
+            Some(space_state) => {
+                space_state.ticket = Some(ticket);
+                space_state.join_refused = None;
+                let record = space_state.record();
                 step.transaction.put(Table::Spaces, space.0.to_vec(), &record);
             }
         }
@@ -106,12 +107,13 @@ impl Core {
         });
         let body = StatementBody::Invite(Invite { invite_key: secret.key(), role, prefix, uses, expires });
         let id = self.issue(step, space, body)?;
-        let held = self.space(space)?;
-        let (genesis, key) = (held.charter.genesis().clone(), held.key.initial().clone());
+        let space_state = self.space(space)?;
+        let (genesis, key) = (space_state.charter.genesis().clone(), space_state.key.initial().clone());
         let mut addresses = self.peers.announced_addresses();
         // Relays serve only members, but the ticket holder can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);
-        let members = || self.anti_entropy.peers().iter().filter(|(key, _)| held.charter.is_member(**key));
+        let members =
+            || self.anti_entropy.peers().iter().filter(|(key, _)| space_state.charter.is_member(**key));
         // No member has dialled this node, so it may be behind NAT. Add other members' addresses.
         if members().all(|(_, peer)| !peer.inbound) {
             let dialled = members().map(|(_, peer)| &peer.address).filter(|address| !address.is_relayed());
@@ -175,9 +177,9 @@ impl Core {
         let space = self.space(id)?;
         let (index, topic) = (space.index, space.topic);
         let is_member = space.charter.is_member(self.identity.key());
-        let open = step.runs.keys().filter(|(space, _)| *space == id).cloned().collect::<Vec<_>>();
+        let open = step.unsigned.keys().filter(|(space, _)| *space == id).cloned().collect::<Vec<_>>();
         for (space, document) in open {
-            self.sign_run(step, space, &document)?;
+            self.sign_pending(step, space, &document)?;
         }
         step.touched.retain(|(space, _), _| *space != id);
         if is_member {

@@ -68,7 +68,7 @@ impl Core {
         });
         let bytes = (space.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
         // A proof can be much larger than the change it contradicts, so proofs are limited to the unused quota.
-        let bytes_left = self.options.space_bytes_max.map(|most| most.saturating_sub(space.bytes));
+        let bytes_left = self.options.space_bytes_max.map(|limit| limit.saturating_sub(space.bytes));
         if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && bytes_left.is_some_and(|bytes_left| bytes > bytes_left) {
             step.count(Counted::Refused("proofs_full"), 1);
             return Ok(false);
@@ -77,7 +77,7 @@ impl Core {
         step.transaction.put_bytes(Table::Forks, space.index.delta(document, actor, seq), proof);
         space.proof_bytes = bytes;
         space.forks.set_cut(document.clone(), actor, seq);
-        space.forks.fresh.insert(document.clone());
+        space.forks.newly_forked.insert(document.clone());
         self.anti_entropy.peers().keys().for_each(|peer| space.forks.queue_proof(*peer, document, actor));
         step.count(Counted::Forks, 1);
         step.note(Note::Fork { space: id, document: document.clone(), author, seq });
@@ -86,7 +86,7 @@ impl Core {
     }
 
     /// Handles a proof received from a member.
-    pub(crate) fn take_proof(
+    pub(crate) fn receive_proof(
         &mut self,
         step: &mut Step<'_>,
         verified: VerifiedFork,
@@ -132,7 +132,7 @@ impl Core {
         let is_rival =
             delta.chunks().iter().any(|chunk| history.check(chunk).is_err_and(|misfit| misfit.is_fork()));
         if is_rival && tip < delta.last_seq() && space.pin(document, actor).is_some_and(|pin| tip < pin.seq) {
-            space.forks.recover(self.now, document, [actor]);
+            space.forks.schedule_recovery(self.now, document, [actor]);
         }
         if is_cut || delta.chunks().iter().any(|chunk| history.reissues().contains_key(&chunk.hash)) {
             self.mark_for_review(step, id, document);
@@ -157,7 +157,7 @@ impl Core {
             let Some(space) = self.spaces.get_mut(&id) else { continue };
             let due =
                 if self.anti_entropy.after_backoff(now) <= now { space.forks.take_due(now) } else { None };
-            for document in std::mem::take(&mut space.forks.fresh) {
+            for document in std::mem::take(&mut space.forks.newly_forked) {
                 self.sessions().resync_document(now, id, &document);
             }
             let Some((document, losers)) = due else { continue };

@@ -28,7 +28,7 @@ impl Core {
         document: DocumentName,
         change: ChangeHash,
     ) -> Result<(), Refusal> {
-        self.check_writer(id, &document)?;
+        self.check_write_permission(id, &document)?;
         self.quota_refusal(id).map_or(Ok(()), Err)?;
         self.load_history_for(step, (id, &document), &[], &[change])?;
         self.review_if_due(step, id, &document)?;
@@ -77,7 +77,7 @@ impl Core {
         let delta = VerifiedDelta::sign(&self.identity, id, document, actor, vec![change]);
         let delta = delta.map_err(|_| Refusal::Internal)?;
         let screened = ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone()));
-        if self.take_delta(step, id, self.identity.key(), screened)? != DeltaOutcome::Whole {
+        if self.receive_delta(step, id, self.identity.key(), screened)? != DeltaOutcome::Whole {
             return Err(Refusal::Internal);
         }
         self.space(id)?.publish(step, &delta, Some(incarnation.certificate().clone()));

@@ -128,7 +128,7 @@ impl Core {
             self.review(step, id, &document).map_err(store_error)?;
             if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(&document)) {
                 // A restart may have interrupted its recovery, or a new pin may require the other branch.
-                space.forks.recover(self.now, &document, []);
+                space.forks.schedule_recovery(self.now, &document, []);
             }
             changes += self.loaded_history(id, &document).map_or(0, |history| history.changes());
         }
@@ -145,7 +145,7 @@ impl Core {
         let is_forked = self.space(id)?.forks.affects(document);
         if is_forked {
             // Store pending local changes first: items must not get ahead of the store.
-            self.sign_run(step, id, document)?;
+            self.sign_pending(step, id, document)?;
         }
         let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
         let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
@@ -154,7 +154,7 @@ impl Core {
         if is_forked {
             space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
             if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
-                space.forks.recover(self.now, document, losers);
+                space.forks.schedule_recovery(self.now, document, losers);
             }
         }
         if excluded.is_empty() && history.excluded().is_empty() {
@@ -222,7 +222,7 @@ impl Core {
         document: &DocumentName,
     ) -> Result<(), Refusal> {
         // The view is rebuilt from the store, so store pending local changes first.
-        self.sign_run(step, id, document)?;
+        self.sign_pending(step, id, document)?;
         self.documents.invalidate_view(&self.document_key(id, document)?);
         let history = self.loaded_history(id, document)?;
         let shown = history.view_heads().last().and_then(|head| history.actor_of(head));

@@ -41,7 +41,7 @@ impl Core {
     }
 
     /// Handles a gossiped statement.
-    pub(crate) fn take_statement(
+    pub(crate) fn receive_statement(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
@@ -53,7 +53,8 @@ impl Core {
         if !matches!(inserted, Ok(Inserted::Known)) {
             step.source_peers.insert(from);
         }
-        let has_effect = self.spaces.get(&space).is_some_and(|held| held.charter.statement(id).is_some());
+        let has_effect =
+            self.spaces.get(&space).is_some_and(|space_state| space_state.charter.statement(id).is_some());
         match inserted {
             Ok(Inserted::New { effective, .. }) if effective.is_empty() => {
                 self.peers.offend(step, from, Offence::VoidStatement, "void_statement");
@@ -71,7 +72,7 @@ impl Core {
     }
 
     /// Inserts statements received from a peer in a sync session.
-    pub(crate) fn take_statements(
+    pub(crate) fn receive_statements(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
@@ -81,7 +82,7 @@ impl Core {
         for statement in statements {
             match statement {
                 Ok(statement) if statement.space == space => {
-                    let charter = self.spaces.get(&space).map(|held| &held.charter);
+                    let charter = self.spaces.get(&space).map(|space_state| &space_state.charter);
                     // A peer that may not sync can deliver only a few statements; see `Charter::may_bring`.
                     if charter.is_some_and(|charter| {
                         !charter.syncs_with(from)
@@ -101,23 +102,24 @@ impl Core {
     }
 
     /// Handles statements that a peer pushes. The peer need not be a member yet.
-    pub(crate) fn take_pushed_statements(
+    pub(crate) fn receive_pushed_statements(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         peer: AuthorKey,
         statements: Vec<ScreenedStatement>,
     ) -> Response {
-        let is_member = self.spaces.get(&space).is_some_and(|held| held.charter.is_member(peer));
+        let is_member =
+            self.spaces.get(&space).is_some_and(|space_state| space_state.charter.is_member(peer));
         let usage = Usage::Statements(statements.len() as u64);
         if !is_member && let Err(over) = self.peers.charge(step.now.monotonic, peer, usage) {
             return busy(over);
         }
         for statement in statements {
-            let held = self.spaces.get(&space).map(|held| &held.charter);
-            let may = |statement| held.is_some_and(|charter| charter.may_bring(peer, statement));
+            let space_state = self.spaces.get(&space).map(|space_state| &space_state.charter);
+            let may = |statement| space_state.is_some_and(|charter| charter.may_bring(peer, statement));
             if statement.as_ref().map_or(true, |statement| may(statement)) {
-                self.take_statements(step, space, peer, vec![statement]);
+                self.receive_statements(step, space, peer, vec![statement]);
             } else {
                 step.count(Counted::Refused("cites_unknown"), 1);
             }
@@ -221,7 +223,13 @@ impl Core {
     }
 
     /// Handles a gossip key received from a member.
-    pub(crate) fn take_key(&mut self, id: SpaceId, member: AuthorKey, covers: [u8; 32], key: EpochKey) {
+    pub(crate) fn receive_gossip_key(
+        &mut self,
+        id: SpaceId,
+        member: AuthorKey,
+        covers: [u8; 32],
+        key: EpochKey,
+    ) {
         let now = self.now;
         let Some(space) = self.spaces.get_mut(&id) else { return };
         match space.key.on_offer(id, member, covers, key) {

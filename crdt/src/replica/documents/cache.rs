@@ -49,7 +49,7 @@ pub(crate) struct Documents {
 }
 
 /// Records whether a document's history and view were cached at some earlier point.
-pub(crate) struct Loaded {
+pub(crate) struct CachedParts {
     history: bool,
     view: bool,
 }
@@ -95,13 +95,13 @@ impl Documents {
         self.views.remove(key);
     }
 
-    pub(crate) fn loaded(&self, key: &DocumentKey) -> Loaded {
-        Loaded { history: self.histories.holds(key), view: self.views.holds(key) }
+    pub(crate) fn cached_parts(&self, key: &DocumentKey) -> CachedParts {
+        CachedParts { history: self.histories.holds(key), view: self.views.holds(key) }
     }
 
     /// Evicts the history and the view unless they were already cached in `before`, so that background validation
     /// leaves the cache as it found it.
-    pub(crate) fn unload_since(&mut self, key: &DocumentKey, before: &Loaded) {
+    pub(crate) fn evict_unless_in(&mut self, key: &DocumentKey, before: &CachedParts) {
         if !before.view {
             self.views.remove(key);
         }
@@ -160,7 +160,7 @@ impl Documents {
     }
 
     /// Inserts or replaces a document's view. It counts as zero bytes until it is measured.
-    pub(crate) fn start_view(&mut self, key: DocumentKey, view: WriterView) {
+    pub(crate) fn insert_view(&mut self, key: DocumentKey, view: WriterView) {
         self.views.insert(key, view, 0);
     }
 
@@ -173,7 +173,7 @@ impl Documents {
     }
 
     /// Records a document's number of Automerge objects, for the warning about large documents.
-    pub(crate) fn note_objects(&mut self, key: &DocumentKey, objects: usize) {
+    pub(crate) fn record_object_count(&mut self, key: &DocumentKey, objects: usize) {
         self.large.note(key, objects);
     }
 

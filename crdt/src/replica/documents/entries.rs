@@ -107,7 +107,7 @@ impl Entries {
             if !is_held {
                 entries.table.retain(|_| false);
             }
-            for name in entries.table.take_touched() {
+            for name in entries.table.take_changed_names() {
                 actions.push(Action::Entry { space: *space, entry: entries.table.shown(&name), name });
             }
             is_held

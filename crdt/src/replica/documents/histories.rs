@@ -118,7 +118,7 @@ impl Core {
     ) -> Result<(), StoreError> {
         self.load_history(step, space, name)?;
         let Ok(key) = self.document_key(space, name) else { return Ok(()) };
-        for start in [Start::Nothing, Start::Whole] {
+        for start in [Start::Scratch, Start::Whole] {
             let Some(history) = self.documents.history(&key).filter(|history| !history.is_whole()) else {
                 break;
             };
@@ -158,15 +158,15 @@ impl Core {
             invalid.iter().filter_map(|hash| history.actor_of(hash).zip(history.seq_of(hash))).collect();
         // A floor is safe if all its changes stay in the view: it contains no invalid change, and none of its heads is
         // past a cutoff. Any other change past a cutoff stays, because an accepted head depends on it.
-        let is_shown = |floor: &Floor| {
+        let is_safe_floor = |floor: &Floor| {
             let is_late_head = |(actor, cutoff): (_, &u64)| {
                 floor.tips.get(actor).is_some_and(|tip| tip.seq > *cutoff && floor.heads.contains(&tip.hash))
             };
             !cutoffs.iter().any(is_late_head) && invalid.iter().all(|(actor, seq)| floor.seq(*actor) < *seq)
         };
         let is_affected = !(cutoffs.is_empty() && invalid.is_empty() && history.excluded().is_empty());
-        if is_affected && !history.floor().is_some_and(is_shown) {
-            history.extend_to(source, source.floor(is_shown)?)?;
+        if is_affected && !history.floor().is_some_and(is_safe_floor) {
+            history.extend_to(source, source.floor(is_safe_floor)?)?;
         }
         Ok(())
     }
@@ -181,7 +181,9 @@ impl Core {
         self.read_history(step, space, document, start)?;
         // This step's unsigned local changes are not in the transaction yet.
         let history = self.loaded_history(space, document).map_err(store_error)?;
-        for (chunk, _) in step.runs.get(&(space, document.clone())).into_iter().flat_map(|run| &run.changes) {
+        for (chunk, _) in
+            step.unsigned.get(&(space, document.clone())).into_iter().flat_map(|batch| &batch.changes)
+        {
             history.insert(chunk);
         }
         Ok(())

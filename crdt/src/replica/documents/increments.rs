@@ -21,7 +21,7 @@ pub(crate) enum Work {
     /// Increments of one counter, all with the same sign.
     Increments {
         /// The ticket and amount of each request.
-        each: Vec<(RequestTicket, i64)>,
+        requests: Vec<(RequestTicket, i64)>,
         /// The first write, with its amount replaced by the sum.
         write: Box<Write>,
     },
@@ -47,9 +47,9 @@ pub(crate) fn coalesce(inputs: Vec<Event>) -> Vec<Work> {
                 };
                 let key = (write.space, write.document.clone());
                 let joined = open.get(&key).and_then(|at| works.get_mut(*at));
-                if joined.is_none_or(|work| !join(work, ticket, &write)) {
+                if joined.is_none_or(|work| !try_merge(work, ticket, &write)) {
                     open.insert(key, works.len());
-                    works.push(Work::Increments { each: vec![(ticket, by)], write });
+                    works.push(Work::Increments { requests: vec![(ticket, by)], write });
                 }
             }
             other => {
@@ -77,8 +77,8 @@ fn increment(write: &Write) -> Option<i64> {
 
 /// Adds an increment to a group if it has the same counter and sign and the sum does not overflow. Returns true if it
 /// was added.
-fn join(work: &mut Work, ticket: RequestTicket, more: &Write) -> bool {
-    let Work::Increments { each, write } = work else { return false };
+fn try_merge(work: &mut Work, ticket: RequestTicket, more: &Write) -> bool {
+    let Work::Increments { requests, write } = work else { return false };
     let (Edit::Increment { pointer, by: sum }, Edit::Increment { pointer: other, by }) =
         (&mut write.edit, &more.edit)
     else {
@@ -89,6 +89,6 @@ fn join(work: &mut Work, ticket: RequestTicket, more: &Write) -> bool {
         return false;
     };
     *sum = new;
-    each.push((ticket, *by));
+    requests.push((ticket, *by));
     true
 }

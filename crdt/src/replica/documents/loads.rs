@@ -72,7 +72,7 @@ impl Core {
         for (ticket, write) in self.loads.finish(&load.key, is_installed) {
             self.write(step, ticket, &write);
         }
-        self.loads.settle(&load.key);
+        self.loads.forget_if_done(&load.key);
     }
 
     fn install(
@@ -85,7 +85,7 @@ impl Core {
             return Ok(());
         }
         let (name, now) = (&key.1, step.now.monotonic);
-        self.sign_run(step, *id, name)?;
+        self.sign_pending(step, *id, name)?;
         match finished {
             Finished::History(record, loaded) => {
                 let (history, pending) = *loaded;
@@ -107,7 +107,7 @@ impl Core {
                 if !refreshed.poison.is_empty() {
                     self.quarantine(step, *id, name, &refreshed.poison)?;
                 }
-                self.documents.start_view(key.clone(), WriterView::Built(view));
+                self.documents.insert_view(key.clone(), WriterView::Built(view));
                 self.documents.measure_view(key);
             }
         }

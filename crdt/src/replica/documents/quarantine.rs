@@ -26,7 +26,7 @@ impl Core {
             &Vec::from_iter(poison.iter().map(|poison| poison.hash)),
         )?;
         // The view will be rebuilt from the store, so sign and store the pending local changes first.
-        self.sign_run(step, space_id, document)?;
+        self.sign_pending(step, space_id, document)?;
         let index = self.space(space_id)?.index;
         let reasons: BTreeMap<ChangeHash, PoisonReason> =
             poison.iter().map(|poison| (poison.hash, poison.reason)).collect();
@@ -88,7 +88,7 @@ impl Core {
         document: &DocumentName,
     ) -> Result<(), Refusal> {
         let key = self.document_key(space_id, document)?;
-        self.sign_run(step, space_id, document)?;
+        self.sign_pending(step, space_id, document)?;
         let touch = self.last_touch(step, space_id, document)?;
         let mut rows = Vec::new();
         walk_prefix(&step.transaction, Table::Quarantine, &key.0.document_rows(document), |key, row| {

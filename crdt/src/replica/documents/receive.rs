@@ -15,7 +15,7 @@ use crate::planted::is_planted;
 use crate::presence::VerifiedBeacon;
 use crate::replica::core::Core;
 use crate::replica::effect::{Note, Verdict};
-use crate::replica::members::heartbeats::Heartbeat;
+use crate::replica::members::heartbeats::HeartbeatOutcome;
 use crate::replica::step::Step;
 use crate::store::StoreError;
 
@@ -61,35 +61,39 @@ impl Core {
                 Verdict::Ignore
             }
             (Some(_), ScreenedFrame::Refused(refused)) => self.peers.refuse_frame(step, from, &refused),
-            (Some(space), ScreenedFrame::Delta(delta)) => match self.take_delta(step, space, from, delta) {
-                Ok(DeltaOutcome::Whole) => Verdict::Accept,
-                Ok(DeltaOutcome::Refused(_)) => Verdict::Reject,
-                Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Deferred) => Verdict::Ignore,
-                Ok(DeltaOutcome::Waiting | DeltaOutcome::Unknown) if is_planted("blame-the-relay") => {
-                    self.peers.offend(step, from, Offence::StructureViolation, "missing_dependency");
-                    Verdict::Reject
+            (Some(space), ScreenedFrame::Delta(delta)) => {
+                match self.receive_delta(step, space, from, delta) {
+                    Ok(DeltaOutcome::Whole) => Verdict::Accept,
+                    Ok(DeltaOutcome::Refused(_)) => Verdict::Reject,
+                    Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Deferred) => Verdict::Ignore,
+                    Ok(DeltaOutcome::Waiting | DeltaOutcome::Unknown) if is_planted("blame-the-relay") => {
+                        self.peers.offend(step, from, Offence::StructureViolation, "missing_dependency");
+                        Verdict::Reject
+                    }
+                    Ok(DeltaOutcome::Waiting | DeltaOutcome::Unknown) => {
+                        self.sessions().sync_soon(step.now.monotonic, from);
+                        Verdict::Ignore
+                    }
+                    Err(error) => {
+                        step.note(Note::StoreFault { error });
+                        Verdict::Ignore
+                    }
                 }
-                Ok(DeltaOutcome::Waiting | DeltaOutcome::Unknown) => {
-                    self.sessions().sync_soon(step.now.monotonic, from);
-                    Verdict::Ignore
-                }
-                Err(error) => {
-                    step.note(Note::StoreFault { error });
-                    Verdict::Ignore
-                }
-            },
+            }
             (Some(space), ScreenedFrame::Announcement(announced)) => {
-                self.take_announcement(step, space, from, announced)?
+                self.receive_announcement(step, space, from, announced)?
             }
             (Some(space), ScreenedFrame::Statement(statement)) => {
-                self.take_statement(step, space, from, statement)
+                self.receive_statement(step, space, from, statement)
             }
-            (Some(space), ScreenedFrame::Beacon(beacon)) => self.take_heartbeat(step, space, from, beacon),
+            (Some(space), ScreenedFrame::Beacon(beacon)) => {
+                self.on_gossiped_heartbeat(step, space, from, beacon)
+            }
         };
         Ok(if replayed && verdict == Verdict::Accept { Verdict::Ignore } else { verdict })
     }
 
-    fn take_heartbeat(
+    fn on_gossiped_heartbeat(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
@@ -97,13 +101,13 @@ impl Core {
         beacon: VerifiedBeacon,
     ) -> Verdict {
         match self.membership().receive_heartbeat(step, space, from, beacon) {
-            Heartbeat::Ignored => Verdict::Ignore,
-            Heartbeat::OfStranger => {
+            HeartbeatOutcome::Ignored => Verdict::Ignore,
+            HeartbeatOutcome::FromNonMember => {
                 self.sessions().sync_soon(step.now.monotonic, from);
                 Verdict::Ignore
             }
-            Heartbeat::Accepted { author, statements_differ, other_items } => {
-                self.sessions().on_heartbeat(space, author, statements_differ, other_items);
+            HeartbeatOutcome::Accepted { author, statements_differ, differing_fingerprint } => {
+                self.sessions().on_heartbeat(space, author, statements_differ, differing_fingerprint);
                 Verdict::Accept
             }
         }
@@ -114,7 +118,7 @@ impl Core {
     /// An announcement replaces a delta that is too large for gossip, and carries its signature. It is forwarded only
     /// if its author may write the document and this node lacks the delta, so the gossip key alone is not enough to
     /// forge or replay an announcement.
-    fn take_announcement(
+    fn receive_announcement(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
@@ -159,7 +163,7 @@ impl Core {
     }
 
     /// Admits as many changes of a screened delta as possible.
-    pub(crate) fn take_delta(
+    pub(crate) fn receive_delta(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,

@@ -15,7 +15,7 @@ use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::effect::{DocumentChange, Effect, Note, Refusal};
 use crate::replica::space::Space;
-use crate::replica::step::{Run, Step, Touch};
+use crate::replica::step::{Step, Touch, UnsignedChanges};
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
 use crate::store::{StoreRead, Table};
 
@@ -46,10 +46,10 @@ fn extend_pending_delta(
     let last = stored_delta(&step.transaction, space, &sent.document, sent.actor, known);
     let (first_seq, mut last) = last.ok().flatten().filter(|(_, last)| last.pending_bytes() > 0)?;
     let held = usize::try_from(known + 1 - first_seq).ok()?;
-    let waited = last.changes.get(held..)?;
-    if !waited.starts_with(new) {
+    let unadmitted_tail = last.changes.get(held..)?;
+    if !unadmitted_tail.starts_with(new) {
         // If the author equivocated, keep both rows: together they are the proof.
-        if !new.starts_with(waited) {
+        if !new.starts_with(unadmitted_tail) {
             return None;
         }
         last.changes.truncate(held);
@@ -83,28 +83,32 @@ impl Space {
 
 impl Core {
     /// Signs, stores and publishes a document's pending local changes.
-    pub(crate) fn sign_run(
+    pub(crate) fn sign_pending(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
     ) -> Result<(), Refusal> {
-        match step.runs.remove_entry(&(space, document.clone())) {
-            Some((place, run)) => {
-                let delta = self.signed(place, run)?;
-                self.take_signed(step, &delta)
+        match step.unsigned.remove_entry(&(space, document.clone())) {
+            Some((document_id, batch)) => {
+                let delta = self.signed(document_id, batch)?;
+                self.store_and_publish(step, &delta)
             }
             None => Ok(()),
         }
     }
 
-    fn signed(&self, place: (SpaceId, DocumentName), run: Run) -> Result<VerifiedDelta, Refusal> {
-        let (space, document) = place;
-        VerifiedDelta::sign_parsed(&self.identity, space, document, run.actor, run.changes)
+    fn signed(
+        &self,
+        document_id: (SpaceId, DocumentName),
+        batch: UnsignedChanges,
+    ) -> Result<VerifiedDelta, Refusal> {
+        let (space, document) = document_id;
+        VerifiedDelta::sign_parsed(&self.identity, space, document, batch.actor, batch.changes)
             .map_err(|_| Refusal::Internal)
     }
 
-    fn take_signed(&mut self, step: &mut Step<'_>, delta: &VerifiedDelta) -> Result<(), Refusal> {
+    fn store_and_publish(&mut self, step: &mut Step<'_>, delta: &VerifiedDelta) -> Result<(), Refusal> {
         let sent = delta.delta();
         self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
         if self.anti_entropy.peers().is_empty() {
@@ -133,7 +137,7 @@ impl Core {
     ) -> Option<(u64, u64)> {
         let space = self.spaces.get_mut(&space)?;
         self.arrival += 1;
-        self.compaction.note_work(step.now.monotonic);
+        self.compaction.note_delta_stored(step.now.monotonic);
         let sent = delta.delta();
         let document = &sent.document;
         let held = space.items.item(ItemKey::of(document, sent.actor));
@@ -170,10 +174,10 @@ impl Core {
     pub(crate) fn finish(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
         self.review_marked(step)?;
         // Sign all deltas back to back, so that the signing code and data stay in the CPU cache.
-        let runs = std::mem::take(&mut step.runs);
-        let signed = runs.into_iter().map(|(place, run)| self.signed(place, run));
+        let unsigned = std::mem::take(&mut step.unsigned);
+        let signed = unsigned.into_iter().map(|(document_id, batch)| self.signed(document_id, batch));
         for delta in signed.collect::<Result<Vec<_>, _>>()? {
-            self.take_signed(step, &delta)?;
+            self.store_and_publish(step, &delta)?;
         }
         for ((space, document), touch) in std::mem::take(&mut step.touched) {
             self.write_record(step, space, &document, touch)?;
@@ -240,7 +244,7 @@ impl Core {
         if let Some(old) = &old {
             step.transaction.remove(Table::Changed, space.index.changed(old.commit, document));
         }
-        space.recount(old.as_ref(), known.as_ref());
+        space.update_counters(old.as_ref(), known.as_ref());
         let latest = known.as_ref().or(old.as_ref());
         step.effects.push(Effect::Changed(DocumentChange {
             space: space_id,

@@ -24,10 +24,10 @@ use crate::store::StoreError;
 use crate::view::DocumentKey;
 
 /// Maximum number of documents validated in one step.
-const CHECK_DOCUMENTS: usize = 32;
+const STEP_DOCUMENTS_MAX: usize = 32;
 /// Maximum number of changes validated in one step, not counting the last document. Building takes about 10 µs per
 /// change.
-const CHECK_CHANGES: u64 = 2_000;
+const STEP_CHANGES_MAX: u64 = 2_000;
 /// A document with more changes than this stays cached after validation, because rebuilding it for each change would
 /// cost more.
 const CHEAP_CHANGES: u64 = 4;
@@ -58,9 +58,9 @@ impl Core {
 
     fn validate_batch(&mut self, step: &mut Step<'_>) {
         let mut validated = 0;
-        for _ in 0..CHECK_DOCUMENTS {
+        for _ in 0..STEP_DOCUMENTS_MAX {
             let Some(document) =
-                self.documents.validation_queue().next().filter(|_| validated < CHECK_CHANGES)
+                self.documents.validation_queue().next().filter(|_| validated < STEP_CHANGES_MAX)
             else {
                 break;
             };
@@ -73,7 +73,7 @@ impl Core {
                 Err(error) => step.note(Note::StoreFault { error }),
             }
             // A document that cannot be built now is built, or fails, on first use.
-            self.documents.validation_queue().built(&document);
+            self.documents.validation_queue().dequeue(&document);
         }
     }
 
@@ -90,16 +90,16 @@ impl Core {
             // The document is queued again when its load finishes.
             return Ok(Validation::Done { changes: 0 });
         }
-        let before = self.documents.loaded(document);
+        let before = self.documents.cached_parts(document);
         self.load_history(step, space, &document.1)?;
         if let Some(history) = self.documents.history(document).filter(|history| takes_long(history)) {
-            let may_shrink = building_bytes(history) / history.changes() <= SMALL_CHANGE_BYTES;
+            let is_snapshot_likely_small = building_bytes(history) / history.changes() <= SMALL_CHANGE_BYTES;
             // The replica's budget is half of the total for built documents. Readers have the other half.
             let is_too_large = building_bytes(history) / 2 > self.documents.budget() as u64;
             let source = Source { store: &step.transaction, space: document.0, name: &document.1 };
-            let is_too_large = is_too_large && !may_shrink && !source.has_snapshot()?;
+            let is_too_large = is_too_large && !is_snapshot_likely_small && !source.has_snapshot()?;
             // Loading the history may have used up the step's time.
-            let done = Validation::Done { changes: CHECK_CHANGES };
+            let done = Validation::Done { changes: STEP_CHANGES_MAX };
             return Ok(if is_too_large { done } else { Validation::TakesLong });
         }
         match self.load(step, space, &document.1) {
@@ -114,7 +114,7 @@ impl Core {
         }
         // The end of the step needs the history to write the record of a document with newly quarantined changes.
         if changes <= CHEAP_CHANGES && !step.touched.contains_key(&(space, document.1.clone())) {
-            self.documents.unload_since(document, &before);
+            self.documents.evict_unless_in(document, &before);
         }
         Ok(Validation::Done { changes })
     }

@@ -34,8 +34,8 @@ impl Core {
         for _ in 0..4 {
             let poison = self.refresh_view(step, space, document)?;
             if poison.is_empty() {
-                self.documents.validation_queue().built(&key);
-                self.loads.succeeded(&key);
+                self.documents.validation_queue().dequeue(&key);
+                self.loads.clear_failure(&key);
                 return Ok(());
             }
             self.quarantine(step, space, document, &poison)?;
@@ -53,9 +53,9 @@ impl Core {
         before: Option<u64>,
     ) -> Result<(), WriteError> {
         // The view is built from the store, so sign and store the pending local changes first.
-        self.sign_run(step, space, document)?;
+        self.sign_pending(step, space, document)?;
         let key = self.document_key(space, document)?;
-        self.documents.start_view(
+        self.documents.insert_view(
             key,
             WriterView::Built(Box::new(before.map_or_else(BuiltView::empty, BuiltView::before))),
         );
@@ -74,26 +74,29 @@ impl Core {
         let is_long = Size { changes: history.changes(), bytes: history.change_bytes() }.is_long();
         let (heads, is_slow, effort) = (history.view_heads(), takes_long(history), self.loads.effort(&key));
         if self.documents.view(&key).is_none() {
-            self.documents.start_view(key.clone(), WriterView::new());
+            self.documents.insert_view(key.clone(), WriterView::new());
         }
         let (view, mut poison) = (self.documents.view(&key).ok_or(Refusal::Internal)?, Vec::new());
         if heads != view.heads() {
-            let is_new = view.starts_anew() || view.heads().is_empty();
-            if is_new || is_long {
-                self.sign_run(step, space, document)?;
+            let builds_from_scratch = view.starts_anew() || view.heads().is_empty();
+            if builds_from_scratch || is_long {
+                self.sign_pending(step, space, document)?;
             }
             let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
             let source = Source { store: &step.transaction, space: key.0, name: document };
             // Two cases move the work to a background load: a slow first build without a snapshot, and a long history
             // whose refresh needs more effort than this step has left.
-            let waits = effort == Effort::Brief && is_slow && is_new && !source.has_snapshot()?;
-            let is_spent = effort == Effort::Brief
+            let needs_background_build =
+                effort == Effort::Brief && is_slow && builds_from_scratch && !source.has_snapshot()?;
+            let has_no_rebuilds_left = effort == Effort::Brief
                 && step.rebuilds.get(&key).is_some_and(|count| *count >= REBUILDS_MAX);
-            let (effort, trimmed) = (if is_spent { Effort::CatchUp } else { effort }, view.extent().changes);
-            if !waits && !is_long {
+            let (effort, snapshot_changes) =
+                (if has_no_rebuilds_left { Effort::CatchUp } else { effort }, view.extent().changes);
+            if !needs_background_build && !is_long {
                 poison = view.refresh(source.store, key.0, document)?;
-            } else if !waits && let Some(refreshed) = view.refresh_recent(source, effort)? {
-                *step.rebuilds.entry(key.clone()).or_default() += u32::from(view.extent().changes != trimmed);
+            } else if !needs_background_build && let Some(refreshed) = view.refresh_recent(source, effort)? {
+                *step.rebuilds.entry(key.clone()).or_default() +=
+                    u32::from(view.extent().changes != snapshot_changes);
                 poison = refreshed.poison;
                 self.store_snapshot(step, refreshed.offer);
             } else {

@@ -16,7 +16,7 @@ use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Refusal, Reply, Written};
 use crate::replica::input::{Condition, EntityTag, RequestTicket, Write};
 use crate::replica::space::OwnIncarnation;
-use crate::replica::step::{Run, Step, Touch};
+use crate::replica::step::{Step, Touch, UnsignedChanges};
 use crate::store::Table;
 use crate::time::WallTime;
 use crate::view::Size;
@@ -25,11 +25,11 @@ impl Core {
     /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, ticket: RequestTicket, write: &Write) {
         let reply = self.try_write(step, write);
-        let waits = matches!(reply, Err(WriteError::Loading))
+        let is_queued = matches!(reply, Err(WriteError::Loading))
             && self
                 .document_key(write.space, &write.document)
-                .is_ok_and(|key| self.loads.hold(&key, ticket, write));
-        if !waits {
+                .is_ok_and(|key| self.loads.queue_write(&key, ticket, write));
+        if !is_queued {
             step.reply(ticket, reply.map(Reply::Written).map_err(WriteError::into_refusal));
         }
     }
@@ -38,10 +38,10 @@ impl Core {
     pub(crate) fn increments(
         &mut self,
         step: &mut Step<'_>,
-        each: &[(RequestTicket, i64)],
+        requests: &[(RequestTicket, i64)],
         mut write: Write,
     ) {
-        if let [(first, _), rest @ ..] = each
+        if let [(first, _), rest @ ..] = requests
             && !rest.is_empty()
             && let Ok(written) = self.try_write(step, &write)
         {
@@ -55,7 +55,7 @@ impl Core {
             return;
         }
         // Apply them separately, since some may succeed although the sum failed.
-        for (ticket, one) in each {
+        for (ticket, one) in requests {
             if let Edit::Increment { by, .. } = &mut write.edit {
                 *by = *one;
             }
@@ -64,12 +64,12 @@ impl Core {
     }
 
     pub(crate) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, WriteError> {
-        self.check_writer(write.space, &write.document)?;
+        self.check_write_permission(write.space, &write.document)?;
         let request = RequestId::of(write, self.space(write.space)?.index)?;
         if let Some(id) = &request
-            && let Some(known) = self.request_ids.lookup(step, id)?
+            && let Some(first_reply) = self.request_ids.lookup(step, id)?
         {
-            return Ok(known);
+            return Ok(first_reply);
         }
         if let Some(full) = self.quota_refusal(write.space) {
             return Err(full.into());
@@ -89,7 +89,11 @@ impl Core {
         Ok(written)
     }
 
-    pub(crate) fn check_writer(&self, space: SpaceId, document: &DocumentName) -> Result<(), Refusal> {
+    pub(crate) fn check_write_permission(
+        &self,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
         let (charter, own) = (&self.space(space)?.charter, self.identity.key());
         if charter.may_write(own, document) {
             return Ok(());
@@ -161,11 +165,11 @@ impl Core {
         let Edited { changes, created, .. } = edited;
         let changed = !changes.is_empty();
         for change in changes {
-            self.take_own_change(step, write, actor, change)?;
+            self.record_local_change(step, write, actor, change)?;
         }
         step.count(Counted::Written, u64::from(changed));
         if objects > DOCUMENT_OBJECTS_ADVISED {
-            self.documents.note_objects(&self.document_key(write.space, &write.document)?, objects);
+            self.documents.record_object_count(&self.document_key(write.space, &write.document)?, objects);
         }
         let heads = self.loaded_history(write.space, &write.document)?.view_heads();
         let created = created || (changed && !existed && !matches!(write.edit, Edit::Remove));
@@ -182,23 +186,24 @@ impl Core {
         step: &mut Step<'_>,
         write: &Write,
     ) -> Result<(Actor, Result<Edited, EditError>), WriteError> {
-        let may_mark = matches!(write.edit, Edit::Remove)
+        let may_mark_deleted = matches!(write.edit, Edit::Remove)
             && self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()
             && !is_planted("delete-by-clearing");
-        let deletion = if may_mark { Deletion::Mark } else { Deletion::Clear };
-        let is_live = self.limits_live_size(write)?;
+        let deletion = if may_mark_deleted { Deletion::Mark } else { Deletion::Clear };
+        let live_size_only = self.limits_live_size(write)?;
         let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
-        let mut may_trim = is_live;
+        let mut may_renew_snapshot = live_size_only;
         loop {
             // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
             let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
             let view = self.loaded_view(write.space, &write.document)?;
-            view.limit_live_size(is_live);
-            let trimmed = view.extent().changes;
-            let can_go_back = trimmed > 0 && view.reach().is_none_or(|reach| trimmed < reach);
+            view.limit_live_size(live_size_only);
+            let snapshot_changes = view.extent().changes;
+            let may_use_older_snapshot =
+                snapshot_changes > 0 && view.reach().is_none_or(|reach| snapshot_changes < reach);
             match view.edit_with(commit, &write.edit, deletion).transpose() {
-                Some(Err(EditError::UnknownBase(base))) if can_go_back => {
+                Some(Err(EditError::UnknownBase(base))) if may_use_older_snapshot => {
                     self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
                     let history = self.loaded_history(write.space, &write.document)?;
                     let Some((author, seq)) = history.actor_of(&base).zip(history.seq_of(&base)) else {
@@ -209,14 +214,19 @@ impl Core {
                         space: self.space(write.space)?.index,
                         name: &write.document,
                     };
-                    let below = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
-                    self.build(step, write.space, &write.document, Some(trimmed.min(below + 1)))?;
+                    let floor_changes = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
+                    self.build(
+                        step,
+                        write.space,
+                        &write.document,
+                        Some(snapshot_changes.min(floor_changes + 1)),
+                    )?;
                 }
                 // Changes since the snapshot count towards the limit until a rebuild folds them into a new one.
                 Some(Err(EditError::Exhausted))
-                    if may_trim && trimmed < changes && view.reach().is_none() =>
+                    if may_renew_snapshot && snapshot_changes < changes && view.reach().is_none() =>
                 {
-                    may_trim = false;
+                    may_renew_snapshot = false;
                     self.build(step, write.space, &write.document, None)?;
                 }
                 Some(edited) => return Ok((actor, edited)),
@@ -232,12 +242,12 @@ impl Core {
         let damaged = self.loaded_view(write.space, &write.document).is_ok_and(|view| view.is_damaged());
         // A view that was built from an older snapshot, for an old base, exceeds the live size and may have failed to
         // reach that base. Drop it too.
-        let reaches_back =
+        let uses_older_snapshot =
             self.loaded_view(write.space, &write.document).is_ok_and(|view| view.reach().is_some());
-        if !damaged && !reaches_back {
+        if !damaged && !uses_older_snapshot {
             return Refusal::Edit(error);
         }
-        if let Err(refusal) = self.sign_run(step, write.space, &write.document) {
+        if let Err(refusal) = self.sign_pending(step, write.space, &write.document) {
             return refusal;
         }
         if let Ok(key) = self.document_key(write.space, &write.document) {
@@ -250,7 +260,7 @@ impl Core {
         }
     }
 
-    fn take_own_change(
+    fn record_local_change(
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
@@ -262,7 +272,7 @@ impl Core {
         // The document checks every change that it creates, so a failure here is a bug in Starling. History is
         // unchanged.
         if history.check(chunk).is_err() {
-            self.sign_run(step, write.space, &write.document)?;
+            self.sign_pending(step, write.space, &write.document)?;
             let key = self.document_key(write.space, &write.document)?;
             self.documents.invalidate_view(&key);
             return Err(Refusal::Internal);
@@ -272,10 +282,10 @@ impl Core {
         let touch = Touch { author: self.identity.key(), time: WallTime(chunk.time.saturating_mul(1_000)) };
         step.touch(write.space, &write.document, touch);
         let key = (write.space, write.document.clone());
-        if step.runs.get(&key).is_some_and(|run| !run.fits(actor, change.bytes.len())) {
-            self.sign_run(step, write.space, &write.document)?;
+        if step.unsigned.get(&key).is_some_and(|batch| !batch.fits(actor, change.bytes.len())) {
+            self.sign_pending(step, write.space, &write.document)?;
         }
-        step.runs.entry(key).or_insert_with(|| Run::new(actor)).push(change);
+        step.unsigned.entry(key).or_insert_with(|| UnsignedChanges::new(actor)).push(change);
         Ok(())
     }
 

@@ -38,18 +38,24 @@ const PASS_EVERY: Duration = Duration::from_secs(600);
 const PASS_WAIT_MAX: Duration = Duration::from_secs(600);
 /// The compaction schedule and the running pass.
 pub(crate) struct Compaction {
-    done: CompactedRecord,
+    last_pass: CompactedRecord,
     pass: Option<Pass>,
     due: Moment,
     /// Time from which the pass runs even if the node is busy.
     overdue: Moment,
-    busy: Moment,
+    last_delta_at: Moment,
 }
 
 impl Compaction {
     pub(crate) fn new(now: Moment) -> Self {
         let due = now + PASS_EVERY;
-        Self { done: CompactedRecord::default(), pass: None, due, overdue: due + PASS_WAIT_MAX, busy: now }
+        Self {
+            last_pass: CompactedRecord::default(),
+            pass: None,
+            due,
+            overdue: due + PASS_WAIT_MAX,
+            last_delta_at: now,
+        }
     }
 
     /// Schedules the next pass.
@@ -62,14 +68,14 @@ impl Compaction {
     pub(crate) fn reload(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
         let row = store.value(Table::Meta, COMPACTED_KEY)?;
         // If the record is corrupt, the next pass scans everything.
-        self.done = row.and_then(|row| record(&row, "compaction record").ok()).unwrap_or_default();
+        self.last_pass = row.and_then(|row| record(&row, "compaction record").ok()).unwrap_or_default();
         self.pass = None;
         Ok(())
     }
 
     /// Records that a delta was stored, which postpones background compaction.
-    pub(crate) fn note_work(&mut self, now: Moment) {
-        self.busy = now;
+    pub(crate) fn note_delta_stored(&mut self, now: Moment) {
+        self.last_delta_at = now;
     }
 
     fn is_requested(&self) -> bool {
@@ -84,8 +90,8 @@ impl Compaction {
         ticket: RequestTicket,
     ) -> Result<(), Refusal> {
         if !self.is_requested() {
-            let begun = CompactedRecord { commit: step.commit - 1, arrival };
-            self.pass = Some(Pass::new(0, begun));
+            let start_point = CompactedRecord { commit: step.commit - 1, arrival };
+            self.pass = Some(Pass::new(0, start_point));
         }
         let waiting = self.pass.as_mut().map(|pass| &mut pass.waiting);
         let Some(waiting) = waiting.filter(|waiting| waiting.len() < WAITERS_MAX) else {
@@ -106,8 +112,8 @@ impl Compaction {
         if self.is_requested() {
             return Some(now);
         }
-        let needed = self.pass.is_some() || arrival > self.done.arrival;
-        let idle_at = (self.busy + IDLE_AFTER).min(self.overdue);
+        let needed = self.pass.is_some() || arrival > self.last_pass.arrival;
+        let idle_at = (self.last_delta_at + IDLE_AFTER).min(self.overdue);
         needed.then(|| anti_entropy.after_backoff(self.due.max(idle_at)))
     }
 
@@ -123,9 +129,9 @@ impl Compaction {
         if self.wakeup(now, arrival, anti_entropy).is_none_or(|due| due > now) {
             return Ok(());
         }
-        let begun = CompactedRecord { commit: step.commit - 1, arrival };
-        let since = self.done.commit;
-        let mut pass = self.pass.take().unwrap_or_else(|| Pass::new(since, begun));
+        let start_point = CompactedRecord { commit: step.commit - 1, arrival };
+        let since = self.last_pass.commit;
+        let mut pass = self.pass.take().unwrap_or_else(|| Pass::new(since, start_point));
         if !pass.waiting.is_empty() {
             step.transaction.make_room();
         }
@@ -135,8 +141,8 @@ impl Compaction {
             Ok(false) => self.pass = Some(pass),
             Ok(true) => {
                 self.end_pass(now);
-                self.done = pass.begun;
-                step.transaction.put(Table::Meta, COMPACTED_KEY.to_vec(), &pass.begun);
+                self.last_pass = pass.start_point;
+                step.transaction.put(Table::Meta, COMPACTED_KEY.to_vec(), &pass.start_point);
                 for ticket in pass.waiting {
                     step.reply(ticket, Ok(Reply::Compacted(pass.stats)));
                 }

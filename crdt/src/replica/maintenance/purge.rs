@@ -111,8 +111,8 @@ fn remove_page(
     first: &[u8],
     remaining: usize,
 ) -> Result<usize, StoreError> {
-    let past = after_prefix(first);
-    let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let end_key = after_prefix(first);
+    let end = end_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let rows = transaction.rows(table, KeyRange { start: Bound::Included(first), end }, remaining)?;
     let count = rows.len();
     rows.into_iter().for_each(|(key, _)| transaction.remove(table, key));

@@ -26,17 +26,17 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         damage: &Damage,
-        kept: &BTreeSet<AsideDigest>,
+        saved_rows: &BTreeSet<AsideDigest>,
     ) -> Result<Reply, Refusal> {
         let outcome = match damage {
             Damage::Charter(space) => self.repair_charter(step, *space)?,
             Damage::Rows(rows) => {
                 for (table, key) in rows {
-                    self.repair_row(step, *table, key, kept)?;
+                    self.repair_row(step, *table, key, saved_rows)?;
                 }
                 Mended::default()
             }
-            Damage::Document(space, document) => self.repair_document(step, *space, document, kept)?,
+            Damage::Document(space, document) => self.repair_document(step, *space, document, saved_rows)?,
         };
         Ok(Reply::Mended(Box::new(outcome)))
     }
@@ -79,11 +79,11 @@ impl Core {
         step: &mut Step<'_>,
         table: Table,
         key: &[u8],
-        kept: &BTreeSet<AsideDigest>,
+        saved_rows: &BTreeSet<AsideDigest>,
     ) -> Result<(), StoreError> {
         let Some(value) = step.transaction.value(table, key)? else { return Ok(()) };
         // Skip a row that was not saved elsewhere, or was rewritten since verification.
-        if !kept.contains(&AsideDigest::of(table, key, &value)) {
+        if !saved_rows.contains(&AsideDigest::of(table, key, &value)) {
             return Ok(());
         }
         let index = key.first_chunk::<4>().map(|number| SpaceIndex(u32::from_be_bytes(*number)));
@@ -163,18 +163,18 @@ impl Core {
         step: &mut Step<'_>,
         id: SpaceId,
         document: &DocumentName,
-        kept: &BTreeSet<AsideDigest>,
+        saved_rows: &BTreeSet<AsideDigest>,
     ) -> Result<Mended, Refusal> {
         let Some(index) = self.spaces.get(&id).map(|space| space.index) else { return Ok(Mended::default()) };
         // Flush this step's changes to the document, so that they are verified too.
-        self.sign_run(step, id, document)?;
+        self.sign_pending(step, id, document)?;
         if let Some(touch) = step.touched.remove(&(id, document.clone())) {
             self.write_record(step, id, document, touch)?;
         }
         let (authors, mut findings) = self.authors_of(step, id, index, document)?;
         let meta = MetaRecord { commit: step.commit, arrival: self.arrival, checked: 0 };
         let checked = DocumentCheck::new(&authors, document.clone()).run(&step.transaction, meta)?;
-        let is_missing = |row: &&Aside| !kept.contains(&row.digest());
+        let is_missing = |row: &&Aside| !saved_rows.contains(&row.digest());
         let keep: Vec<Aside> = checked.wrong.mend.aside.iter().filter(is_missing).cloned().collect();
         if !keep.is_empty() || checked.wrong.mend.batch.is_empty() {
             return Ok(Mended { findings, losses: Vec::new(), keep });
@@ -257,8 +257,8 @@ fn actors(
     document: &DocumentName,
 ) -> Result<BTreeSet<Actor>, StoreError> {
     let rows = index.document_rows(document);
-    let past = after_prefix(&rows);
-    let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let end_key = after_prefix(&rows);
+    let end = end_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let mut actors = BTreeSet::new();
     for table in [Table::Deltas, Table::Frontiers, Table::Forks] {
         let mut start = rows.clone();

@@ -34,15 +34,15 @@ pub(crate) struct Membership<'a> {
 }
 
 /// The result of handling a gossiped heartbeat.
-pub(crate) enum Heartbeat {
+pub(crate) enum HeartbeatOutcome {
     Ignored,
     /// The author is not a known member, so this node may be missing a join.
-    OfStranger,
+    FromNonMember,
     Accepted {
         author: AuthorKey,
         statements_differ: bool,
         /// The author's item fingerprint, if it is non-zero and differs from this node's.
-        other_items: Option<u64>,
+        differing_fingerprint: Option<u64>,
     },
 }
 
@@ -51,19 +51,22 @@ impl Membership<'_> {
     pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         let mut from = Bound::Unbounded;
-        while let Some((space, held)) = self.spaces.range_mut((from, Bound::Unbounded)).next() {
+        while let Some((space, space_state)) = self.spaces.range_mut((from, Bound::Unbounded)).next() {
             let space = *space;
             from = Bound::Excluded(space);
-            let changes = held.presence.tick(now);
+            let changes = space_state.presence.tick(now);
             // A node sends no heartbeats until a member has approved its join, and then sends one immediately.
-            let belongs = held.presence.belongs();
+            let belongs = space_state.presence.belongs();
             if belongs {
                 // Must match the fingerprint in `facts`.
-                let documents =
-                    if self.commit_uncertain { [0; 8] } else { held.items.fingerprint().to_be_bytes() };
-                held.presence.notice(now, self.rng, (held.charter.fingerprint(), documents));
+                let documents = if self.commit_uncertain {
+                    [0; 8]
+                } else {
+                    space_state.items.fingerprint().to_be_bytes()
+                };
+                space_state.presence.notice(now, self.rng, (space_state.charter.fingerprint(), documents));
             }
-            let is_due = belongs && held.presence.beacon_due(now);
+            let is_due = belongs && space_state.presence.beacon_due(now);
             self.member_changes(step, space, changes);
             if is_due {
                 self.send_heartbeat(step, space, false);
@@ -117,41 +120,41 @@ impl Membership<'_> {
         space_id: SpaceId,
         from: AuthorKey,
         beacon: VerifiedBeacon,
-    ) -> Heartbeat {
+    ) -> HeartbeatOutcome {
         let Some(space) = self.spaces.get_mut(&space_id) else {
-            return Heartbeat::Ignored;
+            return HeartbeatOutcome::Ignored;
         };
         let author = beacon.author;
         let now = step.now.monotonic;
         if author == self.identity.key() {
             space.presence.on_beacon(now, self.rng, beacon);
-            return Heartbeat::Ignored;
+            return HeartbeatOutcome::Ignored;
         }
         match space.presence.member(author) {
             // Ignore a stale heartbeat. If its author sent it directly, publish the newer one that this node has, so
             // that the author raises its counter.
-            Some(seen) if !seen.is_news(beacon.counter) => {
+            Some(sighting) if !sighting.is_new_heartbeat(beacon.counter) => {
                 if from == author {
                     // The author's clock, and with it the counter, may have been set back.
                     space.presence.on_clock(author, beacon.time, step.now.wall);
                 }
                 if from == author
-                    && let Some(shown) = space.presence.correction(now, &beacon)
+                    && let Some(newer_heartbeat) = space.presence.correction(now, &beacon)
                 {
-                    let payload = Frame::Beacon(shown.to_bytes().into()).seal(space.key.current());
+                    let payload = Frame::Beacon(newer_heartbeat.to_bytes().into()).seal(space.key.current());
                     step.effects.push(Effect::Publish { topic: space.topic, payload });
                 }
-                return Heartbeat::Ignored;
+                return HeartbeatOutcome::Ignored;
             }
             Some(_) => {}
             None => {
                 // The author's join may not have reached this node yet.
-                return Heartbeat::OfStranger;
+                return HeartbeatOutcome::FromNonMember;
             }
         }
         if !space.presence.may_speak(now, author) {
             step.count(Counted::Refused("beacon_flood"), 1);
-            return Heartbeat::Ignored;
+            return HeartbeatOutcome::Ignored;
         }
         let theirs = u64::from_be_bytes(beacon.facts.documents);
         // Zero means that the author has no items or had a failed commit. Neither calls for a sync from here.
@@ -163,7 +166,11 @@ impl Membership<'_> {
         self.member_changes(step, space_id, changes);
         let source = AddressSource::Beacon;
         self.peers.on_discovered(now, self.rng, author, &heartbeat.facts.addresses, source);
-        Heartbeat::Accepted { author, statements_differ, other_items: documents_differ.then_some(theirs) }
+        HeartbeatOutcome::Accepted {
+            author,
+            statements_differ,
+            differing_fingerprint: documents_differ.then_some(theirs),
+        }
     }
 
     /// Sets this node's addresses. A new relay is announced promptly, because it may be the only route to this node.
@@ -193,17 +200,17 @@ impl Membership<'_> {
         let change = self
             .spaces
             .get_mut(&space)
-            .and_then(|held| held.presence.on_greeting(now, peer, now.since(connected_at)));
+            .and_then(|space_state| space_state.presence.on_greeting(now, peer, now.since(connected_at)));
         self.member_changes(step, space, change);
     }
 
     pub(crate) fn on_peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
-            let Some(held) = self.spaces.get_mut(&space) else { continue };
-            held.views.on_peer_down(peer);
+            let Some(space_state) = self.spaces.get_mut(&space) else { continue };
+            space_state.views.on_peer_down(peer);
             // Closing an unused connection changes no state. Often it only lost the race between TCP and QUIC.
-            if held.presence.is_connected(peer) {
-                let change = held.presence.on_peer_down(step.now.monotonic, self.rng, peer);
+            if space_state.presence.is_connected(peer) {
+                let change = space_state.presence.on_peer_down(step.now.monotonic, self.rng, peer);
                 self.member_changes(step, space, change);
             }
         }
@@ -220,14 +227,14 @@ impl Membership<'_> {
             let change = self
                 .spaces
                 .get_mut(&space)
-                .and_then(|held| held.presence.on_unanswered(step.now.monotonic, member));
+                .and_then(|space_state| space_state.presence.on_unanswered(step.now.monotonic, member));
             self.member_changes(step, space, change);
         }
     }
 
     pub(crate) fn presence_up(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
-        if let Some(held) = self.spaces.get_mut(&space) {
-            let change = held.presence.on_peer_up(step.now.monotonic, peer);
+        if let Some(space_state) = self.spaces.get_mut(&space) {
+            let change = space_state.presence.on_peer_up(step.now.monotonic, peer);
             self.member_changes(step, space, change);
         }
     }
@@ -244,9 +251,9 @@ impl Membership<'_> {
             // Unless a heartbeat caused the change, neighbours may disagree, so compare membership views.
             if !change.is_doubt()
                 && change.reason != Reason::Heard
-                && let Some(held) = self.spaces.get_mut(&space)
+                && let Some(space_state) = self.spaces.get_mut(&space)
             {
-                held.views.check_soon(now, self.rng);
+                space_state.views.check_soon(now, self.rng);
             }
             step.effects.push(Effect::MemberChanged { space, change });
         }

@@ -149,13 +149,14 @@ impl Peers {
     /// Updates one member in the connection policy. A member that is away in every shared space may be behind a
     /// partition. One that announced its departure is not.
     pub(crate) fn want(&mut self, now: Moment, spaces: &Spaces, member: AuthorKey) {
-        let mut seen = spaces.values().filter_map(|space| space.presence.member(member)).peekable();
-        if seen.peek().is_none() {
+        let mut sighting = spaces.values().filter_map(|space| space.presence.member(member)).peekable();
+        if sighting.peek().is_none() {
             self.connect.unwant(now, member);
         } else {
             // A state restored from the store is unconfirmed, so it counts as away.
-            let away = |seen: &Sighting| seen.state == State::Away || seen.reason == Reason::Remembered;
-            let away = seen.all(away);
+            let away =
+                |sighting: &Sighting| sighting.state == State::Away || sighting.reason == Reason::Remembered;
+            let away = sighting.all(away);
             self.connect.want(now, member, away);
         }
     }

@@ -14,7 +14,7 @@ use crate::presence::{Hearsay, State, StateChange, View};
 use crate::replica::step::Step;
 
 impl Membership<'_> {
-    pub(crate) fn send_views(&mut self, step: &Step<'_>) {
+    pub(crate) fn send_membership_views(&mut self, step: &Step<'_>) {
         for space in self.spaces.values_mut() {
             for peer in space.views.take_fetched(step.now.monotonic) {
                 if space.charter.is_member(peer) {
@@ -28,9 +28,15 @@ impl Membership<'_> {
         }
     }
 
-    pub(crate) fn take_view(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey, view: &View) {
-        let Some(held) = self.spaces.get_mut(&space) else { return };
-        let merged = held.presence.merge(step.now.monotonic, peer, view);
+    pub(crate) fn receive_membership_view(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        peer: AuthorKey,
+        view: &View,
+    ) {
+        let Some(space_state) = self.spaces.get_mut(&space) else { return };
+        let merged = space_state.presence.merge(step.now.monotonic, peer, view);
         self.notices.drop_heartbeats(peer, space);
         for page in merged.newer.chunks(NOTICE_ITEMS_MAX) {
             let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
@@ -41,22 +47,22 @@ impl Membership<'_> {
         if let Some(view) = merged.reply {
             self.notices.push(peer, Notice::View { space, view });
         }
-        self.corrected(step, space, peer, merged.changes);
+        self.apply_corrections(step, space, peer, merged.changes);
     }
 
-    pub(crate) fn take_relayed_heartbeats(
+    pub(crate) fn receive_relayed_heartbeats(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         peer: AuthorKey,
         relayed: Vec<Hearsay>,
     ) {
-        let Some(held) = self.spaces.get_mut(&space) else { return };
+        let Some(space_state) = self.spaces.get_mut(&space) else { return };
         let (now, mut changes) = (step.now.monotonic, Vec::new());
         for heartbeat in relayed {
             let author = heartbeat.beacon.author;
-            changes.extend(held.presence.on_relayed_heartbeat(now, peer, heartbeat));
-            if let Some(latest) = held.presence.member(author).and_then(|seen| seen.beacon.as_ref()) {
+            changes.extend(space_state.presence.on_relayed_heartbeat(now, peer, heartbeat));
+            if let Some(latest) = space_state.presence.member(author).and_then(|seen| seen.beacon.as_ref()) {
                 self.peers.on_discovered(
                     now,
                     self.rng,
@@ -66,15 +72,21 @@ impl Membership<'_> {
                 );
             }
         }
-        self.corrected(step, space, peer, changes);
+        self.apply_corrections(step, space, peer, changes);
     }
 
-    fn corrected(&mut self, step: &mut Step<'_>, space: SpaceId, by: AuthorKey, changes: Vec<StateChange>) {
+    fn apply_corrections(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        by: AuthorKey,
+        changes: Vec<StateChange>,
+    ) {
         // Suspicions spread in this node's next heartbeat instead.
         if changes.iter().any(|change| change.to != State::Suspect)
-            && let Some(held) = self.spaces.get_mut(&space)
+            && let Some(space_state) = self.spaces.get_mut(&space)
         {
-            held.views.spread(step.now.monotonic, by);
+            space_state.views.spread(step.now.monotonic, by);
         }
         self.member_changes(step, space, changes);
     }

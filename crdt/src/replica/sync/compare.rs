@@ -66,7 +66,7 @@ enum Stage {
     /// Request the peer's position and fingerprints.
     Look,
     /// Reconcile ranges to find the differing items.
-    Ranges { theirs: Standing, run: Box<Reconciliation> },
+    Ranges { theirs: Standing, reconciliation: Box<Reconciliation> },
     /// Request the peer's state again, with the names of items unknown here.
     Name { theirs: Standing, found: DifferingItems },
 }
@@ -161,7 +161,7 @@ impl Comparisons {
         pending: PendingRequest,
         answer: Result<ScreenedAnswer, String>,
     ) {
-        let Some(place) = self.running.iter().position(|known| known.ticket == pending.0) else {
+        let Some(index) = self.running.iter().position(|known| known.ticket == pending.0) else {
             return;
         };
         let now = step.now.monotonic;
@@ -172,11 +172,11 @@ impl Comparisons {
             }
             Ok(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
                 let pause = Duration::from_millis(retry_after_ms.into()).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
-                self.running[place].ask_at = Some(now + pause);
+                self.running[index].ask_at = Some(now + pause);
                 return;
             }
             Ok(ScreenedAnswer::Plain(Response::Refused { reason, .. })) => {
-                self.finish(step, place, Ok(Compared::Unasked(Unasked::Refused(reason))));
+                self.finish(step, index, Ok(Compared::Unasked(Unasked::Refused(reason))));
                 return;
             }
             Ok(ScreenedAnswer::Malformed(error)) => {
@@ -184,13 +184,13 @@ impl Comparisons {
                     context.peers.offend(step, peer, Offence::Garbage, "malformed_answer");
                 }
                 let why = Unasked::Refused(error.to_string());
-                self.finish(step, place, Ok(Compared::Unasked(why)));
+                self.finish(step, index, Ok(Compared::Unasked(why)));
                 return;
             }
             Ok(ScreenedAnswer::Plain(response)) => response,
             Ok(_) => Response::Done,
         };
-        let mut comparing = self.running.swap_remove(place);
+        let mut comparing = self.running.swap_remove(index);
         comparing.round_trips += 1;
         comparing.received += encode_message(&response).len() as u64;
         match comparing.next_stage(step, context, response) {
@@ -203,8 +203,8 @@ impl Comparisons {
         }
     }
 
-    fn finish(&mut self, step: &mut Step<'_>, place: usize, outcome: Result<Compared, Refusal>) {
-        let comparing = self.running.swap_remove(place);
+    fn finish(&mut self, step: &mut Step<'_>, index: usize, outcome: Result<Compared, Refusal>) {
+        let comparing = self.running.swap_remove(index);
         step.reply(comparing.ticket, outcome.map(Reply::Compared));
     }
 }
@@ -234,10 +234,13 @@ impl Comparing {
             let space = self.params.space;
             let request = match &mut self.stage {
                 Stage::Look => Request::Look(Look { space, items: Vec::new() }),
-                Stage::Ranges { run, .. } => {
+                Stage::Ranges { reconciliation, .. } => {
                     // Resend a lost request unchanged.
-                    let ranges = run.repeat_ranges().or_else(|| run.next_ranges()).unwrap_or_default();
-                    Request::Reconcile { space, salt: run.salt(), ranges }
+                    let ranges = reconciliation
+                        .repeat_ranges()
+                        .or_else(|| reconciliation.next_ranges())
+                        .unwrap_or_default();
+                    Request::Reconcile { space, salt: reconciliation.salt(), ranges }
                 }
                 Stage::Name { found, .. } => Request::Look(Look { space, items: found.unknown.clone() }),
             };
@@ -256,11 +259,11 @@ impl Comparing {
     /// Asks the shell to connect to the member. Returns false if the comparison should not wait for a connection.
     fn reach(&mut self, step: &mut Step<'_>, context: &mut CompareContext<'_>) -> bool {
         let (now, peer) = (step.now.monotonic, self.params.peer);
-        let seen =
+        let sighting =
             context.sessions.spaces().get(&self.params.space).and_then(|space| space.presence.member(peer));
         // A live member is briefly suspect whenever a neighbour closes its connection to it.
-        let may_answer = seen.is_some_and(|seen| {
-            matches!(seen.state, State::Alive | State::Suspect) && seen.reason != Reason::Remembered
+        let may_answer = sighting.is_some_and(|sighting| {
+            matches!(sighting.state, State::Alive | State::Suspect) && sighting.reason != Reason::Remembered
         }) && !context.peers.policy().is_blocked(now, peer);
         if !may_answer || self.round_trips > 0 || now >= self.until {
             return false;
@@ -291,15 +294,15 @@ impl Comparing {
                 }
                 let range = self.params.document.as_ref().map(ItemKey::range_of);
                 let salt = context.sessions.draw_salt();
-                let run = Reconciliation::within(&space.items, salt, range, COMPARED_ITEMS_MAX);
-                self.stage = Stage::Ranges { theirs, run: Box::new(run) };
+                let reconciliation = Reconciliation::within(&space.items, salt, range, COMPARED_ITEMS_MAX);
+                self.stage = Stage::Ranges { theirs, reconciliation: Box::new(reconciliation) };
             }
-            (Stage::Ranges { theirs, mut run }, Response::Ranges(answers)) => {
-                run.take_answers(&space.items, answers);
-                self.stage = if run.is_done() {
-                    Stage::Name { theirs, found: DifferingItems::of(&space.items, *run) }
+            (Stage::Ranges { theirs, mut reconciliation }, Response::Ranges(answers)) => {
+                reconciliation.take_answers(&space.items, answers);
+                self.stage = if reconciliation.is_done() {
+                    Stage::Name { theirs, found: DifferingItems::of(&space.items, *reconciliation) }
                 } else {
-                    Stage::Ranges { theirs, run }
+                    Stage::Ranges { theirs, reconciliation }
                 };
             }
             (Stage::Name { theirs, found }, Response::Looked(after)) => {
@@ -326,7 +329,7 @@ impl Comparing {
         let Some(space) = context.sessions.spaces().get(&self.params.space) else {
             return Ok(Err(Refusal::UnknownSpace(self.params.space)));
         };
-        let (differences, arrived) = differences(step, space, &self.params, &found, after)?;
+        let (differences, resolved) = differences(step, space, &self.params, &found, after)?;
         let held = |standing: &Standing| Held { position: standing.position, fingerprint: standing.items };
         Ok(Ok(Compared::With(Box::new(Comparison {
             ours: self.ours,
@@ -334,7 +337,7 @@ impl Comparing {
             theirs: held(before),
             theirs_after: held(after),
             charters_equal: after.statements == space.charter.fingerprint(),
-            differing: found.count.saturating_sub(arrived).max(differences.len() as u64),
+            differing: found.count.saturating_sub(resolved).max(differences.len() as u64),
             complete: found.complete,
             differences,
             round_trips: self.round_trips,

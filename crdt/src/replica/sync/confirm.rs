@@ -27,7 +27,7 @@ const UNCERTAIN_COMMIT_RETRY_MS: u32 = 100;
 pub(crate) const CONFIRMED_DOCUMENTS_MAX: usize = 64;
 
 impl Core {
-    pub(crate) fn take_confirm_request(
+    pub(crate) fn receive_confirm_request(
         &mut self,
         now: Moment,
         from: AuthorKey,
@@ -79,7 +79,7 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) fn take_acks(&mut self, now: Moment, id: SpaceId, acks: Vec<(Signed<Ack>, u8)>) {
+    pub(crate) fn receive_acks(&mut self, now: Moment, id: SpaceId, acks: Vec<(Signed<Ack>, u8)>) {
         for (ack, hops) in acks {
             let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(ack.author()))
             else {
@@ -138,8 +138,8 @@ impl Core {
         let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
         // The requester may delete its copy once the whole space is confirmed, so a node that is leaving must not
         // confirm it.
-        let keeps = !self.waits.is_leaving(id);
-        let mut held = vec![items.is_none_or(|items| keeps && items == space.items.fingerprint())];
+        let is_staying = !self.waits.is_leaving(id);
+        let mut held = vec![items.is_none_or(|items| is_staying && items == space.items.fingerprint())];
         for DocumentHeads { document, heads } in documents.iter().take(CONFIRMED_DOCUMENTS_MAX) {
             match self.holds(step, peer, id, document, heads)? {
                 Ok(holds) => held.push(holds),

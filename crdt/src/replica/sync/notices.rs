@@ -22,7 +22,7 @@ use crate::replica::step::Step;
 const QUEUED_MAX: usize = 2 * SPACES_MAX;
 
 /// Maximum attempts to notify a peer that this node's "well connected" status changed.
-const SENDS_MAX: u8 = 4;
+const WELL_CONNECTED_SENDS_MAX: u8 = 4;
 
 /// One queue for each connected peer that has not refused a notice as unsupported.
 #[derive(Default)]
@@ -35,7 +35,7 @@ struct Queue {
     /// The "well connected" status last sent to the peer.
     well_connected: bool,
     /// Remaining attempts to deliver that status.
-    repeats: u8,
+    sends_left: u8,
 }
 
 impl Outbox {
@@ -60,7 +60,9 @@ impl Outbox {
 
     pub(crate) fn push_ack(&mut self, peer: AuthorKey, space: SpaceId, ack: Envelope, hops: u8) {
         match self.0.get_mut(&peer).and_then(|queue| queue.notices.back_mut()) {
-            Some(Notice::Acks { space: of, acks }) if *of == space && acks.len() < NOTICE_ITEMS_MAX => {
+            Some(Notice::Acks { space: space_id, acks })
+                if *space_id == space && acks.len() < NOTICE_ITEMS_MAX =>
+            {
                 acks.push((ack, hops))
             }
             _ => self.push(peer, Notice::Acks { space, acks: vec![(ack, hops)] }),
@@ -68,24 +70,24 @@ impl Outbox {
     }
 
     /// Drops the heartbeats queued in reply to the peer's previous membership view.
-    pub(crate) fn drop_heartbeats(&mut self, peer: AuthorKey, of: SpaceId) {
+    pub(crate) fn drop_heartbeats(&mut self, peer: AuthorKey, space_id: SpaceId) {
         if let Some(queue) = self.0.get_mut(&peer) {
             queue
                 .notices
-                .retain(|notice| !matches!(notice, Notice::Heartbeats { space, .. } if *space == of));
+                .retain(|notice| !matches!(notice, Notice::Heartbeats { space, .. } if *space == space_id));
         }
     }
 
     /// Returns true if the peer accepts notices and has none queued. One may still be in flight.
-    pub(crate) fn is_idle(&self, peer: AuthorKey) -> bool {
+    pub(crate) fn is_queue_empty(&self, peer: AuthorKey) -> bool {
         self.0.get(&peer).is_some_and(|queue| queue.notices.is_empty())
     }
 
     /// Records that the notice in flight was answered or lost.
-    pub(crate) fn settle(&mut self, peer: AuthorKey, is_answered: bool) {
+    pub(crate) fn finish_in_flight(&mut self, peer: AuthorKey, is_answered: bool) {
         if let Some(queue) = self.0.get_mut(&peer) {
             queue.in_flight = false;
-            queue.repeats = if is_answered { 0 } else { queue.repeats.saturating_sub(1) };
+            queue.sends_left = if is_answered { 0 } else { queue.sends_left.saturating_sub(1) };
         }
     }
 
@@ -100,7 +102,7 @@ impl Outbox {
             Some(ScreenedAnswer::Plain(Response::Refused { code: RefusalCode::Unsupported, .. })) => {
                 self.close(peer)
             }
-            answer => self.settle(peer, answer.is_some()),
+            answer => self.finish_in_flight(peer, answer.is_some()),
         }
     }
 
@@ -108,11 +110,11 @@ impl Outbox {
     fn take_ready(&mut self, well_connected: bool) -> Vec<(AuthorKey, Notice)> {
         let idle = self.0.iter_mut().filter(|(_, queue)| !queue.in_flight);
         idle.filter_map(|(peer, queue)| {
-            let is_news = std::mem::replace(&mut queue.well_connected, well_connected) != well_connected;
-            if is_news {
-                queue.repeats = SENDS_MAX;
+            let has_changed = std::mem::replace(&mut queue.well_connected, well_connected) != well_connected;
+            if has_changed {
+                queue.sends_left = WELL_CONNECTED_SENDS_MAX;
             }
-            let notice = if queue.repeats > 0 {
+            let notice = if queue.sends_left > 0 {
                 Notice::WellConnected(well_connected)
             } else {
                 queue.notices.pop_front()?

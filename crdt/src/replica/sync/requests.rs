@@ -65,7 +65,7 @@ impl Core {
     }
 
     /// Handles a notice, a one-way request.
-    pub(crate) fn take_notice(
+    pub(crate) fn receive_notice(
         &mut self,
         step: &mut Step<'_>,
         peer: AuthorKey,
@@ -84,11 +84,11 @@ impl Core {
             not_admitted()
         } else {
             match notice {
-                ScreenedNotice::Acks(space, acks) => self.take_acks(now, space, acks),
+                ScreenedNotice::Acks(space, acks) => self.receive_acks(now, space, acks),
                 ScreenedNotice::Fetched(space, progress) => {
-                    self.spaces
-                        .entry(space)
-                        .and_modify(|held| held.note_fingerprint(now, peer, progress.fingerprint));
+                    self.spaces.entry(space).and_modify(|space_state| {
+                        space_state.note_fingerprint(now, peer, progress.fingerprint)
+                    });
                     self.sessions().on_fetched(space, peer, progress);
                 }
                 ScreenedNotice::EntryDigest(space, digest, is_reply) => {
@@ -97,13 +97,17 @@ impl Core {
                 ScreenedNotice::Entries(space, page) => {
                     self.entries.on_page(step.now, &self.spaces, space, page)
                 }
-                ScreenedNotice::View(space, view) => self.membership().take_view(step, space, peer, &view),
+                ScreenedNotice::View(space, view) => {
+                    self.membership().receive_membership_view(step, space, peer, &view)
+                }
                 ScreenedNotice::Heartbeats(space, relayed) => {
-                    self.membership().take_relayed_heartbeats(step, space, peer, relayed)
+                    self.membership().receive_relayed_heartbeats(step, space, peer, relayed)
                 }
                 ScreenedNotice::WellConnected(is) => self.peers.on_connectivity(now, peer, is),
-                ScreenedNotice::GossipKey(space, covers, key) => self.take_key(space, peer, covers, key),
-                ScreenedNotice::Fork(verified) => step.attempt(|step| self.take_proof(step, *verified)),
+                ScreenedNotice::GossipKey(space, covers, key) => {
+                    self.receive_gossip_key(space, peer, covers, key)
+                }
+                ScreenedNotice::Fork(verified) => step.attempt(|step| self.receive_proof(step, *verified)),
                 ScreenedNotice::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
             }
             Response::Done
@@ -129,7 +133,7 @@ impl Core {
         let request = match request {
             // Statements are signed, so a non-member may push them. A new member presents its own join this way.
             ScreenedRequest::TakeStatements { space, statements } if self.spaces.contains_key(&space) => {
-                return Ok(self.take_pushed_statements(step, space, peer, statements));
+                return Ok(self.receive_pushed_statements(step, space, peer, statements));
             }
             ScreenedRequest::TakeStatements { .. } => return Ok(not_admitted()),
             ScreenedRequest::Plain(request) => request,
@@ -160,7 +164,7 @@ impl Core {
                 if self.spaces.shared_with(peer, space).is_none() {
                     return Ok(not_admitted());
                 }
-                self.sessions().take_offer(step.now.monotonic, peer, space, &items);
+                self.sessions().receive_offer(step.now.monotonic, peer, space, &items);
                 Response::Done
             }
             Request::Look(Look { space, items }) => {
@@ -184,7 +188,7 @@ impl Core {
             .filter_map(|greeting| tags.get(&greeting.tag).copied())
             .filter(|space| self.spaces.shared_with(peer, *space).is_some())
             .collect();
-        common.iter().for_each(|space| self.greeted(step, *space, peer));
+        common.iter().for_each(|space| self.record_greeting(step, *space, peer));
         Response::Hello(greetings_for(
             self.identity.key(),
             peer,

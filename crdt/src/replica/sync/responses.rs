@@ -64,7 +64,7 @@ impl Core {
         };
         let forgets = answer.is_err() && is_planted("forget-want-after-timeout");
         if let (InFlight::Fetch { space, goals, .. }, false) = (&in_flight, forgets) {
-            self.sessions().release(key, *space, goals);
+            self.sessions().release_items(key, *space, goals);
         }
         match answer {
             Err(_) => {
@@ -146,9 +146,9 @@ impl Core {
         match self.anti_entropy.take_in_flight(key, id) {
             None => return,
             Some(InFlight::Confirm(pending)) => return self.waits.schedule_retry(now, key, &pending),
-            Some(InFlight::Notice) => return self.notices.settle(key, false),
+            Some(InFlight::Notice) => return self.notices.finish_in_flight(key, false),
             Some(InFlight::Compare(pending)) => return self.comparisons.retry(now, pending),
-            Some(InFlight::Fetch { space, goals, .. }) => self.sessions().release(key, space, &goals),
+            Some(InFlight::Fetch { space, goals, .. }) => self.sessions().release_items(key, space, &goals),
             Some(InFlight::Task(_)) => {}
         }
         self.sessions().session_failed(now, key, None);
@@ -164,13 +164,13 @@ impl Core {
     ) -> Result<bool, StoreError> {
         match (in_flight, answer) {
             (InFlight::Task(Task::Hello), ScreenedAnswer::Plain(Response::Hello(greetings))) => {
-                self.take_greetings(step, key, &greetings);
+                self.receive_greetings(step, key, &greetings);
             }
             (InFlight::Task(Task::Join { space, .. }), ScreenedAnswer::Joined(statements)) => {
-                self.take_statements(step, space, key, statements);
+                self.receive_statements(step, space, key, statements);
                 // The response was truncated. The witness already treats this node as a member, so pull the rest.
-                if let Some(held) = self.spaces.get(&space).filter(|space| space.ticket.is_some()) {
-                    let pull = Pull::new(&held.charter);
+                if let Some(space_state) = self.spaces.get(&space).filter(|space| space.ticket.is_some()) {
+                    let pull = Pull::new(&space_state.charter);
                     self.sessions().push_task(key, Task::Statements { space, pull });
                 }
             }
@@ -180,15 +180,15 @@ impl Core {
             ) => {
                 let after = pull.after + statements.len() as u64;
                 let continues = more && after > pull.after && after < STATEMENTS_MAX as u64;
-                self.take_statements(step, space, key, statements);
+                self.receive_statements(step, space, key, statements);
                 if continues {
                     let pull = Pull { after, ..pull };
                     self.sessions().push_task(key, Task::Statements { space, pull });
                 } else if !lacking.is_empty()
-                    && let Some(held) = self.spaces.get(&space)
-                    && held.charter.syncs_with(key)
+                    && let Some(space_state) = self.spaces.get(&space)
+                    && space_state.charter.syncs_with(key)
                 {
-                    let ids = held.charter.beyond(&tips).map(VerifiedStatement::id).collect();
+                    let ids = space_state.charter.beyond(&tips).map(VerifiedStatement::id).collect();
                     self.sessions().push_task(key, Task::Push { space, ids });
                 }
             }
@@ -196,13 +196,13 @@ impl Core {
                 self.sessions().push_task(key, Task::Push { space, ids });
             }
             (
-                InFlight::Task(Task::Reconcile { space, fingerprints, mut run }),
+                InFlight::Task(Task::Reconcile { space, fingerprints, mut reconciliation }),
                 ScreenedAnswer::Plain(Response::Ranges(answers)),
             ) => {
                 // Stop reconciling if this node has left the space.
-                if let Some(held) = self.spaces.get(&space) {
-                    run.take_answers(&held.items, answers);
-                    self.sessions().continue_reconcile(step, key, space, fingerprints, run);
+                if let Some(space_state) = self.spaces.get(&space) {
+                    reconciliation.take_answers(&space_state.items, answers);
+                    self.sessions().continue_reconcile(step, key, space, fingerprints, reconciliation);
                 }
             }
             (InFlight::Task(Task::Offer { space, items }), ScreenedAnswer::Plain(Response::Done)) => {
@@ -215,16 +215,16 @@ impl Core {
                 ScreenedAnswer::Deltas { incarnations, deltas, more },
             ) => {
                 if more || !rest.is_empty() {
-                    self.anti_entropy.fetch_filled(key, step.now.monotonic.since(at));
+                    self.anti_entropy.record_fetch_latency(key, step.now.monotonic.since(at));
                 }
-                self.take_deltas(step, key, space, incarnations, deltas, (goals, rest, round, more));
+                self.receive_deltas(step, key, space, incarnations, deltas, (goals, rest, round, more));
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn take_greetings(&mut self, step: &mut Step<'_>, key: AuthorKey, greetings: &[Greeting]) {
+    fn receive_greetings(&mut self, step: &mut Step<'_>, key: AuthorKey, greetings: &[Greeting]) {
         let tags = self.spaces.by_tag(key, self.identity.key());
         let theirs: BTreeMap<SpaceId, Greeting> = greetings
             .iter()
@@ -232,12 +232,12 @@ impl Core {
             .filter_map(|greeting| Some((*tags.get(&greeting.tag)?, *greeting)))
             .collect();
         for (space, greeting) in &theirs {
-            self.greeted(step, *space, key);
-            if let Some(held) = self.spaces.get_mut(space) {
-                held.views.on_greeting(step.now.monotonic, key);
+            self.record_greeting(step, *space, key);
+            if let Some(space_state) = self.spaces.get_mut(space) {
+                space_state.views.on_greeting(step.now.monotonic, key);
                 self.entries.on_greeting(step.now.monotonic, *space, key);
-                if greeting.statements == held.charter.fingerprint() {
-                    held.note_fingerprint(step.now.monotonic, key, greeting.items);
+                if greeting.statements == space_state.charter.fingerprint() {
+                    space_state.note_fingerprint(step.now.monotonic, key, greeting.items);
                 }
             }
         }
@@ -246,7 +246,7 @@ impl Core {
     }
 
     /// Admits the deltas of a fetch response independently of each other, then plans the next fetch.
-    fn take_deltas(
+    fn receive_deltas(
         &mut self,
         step: &mut Step<'_>,
         key: AuthorKey,
@@ -268,14 +268,14 @@ impl Core {
                 step.count(Counted::FetchedBytes, delta.bytes() as u64);
             }
             let item = delta.item();
-            let before = self.held_items(space);
-            match self.take_delta(step, space, key, delta) {
+            let before = self.items_fingerprint(space);
+            match self.receive_delta(step, space, key, delta) {
                 Ok(DeltaOutcome::Unknown) => step.count(Counted::Refused("unknown_incarnation"), 1),
                 Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Refused(_)) => {
                     // Another request would return the same delta.
                     if let Some((item, goal)) = item.and_then(|item| goals.remove_entry(&item)) {
                         let (Goal::Reach(seq) | Goal::ProveFork(seq)) = goal;
-                        self.anti_entropy.run_refused(step.now.monotonic, key, (space, item), seq);
+                        self.anti_entropy.record_refused_item(step.now.monotonic, key, (space, item), seq);
                     }
                 }
                 Ok(DeltaOutcome::Whole | DeltaOutcome::Waiting | DeltaOutcome::Deferred) => {}
@@ -283,12 +283,12 @@ impl Core {
                 Err(error) => step.note(Note::StoreFault { error }),
             }
             received.extend(item);
-            grown.extend(item.filter(|_| self.held_items(space) != before).map(ItemKey::document));
+            grown.extend(item.filter(|_| self.items_fingerprint(space) != before).map(ItemKey::document));
         }
         if !grown.is_empty()
-            && let Some(held) = self.spaces.get_mut(&space)
+            && let Some(space_state) = self.spaces.get_mut(&space)
         {
-            held.views.on_fetched(step.now.monotonic);
+            space_state.views.on_fetched(step.now.monotonic);
         }
         if let Some(mut round) = round {
             round.on_response(goals, &received, !grown.is_empty());
@@ -302,7 +302,7 @@ impl Core {
         self.sessions().continue_fetch(key, space, !grown.is_empty(), [goals, rest, again]);
     }
 
-    fn held_items(&self, space: SpaceId) -> Option<u64> {
+    fn items_fingerprint(&self, space: SpaceId) -> Option<u64> {
         self.spaces.get(&space).map(|space| space.items.fingerprint())
     }
 }

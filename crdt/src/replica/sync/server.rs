@@ -90,7 +90,7 @@ impl Server {
         items: &[ItemKey],
     ) -> Result<Response, OverBudget> {
         peers.charge(now, peer, Usage::BytesServed(items.len() as u64 * ITEM_COST))?;
-        Ok(space.map_or_else(not_admitted, |space| Response::Looked(standing(space, position, items))))
+        Ok(space.map_or_else(not_admitted, |space| Response::Looked(describe_state(space, position, items))))
     }
 
     /// Queues a fetch. Returns a response only if it is rejected.
@@ -155,7 +155,7 @@ impl Server {
 }
 
 /// Returns this node's position and fingerprints in a space, and the names of `items`.
-fn standing(space: &Space, position: Position, items: &[ItemKey]) -> Standing {
+fn describe_state(space: &Space, position: Position, items: &[ItemKey]) -> Standing {
     let named = items.iter().take(COMPARED_ITEMS_MAX).map(|key| {
         let item = space.items.item(*key)?;
         Some(ItemName { document: (*item.document).clone(), actor: item.actor })

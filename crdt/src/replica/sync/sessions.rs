@@ -86,7 +86,7 @@ pub(crate) enum Task {
     Join { space: SpaceId, request: Vec<u8> },
     Statements { space: SpaceId, pull: Pull },
     Push { space: SpaceId, ids: VecDeque<StatementId> },
-    Reconcile { space: SpaceId, fingerprints: Fingerprints, run: Box<Reconciliation> },
+    Reconcile { space: SpaceId, fingerprints: Fingerprints, reconciliation: Box<Reconciliation> },
     Offer { space: SpaceId, items: Vec<OfferedItem> },
     Fetch { space: SpaceId, goals: Goals },
     FetchAgain { space: SpaceId, goals: Goals, productive_fetches: u64 },
@@ -221,7 +221,7 @@ impl AntiEntropy {
     /// Delays confirmation requests to a peer that responded "busy".
     pub(crate) fn delay_confirming(&mut self, key: AuthorKey, until: Moment) {
         if let Some(peer) = self.peers.get_mut(&key) {
-            peer.confirms_from = until;
+            peer.confirm_not_before = until;
         }
     }
 
@@ -240,16 +240,22 @@ impl AntiEntropy {
     }
 
     /// Records the latency of a full-sized fetch response.
-    pub(crate) fn fetch_filled(&mut self, key: AuthorKey, took: Duration) {
+    pub(crate) fn record_fetch_latency(&mut self, key: AuthorKey, took: Duration) {
         if let Some(peer) = self.peers.get_mut(&key) {
-            peer.pace.filled(took);
+            peer.pace.on_full_response(took);
         }
     }
 
     /// Records that the peer's changes for an item, up to `seq`, were rejected.
-    pub(crate) fn run_refused(&mut self, now: Moment, key: AuthorKey, item: (SpaceId, ItemKey), seq: u64) {
+    pub(crate) fn record_refused_item(
+        &mut self,
+        now: Moment,
+        key: AuthorKey,
+        item: (SpaceId, ItemKey),
+        seq: u64,
+    ) {
         if let Some(peer) = self.peers.get_mut(&key) {
-            peer.refuse(now, item, seq);
+            peer.record_refused(now, item, seq);
         }
     }
 
@@ -283,7 +289,7 @@ impl<'a> Sessions<'a> {
     }
 
     /// Returns true if the space has used up its quota on this node.
-    fn is_full(&self, space: SpaceId) -> bool {
+    fn is_quota_exhausted(&self, space: SpaceId) -> bool {
         let Context { spaces, options, .. } = self.context;
         spaces
             .get(&space)
@@ -326,11 +332,11 @@ impl<'a> Sessions<'a> {
     /// Schedules an immediate sync with every peer after changes to a document were lost or cut here. Clears stalls and
     /// the document's rejected items, because local corruption may have caused the rejections.
     pub(crate) fn resync_document(&mut self, now: Moment, space: SpaceId, document: &DocumentName) {
-        let (first, past) = ItemKey::range_of(document);
-        let is_of = |item: &ItemKey| *item >= first && past.is_none_or(|past| *item < past);
+        let (first, end) = ItemKey::range_of(document);
+        let is_of_document = |item: &ItemKey| *item >= first && end.is_none_or(|end| *item < end);
         for peer in self.state.peers.values_mut() {
             peer.stalls.remove(&space);
-            peer.refused.retain(|(of, item), _| *of != space || !is_of(item));
+            peer.refused.retain(|(space_id, item), _| *space_id != space || !is_of_document(item));
             peer.due = now;
         }
     }
@@ -345,11 +351,11 @@ impl<'a> Sessions<'a> {
     /// Resets every peer's idle backoff if local state has changed, because gossip may have failed to deliver the
     /// change.
     pub(crate) fn reset_idle_backoff(&mut self, now: Moment) {
-        let held = self.context.spaces.values().fold(0, |sum: u64, space| {
+        let fingerprint_sum = self.context.spaces.values().fold(0, |sum: u64, space| {
             let statements = u64::from_be_bytes(space.charter.fingerprint());
             sum.wrapping_add(statements).wrapping_add(space.items.fingerprint())
         });
-        if std::mem::replace(&mut self.state.last_fingerprint, held) == held {
+        if std::mem::replace(&mut self.state.last_fingerprint, fingerprint_sum) == fingerprint_sum {
             return;
         }
         let idle_sessions =
@@ -400,7 +406,7 @@ impl<'a> Sessions<'a> {
             tasks.push_back(Task::Hello);
             if let Some(peer) = self.state.peers.get_mut(&key) {
                 peer.running = true;
-                peer.begun = step.now.monotonic;
+                peer.session_started_at = step.now.monotonic;
                 // Fetches queued by an offer go first.
                 peer.tasks.append(&mut tasks);
             }
@@ -413,7 +419,7 @@ impl<'a> Sessions<'a> {
     /// Returns true if the session has used its time slice and another peer is waiting for the slot.
     fn should_yield(&self, now: Moment, key: AuthorKey) -> bool {
         let slice_expired =
-            self.state.peers.get(&key).is_some_and(|peer| now.since(peer.begun) >= TIME_SLICE);
+            self.state.peers.get(&key).is_some_and(|peer| now.since(peer.session_started_at) >= TIME_SLICE);
         let joining = is_joining(self.context.spaces);
         let waits = |peer: &Peer| !peer.running && peer.due < now && (peer.member || joining);
         slice_expired
@@ -433,7 +439,7 @@ impl<'a> Sessions<'a> {
             if let Some(peer) = self.state.peers.get_mut(&key) {
                 // These tasks do not count as work. A reconciliation counts at its end, if it found something new.
                 let compares = matches!(task, Task::Hello | Task::Reconcile { .. } | Task::Offer { .. });
-                peer.busy |= !compares;
+                peer.found_work |= !compares;
             }
             if let Some((in_flight, request)) = self.task_request(key, task) {
                 self.ask(step, key, in_flight, &request);
@@ -445,12 +451,12 @@ impl<'a> Sessions<'a> {
         let pause = self.sync_interval();
         if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| peer.running) {
             let pause = pause.saturating_mul(1 << peer.idle_sessions).min(SYNC_INTERVAL_MAX);
-            let busy = std::mem::take(&mut peer.busy);
-            peer.idle_sessions = if busy { 0 } else { IDLE_DOUBLINGS_MAX.min(peer.idle_sessions + 1) };
+            let found_work = std::mem::take(&mut peer.found_work);
+            peer.idle_sessions = if found_work { 0 } else { IDLE_DOUBLINGS_MAX.min(peer.idle_sessions + 1) };
             peer.running = false;
             peer.failures = 0;
             peer.pace.clear_losses();
-            peer.greeting = false;
+            peer.is_first_session = false;
             peer.expire_deferrals();
             // Keep an earlier sync that was requested during this session.
             peer.due = peer.due.min(step.now.monotonic + pause);

@@ -37,14 +37,14 @@ use crate::time::Moment;
 const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
 /// Maximum confirmation requests in flight per peer. Allowing several spares a write from waiting for an earlier round
 /// trip.
-const OPEN_MAX: usize = 6;
+const IN_FLIGHT_MAX: usize = 6;
 /// Batching delay for the next request while another is in flight.
 const BATCH_DELAY: Duration = Duration::from_millis(8);
 /// Timeout after which an unanswered request is repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Age range of a wait in which a neighbour that lacks the write gets a sync, because it probably missed the gossip.
 /// Beyond this range the cause must be something else.
-const GOSSIP_LOST: std::ops::Range<Duration> = Duration::from_millis(250)..Duration::from_secs(2);
+const GOSSIP_LOST_AGE: std::ops::Range<Duration> = Duration::from_millis(250)..Duration::from_secs(2);
 /// Maximum retry delay that a busy peer can request.
 const BUSY_MAX: Duration = Duration::from_secs(5);
 
@@ -142,9 +142,9 @@ impl Waits {
 
     /// Returns the earliest time at which a request is due or a wait times out.
     pub(crate) fn wakeup(&self, peers: &Connected) -> Option<Moment> {
-        let over = self.waiters.iter().map(|waiter| waiter.until).min()?;
+        let first_deadline = self.waiters.iter().map(|waiter| waiter.until).min()?;
         let due = self.next_requests(peers).map(|(_, due)| due);
-        Some(due.chain(self.next_poll(peers).map(|(at, _)| at)).fold(over, Moment::min))
+        Some(due.chain(self.next_poll(peers).map(|(at, _)| at)).fold(first_deadline, Moment::min))
     }
 
     /// Replies to the waits that have ended, starting at index `from`. Stops at the first space that may be left,
@@ -200,11 +200,12 @@ impl Waits {
             return Status::Replied;
         };
         // The fingerprint does not include this step's writes until the step ends.
-        let writes = step.runs.keys().any(|(space, _)| *space == waiter.space);
-        let fingerprint = (!writes).then(|| space.items.fingerprint());
+        let has_unsigned_writes = step.unsigned.keys().any(|(space, _)| *space == waiter.space);
+        let fingerprint = (!has_unsigned_writes).then(|| space.items.fingerprint());
         let not_waited_for = waiter.update_holders(space, fingerprint);
         // An empty space has no data to lose.
-        let is_empty = waiter.on_confirmed == OnConfirmed::Leave && space.items.is_empty() && !writes;
+        let is_empty =
+            waiter.on_confirmed == OnConfirmed::Leave && space.items.is_empty() && !has_unsigned_writes;
         let satisfied = waiter.is_satisfied(&not_waited_for) || is_empty;
         if !satisfied && step.now.monotonic < waiter.until {
             return Status::Waiting;
@@ -232,8 +233,8 @@ impl Waits {
                 .iter()
                 .filter_map(|waiter| waiter.due(*key))
                 .min()
-                .filter(|_| open < OPEN_MAX)?;
-            Some((*key, peer.confirms_from.max(if open > 0 { due + BATCH_DELAY } else { due })))
+                .filter(|_| open < IN_FLIGHT_MAX)?;
+            Some((*key, peer.confirm_not_before.max(if open > 0 { due + BATCH_DELAY } else { due })))
         })
     }
 
@@ -286,8 +287,8 @@ impl Waits {
         answer: Option<ScreenedAnswer>,
     ) -> bool {
         self.schedule_retry(now, peer, pending);
-        let held = match answer {
-            Some(ScreenedAnswer::Plain(Response::Confirmed(held))) => held,
+        let confirmations = match answer {
+            Some(ScreenedAnswer::Plain(Response::Confirmed(confirmations))) => confirmations,
             Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
                 let pause = Duration::from_millis(retry_after_ms.into()).clamp(RETRY_DELAY.0, BUSY_MAX);
                 anti_entropy.delay_confirming(peer, now + pause);
@@ -295,18 +296,18 @@ impl Waits {
             }
             _ => return false,
         };
-        if held.first() == Some(&true)
+        if confirmations.first() == Some(&true)
             && let Some(space) = spaces.get_mut(&pending.space)
         {
             space.note_fingerprint(now, peer, pending.items);
         }
-        pending.credit(&mut self.waiters, peer, &held);
+        pending.apply_confirmations(&mut self.waiters, peer, &confirmations);
 
-        let is_late = |waiter: &Waiter| {
+        let missed_gossip = |waiter: &Waiter| {
             waiter.space == pending.space
                 && !waiter.holders.contains(&peer)
-                && GOSSIP_LOST.contains(&now.since(waiter.began))
+                && GOSSIP_LOST_AGE.contains(&now.since(waiter.began))
         };
-        self.waiters.iter().any(is_late)
+        self.waiters.iter().any(missed_gossip)
     }
 }

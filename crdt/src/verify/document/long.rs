@@ -1,6 +1,6 @@
 //! Checks a long history in bounded memory, and its cache rows.
 
-use super::{Checked, DocumentCheck, Good, verified};
+use super::{Checked, DocumentCheck, ValidDelta, verify_delta_row};
 use crate::history::{Frontier, Source, Start};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{FrontierRecord, MetaRecord, QuarantineRecord, record, walk_prefix};
@@ -22,44 +22,44 @@ impl DocumentCheck<'_> {
         {
             return Ok(None);
         }
-        let (prefix, mut tips, mut is_sound, mut quarantined) =
+        let (prefix, mut tips, mut is_valid, mut quarantined) =
             (authors.index.document_rows(&name), Frontier::new(), true, 0);
         walk_prefix(store, Table::Deltas, &prefix, |key, value| {
-            match verified(authors, &name, key, value) {
-                Ok(Good { stored, delta, .. }) => {
+            match verify_delta_row(authors, &name, key, value) {
+                Ok(ValidDelta { stored, delta, .. }) => {
                     let last = tips.insert(
                         delta.delta().actor,
                         FrontierRecord { seq: delta.last_seq(), hash: delta.last_hash() },
                     );
-                    is_sound &= stored.pending_bytes() == 0
+                    is_valid &= stored.pending_bytes() == 0
                         && delta.delta().first_seq == last.map_or(1, |last| last.seq + 1);
-                    (self.done.deltas, self.done.arrival) =
-                        (self.done.deltas + 1, self.done.arrival.max(stored.arrival));
+                    (self.result.deltas, self.result.arrival) =
+                        (self.result.deltas + 1, self.result.arrival.max(stored.arrival));
                 }
-                Err(_) => is_sound = false,
+                Err(_) => is_valid = false,
             }
             Ok(())
         })?;
         walk_prefix(store, Table::Quarantine, &prefix, |_, value| {
             quarantined += 1;
-            is_sound &= record::<QuarantineRecord>(value, "quarantine record").is_ok();
+            is_valid &= record::<QuarantineRecord>(value, "quarantine record").is_ok();
             Ok(())
         })?;
-        if !is_sound || self.done.arrival > meta.arrival || source.frontier() != Ok(tips) {
+        if !is_valid || self.result.arrival > meta.arrival || source.frontier() != Ok(tips) {
             return Ok(None);
         }
         let Ok((history, _)) =
-            source.load(authors.space, Start::Nothing, &|actor| Ok(authors.incarnation(actor).cloned()))
+            source.load(authors.space, Start::Scratch, &|actor| Ok(authors.incarnation(actor).cloned()))
         else {
             return Ok(None);
         };
-        (self.done.changes, self.history) = (history.changes(), history);
+        (self.result.changes, self.history) = (history.changes(), history);
         self.record(store, meta)?;
-        if !self.done.wrong.findings.is_empty() || self.history.excluded().len() != quarantined {
+        if !self.result.wrong.findings.is_empty() || self.history.excluded().len() != quarantined {
             return Ok(None);
         }
         self.caches(store)?;
-        Ok(Some(self.done))
+        Ok(Some(self.result))
     }
 
     /// Checks the cache rows. A stale row is not damage, because every use checks it against history.
@@ -68,20 +68,20 @@ impl DocumentCheck<'_> {
             return Ok(());
         }
         // Snapshots can only be compared with an undamaged history.
-        if self.done.wrong.findings.is_empty() {
+        if self.result.wrong.findings.is_empty() {
             for key in (Source { store, space: self.space.index, name: &self.name }).wrong_snapshots()? {
-                self.found("cache", "a cached snapshot differs from history; it will be rebuilt");
-                self.done.wrong.mend.batch.remove(Table::Meta, key);
+                self.add_finding("cache", "a cached snapshot differs from history; it will be rebuilt");
+                self.result.wrong.mend.batch.remove(Table::Meta, key);
             }
         }
         for kind in Cache::ALL {
             for (key, value) in kind.rows(store, self.space.index, &self.name)? {
                 if !cache::is_intact(&key, &value) {
-                    self.found(
+                    self.add_finding(
                         "cache",
                         "a cached snapshot or index is damaged; it will be rebuilt from history",
                     );
-                    self.done.wrong.mend.batch.remove(Table::Meta, key);
+                    self.result.wrong.mend.batch.remove(Table::Meta, key);
                 }
             }
         }

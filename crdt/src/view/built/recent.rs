@@ -7,7 +7,7 @@
 
 use super::BuiltView;
 use crate::document::{Document, Extent, Poison, PoisonReason, Snapshot, fits};
-use crate::history::{Frontier, Held, Source};
+use crate::history::{Frontier, HistoryTotals, Source};
 use crate::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};
 use crate::store::{StoreError, cache};
 use crate::view::SnapshotOffer;
@@ -90,7 +90,7 @@ impl<'a> Goal<'a> {
         Ok(Self { source, frontier, size: Size { changes, bytes }, effort })
     }
 
-    fn is_too_far(&self, from: Extent) -> bool {
+    fn exceeds_effort(&self, from: Extent) -> bool {
         self.effort != Effort::Full && self.size.after(from).is_slow()
     }
 }
@@ -123,9 +123,9 @@ impl BuiltView {
         // Take the view out, because a failed catch-up leaves rejections in it that are not final.
         let mut view = std::mem::replace(self, Self { before, ..Self::empty() });
         // Rebuild when a new snapshot is due, unless this is a view of the past or only a catch-up is allowed.
-        let is_current =
+        let may_catch_up =
             before.is_some() || effort == Effort::CatchUp || !goal.size.outgrows(view.document.extent());
-        if is_current && !view.known.is_empty() && view.catch_up(&goal)? {
+        if may_catch_up && !view.known.is_empty() && view.catch_up(&goal)? {
             *self = view;
             return Ok(Some(Refreshed::default()));
         }
@@ -168,7 +168,7 @@ impl BuiltView {
             // `base` is `Some(None)` for an unusable snapshot, and `None` when no snapshot is left to try.
             let outcome = match base {
                 Some(None) => Err(Stop::Defect),
-                _ if goal.is_too_far(extent) => return Ok(None),
+                _ if goal.exceeds_effort(extent) => return Ok(None),
                 Some(Some(snapshot)) if extent.changes == goal.size.changes => {
                     Ok(Replayed { snapshot, poison: Vec::new() })
                 }
@@ -210,19 +210,19 @@ impl BuiltView {
         let newest = source.snapshot(|_| true)?.map(|snapshot| snapshot.held).unwrap_or_default();
         for stored in source.snapshots_before(changes) {
             let Some(snapshot) = stored?.open(source, &goal.frontier)? else { continue };
-            if goal.is_too_far(snapshot.extent()) {
+            if goal.exceeds_effort(snapshot.extent()) {
                 return Ok(None);
             }
             // Estimate the size in memory: the changes from here to the newest snapshot, plus this one's kept actors.
             let added = newest.without(&snapshot.held);
-            if fits(&Held { actors: added.actors + snapshot.working().actors, ..added })
+            if fits(&HistoryTotals { actors: added.actors + snapshot.working().actors, ..added })
                 && let Some(mut view) = Self::restore(&snapshot)
                 && view.catch_up(goal)?
             {
                 return Ok(Some((view, Refreshed::default())));
             }
         }
-        if goal.is_too_far(Extent::default()) {
+        if goal.exceeds_effort(Extent::default()) {
             return Ok(None);
         }
         let whole = if fits(&newest) { Self::whole(source)? } else { None };
@@ -247,7 +247,7 @@ impl BuiltView {
     fn catch_up(&mut self, goal: &Goal<'_>) -> Result<bool, StoreError> {
         let (Source { store, space, name }, held) = (goal.source, self.document.held());
         let reached = Extent { changes: held.changes, bytes: held.bytes, kept_bytes: 0 };
-        if goal.is_too_far(reached) {
+        if goal.exceeds_effort(reached) {
             return Ok(false);
         }
         let bytes_max = if goal.size.after(reached).is_slow() { BUILD_BYTES_MAX } else { u64::MAX };

@@ -78,14 +78,15 @@ impl Reader {
         while let Some(group) = stream.next_group()? {
             for chunk in group.into_iter().map(|change| change.chunk) {
                 let hash = chunk.hash.to_string();
-                let named = (0..prefixes.len()).filter(|rank| hash.starts_with(&prefixes[*rank]));
-                found.extend(named.map(|rank| (rank, chunk.hash, chunk.start_op)));
+                let named =
+                    (0..prefixes.len()).filter(|prefix_index| hash.starts_with(&prefixes[*prefix_index]));
+                found.extend(named.map(|prefix_index| (prefix_index, chunk.hash, chunk.start_op)));
             }
             // One surplus match is enough to show that a prefix is ambiguous.
             found.truncate(prefixes.len() + 1);
         }
         found.sort_unstable();
-        let is_unique = found.iter().map(|(rank, ..)| *rank).eq(0..prefixes.len());
+        let is_unique = found.iter().map(|(prefix_index, ..)| *prefix_index).eq(0..prefixes.len());
         let Some(counter) = found.iter().map(|(.., counter)| *counter).max().filter(|_| is_unique) else {
             return Ok(None);
         };

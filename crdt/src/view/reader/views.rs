@@ -60,12 +60,12 @@ impl Reader {
     ) -> Result<(T, Vec<Poison>), ReadFault> {
         let mut reach = Reach::Present;
         loop {
-            let ((seen, trimmed), poison) =
+            let ((output, trimmed), poison) =
                 self.look(space, name, reach, |view, known| (look(view, known), view.trimmed()))?;
             // Stop at the whole history, or if the limits prevented a build from an older snapshot.
             let is_furthest = trimmed == 0 || matches!(reach, Reach::Before(changes) if trimmed >= changes);
-            if is_furthest || suffices(&seen) {
-                return Ok((seen, poison));
+            if is_furthest || suffices(&output) {
+                return Ok((output, poison));
             }
             reach = Reach::Before(trimmed);
         }
@@ -122,7 +122,7 @@ impl Reader {
                 (*view, poison) = (BuiltView::empty(), Vec::new());
             }
         }
-        let seen = look(&view, &record);
+        let output = look(&view, &record);
         let bytes = view.approximate_bytes();
         if view.document().objects() > DOCUMENT_OBJECTS_ADVISED {
             lock(&self.large).note(&key, view.document().objects());
@@ -132,7 +132,7 @@ impl Reader {
         // Other readers may have evicted it during the build.
         views.insert(key, shared, bytes);
         views.trim();
-        Ok((seen, poison))
+        Ok((output, poison))
     }
 }
 

@@ -64,9 +64,9 @@ pub struct BatchResults {
     pub(super) body: Incoming,
     pub(super) read: Vec<u8>,
     /// Number of bytes of `read` already consumed.
-    pub(super) given: usize,
+    pub(super) consumed: usize,
     /// Idle timeout of the response.
-    pub(super) silence_max: Duration,
+    pub(super) idle_timeout: Duration,
     /// Signals to the sending half that results are still being read.
     pub(super) read_by: mpsc::Receiver<()>,
     pub(super) _connection: Connection,
@@ -79,26 +79,26 @@ impl BatchResults {
     /// If the connection broke, the idle timeout passed or the response cannot be parsed. The outcome of lines without
     /// a result is then unknown.
     pub async fn next(&mut self) -> Result<Option<BatchResult>, ClientError> {
-        let mut searched = self.given;
+        let mut searched = self.consumed;
         loop {
             if let Some(end) = self.read[searched..].iter().position(|byte| *byte == b'\n') {
-                let line = self.given..searched + end;
-                self.given = searched + end + 1;
-                searched = self.given;
+                let line = self.consumed..searched + end;
+                self.consumed = searched + end + 1;
+                searched = self.consumed;
                 if !self.read[line.clone()].trim_ascii().is_empty() {
                     return self.parse(&self.read[line]).map(Some);
                 }
                 continue;
             }
-            self.read.drain(..self.given);
-            self.given = 0;
+            self.read.drain(..self.consumed);
+            self.consumed = 0;
             searched = self.read.len();
             if searched > RESULT_BYTES_MAX {
                 return Err(self.not_understood("an oversized result line".to_owned()));
             }
-            let Ok(frame) = timeout(self.silence_max, self.body.frame()).await else {
+            let Ok(frame) = timeout(self.idle_timeout, self.body.frame()).await else {
                 self.read_by.close();
-                let seconds = self.silence_max.as_secs();
+                let seconds = self.idle_timeout.as_secs();
                 return Err(ClientError::TimedOut { address: self.address.clone(), seconds });
             };
             match frame {

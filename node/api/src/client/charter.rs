@@ -57,8 +57,8 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn charter(&self, space: &str, query: &CharterQuery) -> Result<CharterPage, ClientError> {
-        let members = [("after", query.after.as_deref())];
-        self.read_json(&route::with_query(&route::of_space(route::CHARTER, space), &members)).await
+        let parameters = [("after", query.after.as_deref())];
+        self.read_json(&route::with_query(&route::of_space(route::CHARTER, space), &parameters)).await
     }
 
     /// Every invite of a space.
@@ -74,7 +74,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn late_changes(&self, space: &str, query: &LateQuery) -> Result<LateChanges, ClientError> {
-        let members = [("doc", query.doc.as_deref()), ("author", query.author.as_deref())];
-        self.read_json(&route::with_query(&route::of_space(route::LATE_CHANGES, space), &members)).await
+        let parameters = [("doc", query.doc.as_deref()), ("author", query.author.as_deref())];
+        self.read_json(&route::with_query(&route::of_space(route::LATE_CHANGES, space), &parameters)).await
     }
 }

@@ -87,13 +87,13 @@ impl Client {
         let if_heads = options.if_heads.as_ref().map(ToString::to_string);
         let confirm = options.confirm.map(|confirm| confirm.nodes.to_string());
         let timeout = options.confirm.map(|confirm| format!("{}ms", confirm.timeout.as_millis()));
-        let members = [
+        let parameters = [
             ("base", base.as_deref()),
             ("if_heads", if_heads.as_deref()),
             ("confirm", confirm.as_deref()),
             ("timeout", timeout.as_deref()),
         ];
-        let path = route::with_query(path, &members);
+        let path = route::with_query(path, &parameters);
         let mut request = self.request(method, &path)?;
         if let Some(body) = body {
             set_json(&mut request, body);

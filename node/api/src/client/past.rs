@@ -25,13 +25,13 @@ impl Client {
             Some(name) => route::history(space, name),
             None => route::space_history(space),
         };
-        let members = [
+        let parameters = [
             ("author", query.author.as_deref()),
             ("since", query.since.as_deref()),
             ("after", query.after.as_deref()),
             ("limit", limit.as_deref()),
         ];
-        self.read_json(&route::with_query(&path, &members)).await
+        self.read_json(&route::with_query(&path, &parameters)).await
     }
 
     /// One page of a document's values with their authors.
@@ -41,13 +41,13 @@ impl Client {
     pub async fn blame(&self, space: &str, name: &str, query: &BlameQuery) -> Result<BlamePage, ClientError> {
         let (skip, limit) =
             (query.skip.map(|skip| skip.to_string()), query.limit.map(|limit| limit.to_string()));
-        let members = [
+        let parameters = [
             ("pointer", query.pointer.as_deref()),
             ("at", query.at.as_deref()),
             ("skip", skip.as_deref()),
             ("limit", limit.as_deref()),
         ];
-        self.read_json(&route::with_query(&route::blame(space, name), &members)).await
+        self.read_json(&route::with_query(&route::blame(space, name), &parameters)).await
     }
 
     /// The differences between two versions of a document.
@@ -55,8 +55,8 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn diff(&self, space: &str, name: &str, query: &DiffQuery) -> Result<Diff, ClientError> {
-        let members = [("from", Some(query.from.as_str())), ("to", query.to.as_deref())];
-        self.read_json(&route::with_query(&route::diff(space, name), &members)).await
+        let parameters = [("from", Some(query.from.as_str())), ("to", query.to.as_deref())];
+        self.read_json(&route::with_query(&route::diff(space, name), &parameters)).await
     }
 
     /// One page of quarantined changes.
@@ -68,8 +68,8 @@ impl Client {
         space: &str,
         query: &QuarantineQuery,
     ) -> Result<QuarantinePage, ClientError> {
-        let members = [("doc", query.doc.as_deref()), ("after", query.after.as_deref())];
-        self.read_json(&route::with_query(&route::quarantine(space), &members)).await
+        let parameters = [("doc", query.doc.as_deref()), ("after", query.after.as_deref())];
+        self.read_json(&route::with_query(&route::quarantine(space), &parameters)).await
     }
 
     /// One page of the proven forks.
@@ -77,8 +77,8 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn forks(&self, space: &str, query: &ForksQuery) -> Result<ForksPage, ClientError> {
-        let members = [("doc", query.doc.as_deref()), ("after", query.after.as_deref())];
-        self.read_json(&route::with_query(&route::forks(space), &members)).await
+        let parameters = [("doc", query.doc.as_deref()), ("after", query.after.as_deref())];
+        self.read_json(&route::with_query(&route::forks(space), &parameters)).await
     }
 
     /// One page of the conflicts of a space's documents.
@@ -90,7 +90,7 @@ impl Client {
         space: &str,
         query: &ConflictsQuery,
     ) -> Result<ConflictsPage, ClientError> {
-        let members = [("prefix", query.prefix.as_deref()), ("after", query.after.as_deref())];
-        self.read_json(&route::with_query(&route::space_conflicts(space), &members)).await
+        let parameters = [("prefix", query.prefix.as_deref()), ("after", query.after.as_deref())];
+        self.read_json(&route::with_query(&route::space_conflicts(space), &parameters)).await
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 use entries::SeenEntries;
 
 /// Idle timeout of a watch. The node sends a comment every 15 s.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Default time for which a watch tries to reconnect before it returns an error.
 const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
@@ -142,7 +142,7 @@ impl<'client> Watch<'client> {
                 self.entries.note(&change);
                 return Ok(Update::Change(change));
             }
-            match timeout(SILENCE_MAX, open.body.frame()).await {
+            match timeout(IDLE_TIMEOUT, open.body.frame()).await {
                 Ok(Some(Ok(frame))) => {
                     let taken = frame.data_ref().map_or(Ok(()), |bytes| open.parser.push(bytes));
                     if let Err(what) = taken {

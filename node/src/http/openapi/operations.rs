@@ -76,7 +76,7 @@ const WRITTEN: &[u16] = &[200, 201, 202];
 
 pub(super) fn write(to: &mut Writer) {
     node(to);
-    keeping(to);
+    maintenance(to);
     spaces(to);
     charter::write(to);
     documents(to);
@@ -117,7 +117,7 @@ fn node(to: &mut Writer) {
     to.operation(route::OPENAPI, "get", operation);
 }
 
-fn keeping(to: &mut Writer) {
+fn maintenance(to: &mut Writer) {
     let operation = Operation::new("backup", "Download a consistent backup, without the node's private key.")
         .answers_as(200, "The backup. It contains the spaces' secret keys.", BACKUP_MEDIA_TYPE, json!({}))
         .refuses(&[INBOX]);

@@ -36,60 +36,61 @@ pub(in crate::network) enum DirectoryTask {
 }
 
 #[derive(Debug)]
-struct Times {
-    registered: Option<Instant>,
-    register: Instant,
-    search: Instant,
-    wait: Duration,
+struct TopicSchedule {
+    last_registered: Option<Instant>,
+    register_at: Instant,
+    search_at: Instant,
+    search_interval: Duration,
 }
 
 /// The next registration and lookup time for each topic.
 #[derive(Debug, Default)]
 pub(in crate::network) struct Agenda {
-    topics: BTreeMap<Topic, Times>,
+    topics: BTreeMap<Topic, TopicSchedule>,
 }
 
 impl Agenda {
     /// Adds a subscribed topic.
-    pub(in crate::network) fn follow(&mut self, topic: Topic, now: Instant) {
-        let (register, search) = (now + REGISTER_DELAY, now + SEARCH_FIRST);
-        let times = Times { registered: None, register, search, wait: SEARCH_FIRST };
+    pub(in crate::network) fn add_topic(&mut self, topic: Topic, now: Instant) {
+        let (register_at, search_at) = (now + REGISTER_DELAY, now + SEARCH_FIRST);
+        let times =
+            TopicSchedule { last_registered: None, register_at, search_at, search_interval: SEARCH_FIRST };
         self.topics.entry(topic).or_insert(times);
     }
 
     /// Removes a topic.
-    pub(in crate::network) fn unfollow(&mut self, topic: &Topic) {
+    pub(in crate::network) fn remove_topic(&mut self, topic: &Topic) {
         self.topics.remove(topic);
     }
 
     /// Brings registrations and lookups forward after a neighbour with a directory connects, or this node's addresses
     /// change. A returning neighbour may have lost its registrations. The lookup backoff is reset only if the topic's
     /// last registration is at least `REGISTER_SPACING` old, so a flapping neighbour cannot keep lookups frequent.
-    pub(in crate::network) fn neighbour(&mut self, now: Instant) {
+    pub(in crate::network) fn bring_forward(&mut self, now: Instant) {
         for times in self.topics.values_mut() {
-            let earliest = times.registered.map_or(now, |last| last + REGISTER_SPACING);
-            times.register = times.register.min(earliest.max(now + REGISTER_DELAY));
+            let earliest = times.last_registered.map_or(now, |last| last + REGISTER_SPACING);
+            times.register_at = times.register_at.min(earliest.max(now + REGISTER_DELAY));
             if now >= earliest {
-                times.wait = SEARCH_FIRST;
-                times.search = times.search.min(now + SEARCH_FIRST);
+                times.search_interval = SEARCH_FIRST;
+                times.search_at = times.search_at.min(now + SEARCH_FIRST);
             }
         }
     }
 
-    /// Returns the tasks that are due. `lacks` returns true for a topic that needs more subscribers. `spread` supplies
+    /// Returns the tasks that are due. `needs_subscribers` returns true for a topic that needs more subscribers. `jitter` supplies
     /// jitter from 0 to 1 for each new deadline, so that nodes that start together do not query together.
     pub(in crate::network) fn due(
         &mut self,
         now: Instant,
-        lacks: impl Fn(&Topic) -> bool,
-        mut spread: impl FnMut() -> f64,
+        needs_subscribers: impl Fn(&Topic) -> bool,
+        mut jitter: impl FnMut() -> f64,
     ) -> Vec<DirectoryTask> {
         let times = self.topics.iter();
         let mut due: Vec<(Instant, DirectoryTask)> = times
             .flat_map(|(topic, times)| {
                 [
-                    (times.register, DirectoryTask::Register(*topic)),
-                    (times.search, DirectoryTask::Search(*topic)),
+                    (times.register_at, DirectoryTask::Register(*topic)),
+                    (times.search_at, DirectoryTask::Search(*topic)),
                 ]
             })
             .filter(|(at, _)| *at <= now)
@@ -97,18 +98,18 @@ impl Agenda {
         // Most overdue first, so that no topic starves.
         due.sort_by_key(|(at, _)| *at);
         due.truncate(TASKS_PER_ROUND_MAX);
-        let mut jittered = |period: Duration| now + period.mul_f64(0.75 + 0.25 * spread());
+        let mut jittered = |period: Duration| now + period.mul_f64(0.75 + 0.25 * jitter());
         due.retain(|(_, due_task)| {
             let (DirectoryTask::Register(topic) | DirectoryTask::Search(topic)) = due_task;
             let Some(times) = self.topics.get_mut(topic) else { return false };
             if let DirectoryTask::Register(_) = due_task {
-                times.registered = Some(now);
-                times.register = jittered(REGISTER_PERIOD);
+                times.last_registered = Some(now);
+                times.register_at = jittered(REGISTER_PERIOD);
                 return true;
             }
-            times.search = jittered(times.wait);
-            times.wait = (times.wait * 2).min(SEARCH_MAX);
-            lacks(topic)
+            times.search_at = jittered(times.search_interval);
+            times.search_interval = (times.search_interval * 2).min(SEARCH_MAX);
+            needs_subscribers(topic)
         });
         due.into_iter().map(|(_, due_task)| due_task).collect()
     }
@@ -121,11 +122,16 @@ mod tests {
     const TOPIC: Topic = Topic([1; 32]);
 
     /// Polls the agenda twice a second for `seconds` seconds and collects the tasks.
-    fn run(agenda: &mut Agenda, start: Instant, seconds: u64, lacks: bool) -> Vec<(u64, DirectoryTask)> {
+    fn run(
+        agenda: &mut Agenda,
+        start: Instant,
+        seconds: u64,
+        needs_subscribers: bool,
+    ) -> Vec<(u64, DirectoryTask)> {
         let ticks = (0..seconds * 2).map(|half| start + Duration::from_millis(half * 500));
         let mut done = Vec::new();
         for now in ticks {
-            let due = agenda.due(now, |_| lacks, || 1.0);
+            let due = agenda.due(now, |_| needs_subscribers, || 1.0);
             done.extend(due.into_iter().map(|due_task| ((now - start).as_secs(), due_task)));
         }
         done
@@ -135,7 +141,7 @@ mod tests {
     fn searches_grow_rarer_and_stop_where_nothing_is_lacking() {
         let start = Instant::now();
         let mut agenda = Agenda::default();
-        agenda.follow(TOPIC, start);
+        agenda.add_topic(TOPIC, start);
         let done = run(&mut agenda, start, 3_600, true);
         let searches: Vec<u64> = done
             .iter()
@@ -147,7 +153,7 @@ mod tests {
         assert!(searches.len() < 20, "{searches:?}");
 
         let mut agenda = Agenda::default();
-        agenda.follow(TOPIC, start);
+        agenda.add_topic(TOPIC, start);
         let done = run(&mut agenda, start, 3_600, false);
         assert!(done.iter().all(|(_, due_task)| *due_task == DirectoryTask::Register(TOPIC)), "{done:?}");
         let longest = REGISTRATION_LIFETIME.as_secs() / 2;
@@ -158,10 +164,10 @@ mod tests {
     fn a_new_neighbour_brings_both_forward_but_many_at_once_only_once() {
         let start = Instant::now();
         let mut agenda = Agenda::default();
-        agenda.follow(TOPIC, start);
+        agenda.add_topic(TOPIC, start);
         run(&mut agenda, start, 300, true);
         let later = start + Duration::from_secs(300);
-        (0..50).for_each(|_| agenda.neighbour(later));
+        (0..50).for_each(|_| agenda.bring_forward(later));
         let done = run(&mut agenda, later, 7, true);
         assert_eq!(done, [(2, DirectoryTask::Register(TOPIC)), (4, DirectoryTask::Search(TOPIC))]);
     }
@@ -170,11 +176,11 @@ mod tests {
     fn a_neighbour_that_comes_and_goes_does_not_keep_the_searches_frequent() {
         let start = Instant::now();
         let mut agenda = Agenda::default();
-        agenda.follow(TOPIC, start);
+        agenda.add_topic(TOPIC, start);
         let mut searches = 0;
         for turn in 0..120 {
             let now = start + Duration::from_secs(turn * 5);
-            agenda.neighbour(now);
+            agenda.bring_forward(now);
             let done = run(&mut agenda, now, 5, true);
             searches += done.iter().filter(|(_, due_task)| *due_task == DirectoryTask::Search(TOPIC)).count();
         }
@@ -185,7 +191,7 @@ mod tests {
     fn many_topics_take_turns() {
         let start = Instant::now();
         let mut agenda = Agenda::default();
-        (0..90).for_each(|topic| agenda.follow(Topic([topic; 32]), start));
+        (0..90).for_each(|topic| agenda.add_topic(Topic([topic; 32]), start));
         let late = start + Duration::from_secs(60);
         assert_eq!(agenda.due(late, |_| true, || 0.5).len(), TASKS_PER_ROUND_MAX);
         let done = run(&mut agenda, late, 30, true);

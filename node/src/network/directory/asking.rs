@@ -20,7 +20,7 @@ use libp2p::{Multiaddr, PeerId};
 use super::registrations::Registrations;
 use super::truncate_to_fit;
 use crate::network::address;
-use crate::network::limits::DIRECTORY_NAMED_MAX;
+use crate::network::limits::DIRECTORY_RESPONSE_PEERS_MAX;
 
 type Kademlia = kad::Behaviour<Registrations>;
 
@@ -28,28 +28,28 @@ type Kademlia = kad::Behaviour<Registrations>;
 const PEER_PART_BYTES: usize = 41;
 
 /// Kademlia with dialling disabled.
-pub(in crate::network) struct Asking(pub(in crate::network) Kademlia);
+pub(in crate::network) struct NonDiallingKademlia(pub(in crate::network) Kademlia);
 
 /// The peers and addresses in one response. They are unverified.
 #[derive(Debug)]
-pub(in crate::network) struct Found(pub(in crate::network) Vec<(PeerId, Vec<Multiaddr>)>);
+pub(in crate::network) struct FoundPeers(pub(in crate::network) Vec<(PeerId, Vec<Multiaddr>)>);
 
-impl Asking {
+impl NonDiallingKademlia {
     /// Replaces a neighbour's addresses in the routing table with the ones it has announced.
-    pub(in crate::network) fn learn(&mut self, peer: &PeerId, announced: &[Multiaddr]) {
+    pub(in crate::network) fn set_addresses(&mut self, peer: &PeerId, announced: &[Multiaddr]) {
         let announced = shareable_addresses(announced);
         for address in &announced {
             self.0.add_address(peer, address.clone());
         }
-        for held in self.held(peer) {
-            if !announced.contains(&address::without_peer(&held)) {
-                self.0.remove_address(peer, &held);
+        for stored in self.stored(peer) {
+            if !announced.contains(&address::without_peer(&stored)) {
+                self.0.remove_address(peer, &stored);
             }
         }
     }
 
     /// A neighbour's addresses in the routing table.
-    fn held(&mut self, peer: &PeerId) -> Vec<Multiaddr> {
+    fn stored(&mut self, peer: &PeerId) -> Vec<Multiaddr> {
         let Some(bucket) = self.0.kbucket(*peer) else {
             return Vec::new();
         };
@@ -60,19 +60,19 @@ impl Asking {
     /// Collects the addresses of the peers in a response. Kademlia's event omits them, but its running query still
     /// holds them, and returns them if asked how to dial the peer. A separate lookup for each peer would cost seconds
     /// of CPU time in a fleet of dozens.
-    fn found(&mut self, named: HashSet<PeerId>) -> Found {
+    fn found(&mut self, peers: HashSet<PeerId>) -> FoundPeers {
         let unused = ConnectionId::new_unchecked(0);
         let locate = |peer: PeerId| {
             let known = self.0.handle_pending_outbound_connection(unused, Some(peer), &[], Endpoint::Dialer);
             (peer, shareable_addresses(&known.unwrap_or_default()))
         };
-        Found(named.into_iter().take(DIRECTORY_NAMED_MAX).map(locate).collect())
+        FoundPeers(peers.into_iter().take(DIRECTORY_RESPONSE_PEERS_MAX).map(locate).collect())
     }
 }
 
 /// Selects a neighbour's addresses to share. Loopback addresses are included only if there are no others.
 fn shareable_addresses(announced: &[Multiaddr]) -> Vec<Multiaddr> {
-    let mut announced = address::best(announced);
+    let mut announced = address::usable_by_scope(announced);
     announced.dedup();
     let usable = announced.iter().map(address::without_peer);
     let (loopback, mut addresses): (Vec<_>, Vec<_>) = usable.partition(address::is_loopback);
@@ -83,9 +83,9 @@ fn shareable_addresses(announced: &[Multiaddr]) -> Vec<Multiaddr> {
     addresses
 }
 
-impl NetworkBehaviour for Asking {
+impl NetworkBehaviour for NonDiallingKademlia {
     type ConnectionHandler = <Kademlia as NetworkBehaviour>::ConnectionHandler;
-    type ToSwarm = Found;
+    type ToSwarm = FoundPeers;
 
     fn handle_pending_inbound_connection(
         &mut self,
@@ -159,7 +159,7 @@ impl NetworkBehaviour for Asking {
                     ..
                 }) => return Poll::Ready(ToSwarm::GenerateEvent(self.found(providers))),
                 ToSwarm::GenerateEvent(_) => {}
-                other => return Poll::Ready(other.map_out(|_| Found(Vec::new()))),
+                other => return Poll::Ready(other.map_out(|_| FoundPeers(Vec::new()))),
             }
         }
     }
@@ -181,10 +181,10 @@ mod tests {
     fn announced_addresses_replace_earlier_ones() {
         let (mut directory, peer) = (directory(PeerId::random(), true), PeerId::random());
         for port in 1..100 {
-            directory.learn(&peer, &addresses(0..30, port));
+            directory.set_addresses(&peer, &addresses(0..30, port));
         }
-        let held: Vec<Multiaddr> = directory.held(&peer).iter().map(address::without_peer).collect();
-        assert_eq!(held, addresses(0..ADDRESSES_MAX, 99));
+        let stored: Vec<Multiaddr> = directory.stored(&peer).iter().map(address::without_peer).collect();
+        assert_eq!(stored, addresses(0..ADDRESSES_MAX, 99));
     }
 
     #[test]

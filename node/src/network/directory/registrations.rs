@@ -19,7 +19,7 @@ use libp2p::kad::{ProviderRecord, Record, RecordKey};
 use starling_crdt::limits::SPACES_MAX;
 
 use super::truncate_to_fit;
-use crate::network::limits::{REGISTRATION_PLACE_BYTES, REGISTRATIONS_MAX};
+use crate::network::limits::{REGISTRATION_KEY_BYTES, REGISTRATIONS_MAX};
 
 /// Minimum interval between expiry sweeps. A sweep scans every record, and any peer can trigger one.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
@@ -45,12 +45,12 @@ impl Registrations {
         self.held.values().sum::<usize>() >= REGISTRATIONS_MAX
     }
 
-    fn has_share(&self, peer: &PeerId) -> bool {
+    fn is_under_quota(&self, peer: &PeerId) -> bool {
         self.held.get(peer).is_none_or(|held| *held < SPACES_MAX)
     }
 
     /// Returns true if no other peer has more registrations.
-    fn has_most(&self, peer: &PeerId) -> bool {
+    fn has_most_records(&self, peer: &PeerId) -> bool {
         self.held.get(peer).is_some_and(|held| self.held.values().all(|other| other <= held))
     }
 
@@ -58,8 +58,8 @@ impl Registrations {
     fn evict_one(&mut self) {
         let all = self.others.values().flat_map(BTreeMap::values);
         let first = all.min_by_key(|record| (Reverse(self.held.get(&record.provider)), record.expires));
-        if let Some((place, peer)) = first.map(|record| (record.key.clone(), record.provider)) {
-            self.remove_provider(&place, &peer);
+        if let Some((record_key, peer)) = first.map(|record| (record.key.clone(), record.provider)) {
+            self.remove_provider(&record_key, &peer);
         }
     }
 
@@ -99,41 +99,41 @@ impl RecordStore for Registrations {
     }
 
     fn add_provider(&mut self, mut record: ProviderRecord) -> Result<()> {
-        let (place, peer) = (record.key.to_vec(), record.provider);
-        if place.len() != REGISTRATION_PLACE_BYTES {
+        let (record_key, peer) = (record.key.to_vec(), record.provider);
+        if record_key.len() != REGISTRATION_KEY_BYTES {
             return Err(Error::ValueTooLarge);
         }
         truncate_to_fit(&mut record.addresses, 0);
         if peer == self.local {
-            self.own.insert(place, record);
+            self.own.insert(record_key, record);
             return Ok(());
         }
-        if let Some(held) = self.others.get_mut(&place).and_then(|peers| peers.get_mut(&peer)) {
+        if let Some(held) = self.others.get_mut(&record_key).and_then(|peers| peers.get_mut(&peer)) {
             *held = record;
             return Ok(());
         }
-        if self.is_full() || !self.has_share(&peer) {
+        if self.is_full() || !self.is_under_quota(&peer) {
             self.forget_expired(Instant::now());
         }
-        if !self.has_share(&peer) {
+        if !self.is_under_quota(&peer) {
             return Err(Error::MaxProvidedKeys);
         }
         if self.is_full() {
-            if self.has_most(&peer) {
+            if self.has_most_records(&peer) {
                 return Err(Error::MaxProvidedKeys);
             }
             self.evict_one();
         }
         *self.held.entry(peer).or_default() += 1;
-        self.others.entry(place).or_default().insert(peer, record);
+        self.others.entry(record_key).or_default().insert(peer, record);
         Ok(())
     }
 
     /// Returns the newest first. A response holds only some records, and renewals rotate them.
-    fn providers(&self, place: &RecordKey) -> Vec<ProviderRecord> {
+    fn providers(&self, record_key: &RecordKey) -> Vec<ProviderRecord> {
         let now = Instant::now();
-        let own = self.own.get(place.as_ref()).into_iter();
-        let others = self.others.get(place.as_ref()).into_iter().flat_map(BTreeMap::values);
+        let own = self.own.get(record_key.as_ref()).into_iter();
+        let others = self.others.get(record_key.as_ref()).into_iter().flat_map(BTreeMap::values);
         let mut found: Vec<_> = own.chain(others).filter(|record| !record.is_expired(now)).cloned().collect();
         found.sort_by_key(|record| Reverse(record.expires));
         found
@@ -143,17 +143,17 @@ impl RecordStore for Registrations {
         self.own.values().map(Cow::Borrowed)
     }
 
-    fn remove_provider(&mut self, place: &RecordKey, peer: &PeerId) {
+    fn remove_provider(&mut self, record_key: &RecordKey, peer: &PeerId) {
         if *peer == self.local {
-            self.own.remove(place.as_ref());
+            self.own.remove(record_key.as_ref());
             return;
         }
-        let Some(peers) = self.others.get_mut(place.as_ref()) else { return };
+        let Some(peers) = self.others.get_mut(record_key.as_ref()) else { return };
         if peers.remove(peer).is_none() {
             return;
         }
         if peers.is_empty() {
-            self.others.remove(place.as_ref());
+            self.others.remove(record_key.as_ref());
         }
         if let Some(held) = self.held.get_mut(peer) {
             *held -= 1;
@@ -171,9 +171,9 @@ mod tests {
     use super::*;
     use crate::network::limits::DIRECTORY_ADDRESSES_BYTES_MAX;
 
-    fn record(place: u16, peer: PeerId, lives: bool) -> ProviderRecord {
-        let mut key = [0; REGISTRATION_PLACE_BYTES];
-        key[..2].copy_from_slice(&place.to_be_bytes());
+    fn record(record_key: u16, peer: PeerId, lives: bool) -> ProviderRecord {
+        let mut key = [0; REGISTRATION_KEY_BYTES];
+        key[..2].copy_from_slice(&record_key.to_be_bytes());
         let expires = if lives { Instant::now() + Duration::from_secs(600) } else { Instant::now() };
         ProviderRecord {
             key: RecordKey::new(&key),
@@ -187,8 +187,8 @@ mod tests {
     fn one_peer_registers_for_as_many_spaces_as_a_node_can_have() {
         let mut held = Registrations::new(PeerId::random());
         let (one, two) = (PeerId::random(), PeerId::random());
-        for place in 0..SPACES_MAX as u16 {
-            held.add_provider(record(place, one, true)).expect("room");
+        for record_key in 0..SPACES_MAX as u16 {
+            held.add_provider(record(record_key, one, true)).expect("room");
         }
         held.add_provider(record(0, one, true)).expect("a renewal needs no room");
         assert!(held.add_provider(record(u16::MAX, one, true)).is_err());
@@ -201,8 +201,8 @@ mod tests {
     #[test]
     fn the_total_is_bounded_and_expired_records_are_evicted_first() {
         let mut held = Registrations::new(PeerId::random());
-        for place in 0..REGISTRATIONS_MAX as u16 {
-            held.add_provider(record(place, PeerId::random(), place != 7)).expect("room");
+        for record_key in 0..REGISTRATIONS_MAX as u16 {
+            held.add_provider(record(record_key, PeerId::random(), record_key != 7)).expect("room");
         }
         assert_eq!(held.providers(&record(7, PeerId::random(), true).key), Vec::new(), "it has expired");
         held.add_provider(record(0, PeerId::random(), true)).expect("in the place of the expired");
@@ -219,8 +219,8 @@ mod tests {
         held.add_provider(record(0, early, true)).expect("room");
         for _ in 0..=REGISTRATIONS_MAX / SPACES_MAX {
             let flooding = PeerId::random();
-            for place in 1..=SPACES_MAX as u16 {
-                held.add_provider(record(place, flooding, true)).expect("others make room");
+            for record_key in 1..=SPACES_MAX as u16 {
+                held.add_provider(record(record_key, flooding, true)).expect("others make room");
             }
         }
         held.add_provider(record(0, late, true)).expect("others make room");
@@ -234,8 +234,8 @@ mod tests {
         let mut held = Registrations::new(PeerId::random());
         let first = PeerId::random();
         held.add_provider(record(0, first, true)).expect("room");
-        for place in 1..REGISTRATIONS_MAX as u16 {
-            held.add_provider(record(place, PeerId::random(), true)).expect("room");
+        for record_key in 1..REGISTRATIONS_MAX as u16 {
+            held.add_provider(record(record_key, PeerId::random(), true)).expect("room");
         }
         assert!(held.add_provider(record(1, first, true)).is_err(), "nobody has more than one");
         assert_eq!(held.providers(&record(1, first, true).key).len(), 1);
@@ -249,9 +249,9 @@ mod tests {
         let mut announced = record(1, PeerId::random(), true);
         let address = |port| format!("/dns/{}/tcp/{port}", "x".repeat(250)).parse().expect("a multiaddr");
         announced.addresses = (1..=16).map(address).collect();
-        let place = announced.key.clone();
+        let record_key = announced.key.clone();
         held.add_provider(announced).expect("room");
-        let kept: usize = held.providers(&place)[0].addresses.iter().map(Multiaddr::len).sum();
+        let kept: usize = held.providers(&record_key)[0].addresses.iter().map(Multiaddr::len).sum();
         assert!((1..=DIRECTORY_ADDRESSES_BYTES_MAX).contains(&kept), "{kept}");
     }
 
@@ -259,7 +259,7 @@ mod tests {
     fn invalid_keys_and_value_records_are_refused() {
         let mut held = Registrations::new(PeerId::random());
         let mut long = record(1, PeerId::random(), true);
-        long.key = RecordKey::new(&[1; REGISTRATION_PLACE_BYTES + 1]);
+        long.key = RecordKey::new(&[1; REGISTRATION_KEY_BYTES + 1]);
         assert!(held.add_provider(long).is_err());
         assert!(held.put(Record::new(record(1, PeerId::random(), true).key, vec![1])).is_err());
     }

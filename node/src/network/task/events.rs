@@ -10,14 +10,14 @@ use libp2p::{Multiaddr, PeerId, identify, mdns, ping, relay};
 use starling_crdt::id::{AuthorKey, Topic};
 use tokio::time::Instant;
 
-use super::{Link, SwarmTask};
+use super::{PeerConnection, SwarmTask};
 use crate::network::behaviour::{PROTOCOL, ProtocolsEvent};
 use crate::network::command::MessageToken;
-use crate::network::directory::{DIRECTORY_PROTOCOL, Found};
+use crate::network::directory::{DIRECTORY_PROTOCOL, FoundPeers};
 use crate::network::event::{DialFailure, Discovery, Event, Offence};
-use crate::network::introductions::Introduction;
+use crate::network::introductions::IdentifyKind;
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
-use crate::network::listen::explain;
+use crate::network::listen::root_cause;
 use crate::network::{address, peer};
 
 /// The side that closed a connection.
@@ -30,9 +30,9 @@ enum ClosedBy {
 
 impl SwarmTask {
     /// Handles one swarm event.
-    pub(super) fn happened(&mut self, event: SwarmEvent<ProtocolsEvent>) {
+    pub(super) fn handle_event(&mut self, event: SwarmEvent<ProtocolsEvent>) {
         match event {
-            SwarmEvent::Behaviour(event) => self.protocol_happened(event),
+            SwarmEvent::Behaviour(event) => self.handle_protocol_event(event),
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
                 self.connected(&peer_id, connection_id, &endpoint);
                 self.reach_next();
@@ -58,9 +58,9 @@ impl SwarmTask {
                         self.limit_reached(limit);
                     }
                     self.counters.connections_refused.increment();
-                    self.refused(peer_id, &send_back_addr);
+                    self.on_inbound_refused(peer_id, &send_back_addr);
                 }
-                tracing::debug!(event = "connection_failed", from = %send_back_addr, error = explain(&error), "an inbound connection failed");
+                tracing::debug!(event = "connection_failed", from = %send_back_addr, error = root_cause(&error), "an inbound connection failed");
             }
             // Relayed addresses are announced in heartbeats. In identify they would displace the direct ones.
             SwarmEvent::ExternalAddrConfirmed { address } if address::is_relayed(&address) => {
@@ -78,7 +78,7 @@ impl SwarmTask {
                 self.relays.on_closed(listener_id, Instant::now());
                 let Err(error) = reason else { return };
                 for address in addresses {
-                    let (address, reason) = (address.to_string(), explain(&error));
+                    let (address, reason) = (address.to_string(), root_cause(&error));
                     self.outbox.send_essential(Event::ListenFailed { address, reason });
                 }
             }
@@ -87,7 +87,7 @@ impl SwarmTask {
                 self.counters.accept_failures.increment();
                 let times = self.counters.accept_failures.read();
                 if times.is_power_of_two() {
-                    let error = explain(&error);
+                    let error = root_cause(&error);
                     tracing::warn!(
                         event = "accept_failed",
                         error,
@@ -101,11 +101,11 @@ impl SwarmTask {
     }
 
     fn connected(&mut self, peer: &PeerId, connection: ConnectionId, endpoint: &ConnectedPoint) {
-        let given = self.dials.succeeded(connection);
+        let requested_addresses = self.dials.succeeded(connection);
         let Some(author) = peer::author_key(peer) else {
             self.counters.connections_refused.increment();
             self.swarm.close_connection(connection);
-            if let Some(addresses) = given {
+            if let Some(addresses) = requested_addresses {
                 self.outbox.send_essential(Event::DialFailed {
                     peer: None,
                     addresses,
@@ -123,17 +123,17 @@ impl SwarmTask {
             ConnectedPoint::Listener { local_addr, .. } if relayed => local_addr,
             _ => endpoint.get_remote_address(),
         });
-        if given.is_some() {
+        if requested_addresses.is_some() {
             self.relays.on_dialled(*peer, address.clone());
         }
-        let connections = self.up.entry(author).or_default();
-        connections.push(Link { id: connection, relayed });
+        let connections = self.connections_by_peer.entry(author).or_default();
+        connections.push(PeerConnection { id: connection, relayed });
         if connections.len() == 1 {
             let address = address.to_string();
             let inbound = endpoint.is_listener();
             self.outbox.send_essential(Event::PeerUp { peer: author, address, inbound });
         }
-        if let Some(addresses) = given {
+        if let Some(addresses) = requested_addresses {
             self.outbox.send_essential(Event::Dialed { peer: author, addresses });
         }
     }
@@ -149,17 +149,17 @@ impl SwarmTask {
 
     /// Handles a refused inbound connection. A connected peer does not redial, so persistent dials with its key come
     /// from a second process.
-    fn refused(&mut self, peer: Option<PeerId>, from: &Multiaddr) {
+    fn on_inbound_refused(&mut self, peer: Option<PeerId>, from: &Multiaddr) {
         if peer.is_some_and(|peer| self.relays.on_refused(&peer)) {
             return;
         }
         let peer = peer.as_ref().and_then(peer::author_key);
         // The peer may have restarted, and dead connections to the old process may hold all its slots.
-        for link in peer.and_then(|peer| self.up.get(&peer)).into_iter().flatten() {
+        for link in peer.and_then(|peer| self.connections_by_peer.get(&peer)).into_iter().flatten() {
             self.liveness.mark_suspect(link.id);
         }
-        if let Some(peer) = peer.filter(|peer| self.up.contains_key(peer))
-            && self.doubled.again(peer, Instant::now())
+        if let Some(peer) = peer.filter(|peer| self.connections_by_peer.contains_key(peer))
+            && self.refused_redials.record(peer, Instant::now())
         {
             let address = address::without_peer(from).to_string();
             self.outbox.send_best_effort(Event::Doubled { peer, address });
@@ -174,64 +174,65 @@ impl SwarmTask {
     ///
     /// Relayed connections stay open in both cases.
     fn disconnected(&mut self, peer_id: &PeerId, connection: ConnectionId, by: ClosedBy) {
-        let was_useless = self.liveness.closed(connection);
+        let never_answered_ping = self.liveness.closed(connection);
         self.introductions.closed(connection);
         self.instances.closed(connection);
         let Some(peer) = peer::author_key(peer_id) else {
             return;
         };
         // The refusals may have been caused by this dead connection holding a slot.
-        self.doubled.over(&peer);
-        let Some(connections) = self.up.get_mut(&peer) else {
+        self.refused_redials.clear(&peer);
+        let Some(connections) = self.connections_by_peer.get_mut(&peer) else {
             return;
         };
-        let place = connections.iter().filter(|link| !link.relayed).position(|link| link.id == connection);
-        let was_reset = self.canaries.is_some() && by == ClosedBy::Peer && !was_useless;
-        let ends_all = place.is_some_and(|place| place == 0 || was_reset);
+        let direct_index =
+            connections.iter().filter(|link| !link.relayed).position(|link| link.id == connection);
+        let was_reset = self.canaries.is_some() && by == ClosedBy::Peer && !never_answered_ping;
+        let must_close_others = direct_index.is_some_and(|direct_index| direct_index == 0 || was_reset);
         connections.retain(|link| link.id != connection);
         if connections.is_empty() {
-            self.up.remove(&peer);
+            self.connections_by_peer.remove(&peer);
             self.relays.on_disconnected(peer_id);
             self.pending_gossip.forget(&peer);
             self.outbox.send_essential(Event::PeerDown { peer });
-            if was_useless && by == ClosedBy::Peer && self.closed_to_us.again(peer, Instant::now()) {
+            if never_answered_ping && by == ClosedBy::Peer && self.early_closes.record(peer, Instant::now()) {
                 self.outbox.send_best_effort(Event::TurnedAway { peer });
             }
-        } else if ends_all && connections.iter().any(|link| link.relayed) {
+        } else if must_close_others && connections.iter().any(|link| link.relayed) {
             // In hole punching each end may keep the direct connection that the other end drops. The relayed connection
             // still works, so keep it.
             for link in connections.iter().filter(|link| !link.relayed) {
                 self.swarm.close_connection(link.id);
             }
-        } else if ends_all {
+        } else if must_close_others {
             // An error means that the other connections are already closing.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
         }
     }
 
-    fn protocol_happened(&mut self, event: ProtocolsEvent) {
+    fn handle_protocol_event(&mut self, event: ProtocolsEvent) {
         match event {
-            ProtocolsEvent::Gossip(event) => self.gossip_happened(event),
-            ProtocolsEvent::Exchange(event) => self.requests.happened(event, &mut self.outbox),
+            ProtocolsEvent::Gossip(event) => self.handle_gossip_event(event),
+            ProtocolsEvent::Exchange(event) => self.requests.handle_event(event, &mut self.outbox),
             ProtocolsEvent::Identify(identify::Event::Received { connection_id, peer_id, info }) => {
                 self.identified(&peer_id, connection_id, info);
             }
             ProtocolsEvent::Identify(identify::Event::Error { peer_id, error, .. }) => {
-                tracing::debug!(event = "identify_failed", peer = %peer_id, error = explain(&error), "cannot identify a peer");
+                tracing::debug!(event = "identify_failed", peer = %peer_id, error = root_cause(&error), "cannot identify a peer");
             }
-            ProtocolsEvent::Nat(event) => self.nat_happened(event),
-            ProtocolsEvent::Ping(event) => self.pinged(event),
-            ProtocolsEvent::Mdns(mdns::Event::Discovered(found)) => self.found_nearby(found),
+            ProtocolsEvent::Nat(event) => self.handle_nat_event(event),
+            ProtocolsEvent::Ping(event) => self.on_ping(event),
+            ProtocolsEvent::Mdns(mdns::Event::Discovered(found)) => self.found_by_mdns(found),
             ProtocolsEvent::Directory(found) => self.found_in_directory(found),
             ProtocolsEvent::Identify(_) | ProtocolsEvent::Mdns(_) => {}
         }
     }
 
-    fn found_in_directory(&mut self, Found(found): Found) {
+    fn found_in_directory(&mut self, FoundPeers(found): FoundPeers) {
         for (peer_id, addresses) in found {
             if let Some(peer) = peer::author_key(&peer_id)
                 && peer_id != *self.swarm.local_peer_id()
-                && !self.up.contains_key(&peer)
+                && !self.connections_by_peer.contains_key(&peer)
                 && !addresses.is_empty()
             {
                 self.counters.directory_found.increment();
@@ -240,18 +241,18 @@ impl SwarmTask {
         }
     }
 
-    fn gossip_happened(&mut self, event: gossipsub::Event) {
+    fn handle_gossip_event(&mut self, event: gossipsub::Event) {
         match event {
             gossipsub::Event::Message { propagation_source, message_id, message } => {
                 self.received(&propagation_source, message_id, message);
             }
             gossipsub::Event::Subscribed { peer_id, topic } => {
                 let event = |peer, topic| Event::Follows { peer, topic };
-                self.follower_changed(&peer_id, &topic, event);
+                self.subscription_changed(&peer_id, &topic, event);
             }
             gossipsub::Event::Unsubscribed { peer_id, topic } => {
                 let event = |peer, topic| Event::Unfollows { peer, topic };
-                self.follower_changed(&peer_id, &topic, event);
+                self.subscription_changed(&peer_id, &topic, event);
             }
             gossipsub::Event::SlowPeer { peer_id, failed_messages } => {
                 self.counters.slow_peers.increment();
@@ -266,7 +267,7 @@ impl SwarmTask {
         }
     }
 
-    fn follower_changed(
+    fn subscription_changed(
         &mut self,
         peer: &PeerId,
         topic: &TopicHash,
@@ -282,7 +283,7 @@ impl SwarmTask {
         let author = peer::author_key(from);
         let topic: Option<Topic> = message.topic.as_str().parse().ok();
         let (Some(author), Some(topic)) = (author, topic) else {
-            self.report(&id, from, MessageAcceptance::Reject);
+            self.report_validation(&id, from, MessageAcceptance::Reject);
             return;
         };
         let token = MessageToken { from: author, topic, id: id.0.clone() };
@@ -292,7 +293,7 @@ impl SwarmTask {
             self.counters.gossip_delivered.increment();
         } else {
             self.counters.gossip_no_room.increment();
-            self.report(&id, from, MessageAcceptance::Ignore);
+            self.report_validation(&id, from, MessageAcceptance::Ignore);
         }
     }
 
@@ -301,11 +302,11 @@ impl SwarmTask {
             return;
         };
         let introduction = self.introductions.received(connection, Instant::now());
-        if introduction == Introduction::TooMany {
+        if introduction == IdentifyKind::TooMany {
             return;
         }
         if info.protocol_version != PROTOCOL {
-            let protocol = shown(&info.protocol_version);
+            let protocol = sanitise(&info.protocol_version);
             tracing::info!(event = "incompatible_peer", %peer, protocol, "disconnecting a peer with an incompatible protocol");
             self.outbox
                 .send_best_effort(Event::Offence { peer, offence: Offence::ForeignProtocol { protocol } });
@@ -320,19 +321,20 @@ impl SwarmTask {
             canaries.plan(peer, dialled, &info.listen_addrs, Instant::now());
         }
         if info.protocols.contains(&DIRECTORY_PROTOCOL) {
-            self.swarm.behaviour_mut().directory.learn(peer_id, &info.listen_addrs);
-            if introduction == Introduction::First {
-                self.agenda.neighbour(Instant::now());
+            self.swarm.behaviour_mut().directory.set_addresses(peer_id, &info.listen_addrs);
+            if introduction == IdentifyKind::First {
+                self.agenda.bring_forward(Instant::now());
             }
         }
-        let how =
-            Discovery::Identify { agent: shown(self.instances.identified(connection, &info.agent_version)) };
+        let how = Discovery::Identify {
+            agent: sanitise(self.instances.identified(connection, &info.agent_version)),
+        };
         // A restarted process ignores its predecessor's QUIC connections, which would swallow messages until they time out.
         self.instances.predecessors(connection).for_each(|older| self.liveness.mark_suspect(older));
         self.discovered(peer, info.listen_addrs, how);
     }
 
-    fn found_nearby(&mut self, found: Vec<(PeerId, Multiaddr)>) {
+    fn found_by_mdns(&mut self, found: Vec<(PeerId, Multiaddr)>) {
         let mut by_peer: BTreeMap<AuthorKey, Vec<Multiaddr>> = BTreeMap::new();
         for (peer, address) in found {
             if let Some(peer) = peer::author_key(&peer) {
@@ -346,7 +348,7 @@ impl SwarmTask {
 
     fn discovered(&mut self, peer: AuthorKey, addresses: Vec<Multiaddr>, how: Discovery) {
         let of_peer = |address: &address::PeerAddress| address.peer.is_none_or(|named| named == peer);
-        let addresses = address::best(&addresses)
+        let addresses = address::usable_by_scope(&addresses)
             .iter()
             .take(DISCOVERED_ADDRESSES_MAX)
             .filter_map(address::usable)
@@ -362,10 +364,10 @@ impl SwarmTask {
     /// Handles a ping result. Failures are ignored here, because [`Liveness`] detects unresponsive connections.
     ///
     /// [`Liveness`]: crate::network::liveness::Liveness
-    fn pinged(&mut self, event: ping::Event) {
+    fn on_ping(&mut self, event: ping::Event) {
         if let (Ok(duration), Some(peer)) = (event.result, peer::author_key(&event.peer)) {
             self.liveness.answered(event.connection, Instant::now());
-            self.closed_to_us.over(&peer);
+            self.early_closes.clear(&peer);
             if let Some(address) = self.instances.duplicate(event.connection, duration, Instant::now()) {
                 self.outbox.send_best_effort(Event::Doubled { peer, address });
             }
@@ -375,6 +377,6 @@ impl SwarmTask {
 }
 
 /// Sanitises a peer-supplied string for logs and tables.
-fn shown(text: &str) -> String {
+fn sanitise(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(FOREIGN_TEXT_MAX).collect()
 }

@@ -18,7 +18,7 @@ impl SwarmTask {
     pub(super) fn choose_addresses(&mut self) {
         let mut chosen = self.advertised.clone();
         if chosen.is_empty() {
-            chosen = address::best(self.swarm.listeners());
+            chosen = address::usable_by_scope(self.swarm.listeners());
         }
         chosen.truncate(ADDRESSES_MAX);
         let before: Vec<Multiaddr> = self.swarm.external_addresses().cloned().collect();
@@ -33,7 +33,7 @@ impl SwarmTask {
         }
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
         // The neighbours' directories hold the old addresses.
-        self.agenda.neighbour(Instant::now());
+        self.agenda.bring_forward(Instant::now());
         self.swarm.behaviour_mut().identify.push(peers);
     }
 
@@ -50,7 +50,8 @@ impl SwarmTask {
         }
         self.announced = announced;
         while let Some((peer, address)) = self.canaries.as_mut().and_then(|canaries| canaries.take_due(now)) {
-            if self.up.len() <= canary::PEERS_MAX && self.up.get(&peer).is_some_and(|links| links.len() == 1)
+            if self.connections_by_peer.len() <= canary::PEERS_MAX
+                && self.connections_by_peer.get(&peer).is_some_and(|links| links.len() == 1)
             {
                 self.dials.begin_unreported(&mut self.swarm, peer, vec![address.to_string()]);
             }
@@ -60,27 +61,27 @@ impl SwarmTask {
     /// Queues a dial to a member by every route, direct or relayed. If the queue is full the dial is dropped, because
     /// the core repeats its request.
     pub(super) fn reach(&mut self, peer: AuthorKey, addresses: Vec<String>) {
-        if self.to_reach.len() < COMPARISONS_MAX && !self.dials.unreported().any(|other| other == peer) {
-            self.to_reach.insert(peer, addresses);
+        if self.reach_queue.len() < COMPARISONS_MAX && !self.dials.unreported().any(|other| other == peer) {
+            self.reach_queue.insert(peer, addresses);
         }
         self.reach_next();
     }
 
     pub(super) fn reach_next(&mut self) {
         while self.dials.unreported().count() < RELAYED_DIALS_MAX
-            && let Some((peer, mut addresses)) = self.to_reach.pop_first()
+            && let Some((peer, mut addresses)) = self.reach_queue.pop_first()
         {
-            if self.up.contains_key(&peer) {
+            if self.connections_by_peer.contains_key(&peer) {
                 continue;
             }
-            if !addresses.iter().any(|text| address::relayed(text).is_some()) {
+            if !addresses.iter().any(|text| address::parse_relayed(text).is_some()) {
                 addresses.extend(self.relays.circuits());
             }
             self.dials.begin_unreported(&mut self.swarm, peer, addresses);
         }
     }
 
-    pub(super) fn nat_happened(&mut self, event: NatEvent) {
+    pub(super) fn handle_nat_event(&mut self, event: NatEvent) {
         match event {
             NatEvent::Client(relay::client::Event::ReservationReqAccepted { relay_peer_id, .. }) => {
                 self.relays.on_reserved(&relay_peer_id);

@@ -13,7 +13,7 @@ use super::node::{Node, RUNTIME, TCP, config};
 use super::raw::{Raw, RawEvent, raw};
 use crate::metrics::Registry;
 use crate::network::behaviour::{Protocols, ProtocolsEvent};
-use crate::network::gossip::{Followed, topic_hash};
+use crate::network::gossip::{SubscribedTopics, topic_hash};
 use crate::network::members::Members;
 use crate::network::nat::Nat;
 use crate::network::task::keypair;
@@ -115,7 +115,7 @@ fn steered(seed: u8, topic: Topic) -> Swarm<Protocols> {
     let _inside = RUNTIME.enter();
     let settings = config(seed, &[]);
     let keypair = keypair(&settings.identity_seed).expect("a key");
-    let followed = Followed::default();
+    let followed = SubscribedTopics::default();
     followed.insert(topic_hash(&topic));
     let members = Members::default();
     let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members);

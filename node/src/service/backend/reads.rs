@@ -11,7 +11,7 @@ use starling_crdt::{
 };
 use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking};
 
-use super::{Backend, turns::Place};
+use super::{Backend, turns::ReadTarget};
 use crate::{
     inspect::{Inspected, Inspector},
     service::{
@@ -25,7 +25,7 @@ impl Backend {
         &self,
         space: SpaceId,
     ) -> Result<KeptOutCounts, ServiceError> {
-        Ok(self.aside(move |reader| reader.kept_out_counts(space)).await??)
+        Ok(self.run_blocking(move |reader| reader.kept_out_counts(space)).await??)
     }
 
     /// Returns the documents of a space that have more objects than recommended. `others` are those already known.
@@ -34,7 +34,7 @@ impl Backend {
         space: SpaceId,
         others: BTreeMap<DocumentName, usize>,
     ) -> Result<BTreeMap<DocumentName, usize>, ServiceError> {
-        Ok(self.aside(move |reader| reader.large_documents(space, &others)).await??)
+        Ok(self.run_blocking(move |reader| reader.large_documents(space, &others)).await??)
     }
 
     /// Statistics of the readers' document builds.
@@ -49,35 +49,35 @@ impl Backend {
         name: DocumentName,
     ) -> Result<AutomergeFile, ServiceError> {
         let document = name.clone();
-        let turn = self.turns.for_documents(Place::Past(space, Some(name.clone()))).await;
+        let permits = self.turns.for_documents(ReadTarget::Historical(space, Some(name.clone()))).await;
         let (file, poison) =
-            self.on_a_thread(turn, move |reader| read::automerge_file(reader, space, &document)).await??;
+            self.on_a_thread(permits, move |reader| read::automerge_file(reader, space, &document)).await??;
         self.quarantine(space, name, poison);
         Ok(file)
     }
 
-    /// Runs `look` on a blocking thread, once it has the permits for `place`. `names` maps authors to node names.
+    /// Runs `look` on a blocking thread, once it has the permits for `target`. `names` maps authors to node names.
     /// Changes that could not be applied are sent to the replica for quarantine.
     pub(in crate::service) async fn inspect<T: Send + 'static>(
         &self,
-        place: impl Into<Place>,
+        target: impl Into<ReadTarget>,
         names: BTreeMap<AuthorKey, String>,
         look: impl FnOnce(&mut Inspector<'_>) -> Inspected<T> + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let place = place.into();
-        let (Place::Present(space, _) | Place::Past(space, _)) = place;
-        let turn = self.turns.for_documents(place).await;
-        let (seen, unbuilt) = self
-            .on_a_thread(turn, move |reader| {
+        let target = target.into();
+        let (ReadTarget::Current(space, _) | ReadTarget::Historical(space, _)) = target;
+        let permits = self.turns.for_documents(target).await;
+        let (result, unbuilt) = self
+            .on_a_thread(permits, move |reader| {
                 let mut inspector = Inspector::new(reader, space, names);
-                let seen = look(&mut inspector);
-                (seen, inspector.take_unbuilt())
+                let result = look(&mut inspector);
+                (result, inspector.take_unbuilt())
             })
             .await?;
         for (document, poison) in unbuilt {
             self.quarantine(space, document, poison);
         }
-        seen.map_err(|problem| self.host.readiness.explain(space, ServiceError(problem)))
+        result.map_err(|problem| self.host.readiness.note_unfinished_join(space, ServiceError(problem)))
     }
 
     fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<Poison>) {
@@ -88,7 +88,7 @@ impl Backend {
     }
 
     /// Runs a read of store rows, or other blocking work, on a blocking thread. `work` must not build documents.
-    pub(in crate::service) async fn aside<T: Send + 'static>(
+    pub(in crate::service) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
@@ -98,12 +98,12 @@ impl Backend {
     /// Runs slow or blocking work on a thread. The permits are held until it ends, even if the caller is cancelled.
     async fn on_a_thread<T: Send + 'static>(
         &self,
-        turn: Vec<OwnedSemaphorePermit>,
+        permits: Vec<OwnedSemaphorePermit>,
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
         let reader = self.reader().clone();
         let working = spawn_blocking(move || {
-            let _turn = turn;
+            let _permits = permits;
             work(&reader)
         });
         working.await.map_err(|_| refused(Code::Internal, "internal error during a read; see the node's log"))
@@ -137,13 +137,13 @@ mod tests {
         let (key, metrics, clock) = (AuthorKey([1; 32]), Metrics::new(), Clock::start());
         let handle = NodeHandle::new(key, Arc::default(), Shared::default(), reader, metrics, clock);
         let node = Backend::new(handle, crate::service::Host::for_test());
-        let place = |name: &str| (SpaceId([1; 32]), DocumentName::new(name).ok());
+        let target = |name: &str| (SpaceId([1; 32]), DocumentName::new(name).ok());
         let begun = Arc::new(AtomicUsize::new(0));
         let (mut waiting, mut held) = (Vec::new(), Vec::new());
         runtime.block_on(async {
             for _ in 0..4 {
                 let (begun, (hold, until)) = (begun.clone(), mpsc::channel::<()>());
-                let mut read = Box::pin(node.inspect(place("slow"), BTreeMap::new(), move |_| {
+                let mut read = Box::pin(node.inspect(target("slow"), BTreeMap::new(), move |_| {
                     begun.fetch_add(1, Ordering::Relaxed);
                     Ok(until.recv().is_err())
                 }));
@@ -152,13 +152,13 @@ mod tests {
                 held.push(hold);
             }
             let others = async {
-                node.inspect(place("other"), BTreeMap::new(), |_| Ok(())).await.expect("read");
-                node.aside(|_| ()).await.expect("read");
+                node.inspect(target("other"), BTreeMap::new(), |_| Ok(())).await.expect("read");
+                node.run_blocking(|_| ()).await.expect("read");
             };
             timeout(Duration::from_secs(20), others).await.expect("a thread is left for others");
             waiting.clear();
             held.clear();
-            let again = node.inspect(place("slow"), BTreeMap::new(), |_| Ok(()));
+            let again = node.inspect(target("slow"), BTreeMap::new(), |_| Ok(()));
             timeout(Duration::from_secs(20), again).await.expect("its turn comes").expect("read");
         });
         assert_eq!(begun.load(Ordering::Relaxed), 1);

@@ -17,37 +17,37 @@ use crate::service::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};
 
 /// The target of a read: a document or, without a name, the documents scanned for a page of the whole space.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::service) enum Place {
-    Present(SpaceId, Option<DocumentName>),
+pub(in crate::service) enum ReadTarget {
+    Current(SpaceId, Option<DocumentName>),
     /// Historical reads can be slow, so current reads do not queue behind them.
-    Past(SpaceId, Option<DocumentName>),
+    Historical(SpaceId, Option<DocumentName>),
 }
 
-impl From<(SpaceId, Option<DocumentName>)> for Place {
+impl From<(SpaceId, Option<DocumentName>)> for ReadTarget {
     fn from((space, name): (SpaceId, Option<DocumentName>)) -> Self {
-        Self::Present(space, name)
+        Self::Current(space, name)
     }
 }
 
 /// The semaphores that limit reads.
-pub(super) struct Turns {
+pub(super) struct ReadPermits {
     rows: Arc<Semaphore>,
     documents: Arc<Semaphore>,
     /// One semaphore for each target that is being read or waited for.
-    places: Mutex<BTreeMap<Place, Weak<Semaphore>>>,
+    targets: Mutex<BTreeMap<ReadTarget, Weak<Semaphore>>>,
 }
 
-impl Default for Turns {
+impl Default for ReadPermits {
     fn default() -> Self {
         Self {
             rows: Arc::new(Semaphore::new(ROWS_READ_MAX)),
             documents: Arc::new(Semaphore::new(DOCUMENTS_READ_MAX)),
-            places: Mutex::default(),
+            targets: Mutex::default(),
         }
     }
 }
 
-impl Turns {
+impl ReadPermits {
     /// Acquires the permit for a read that builds no document.
     pub(super) async fn for_rows(&self) -> Vec<OwnedSemaphorePermit> {
         turn(&self.rows).await.into_iter().collect()
@@ -55,17 +55,17 @@ impl Turns {
 
     /// Acquires the permits for a read that may build a document. The target's permit comes first, so that all reads of
     /// one target use at most one thread.
-    pub(super) async fn for_documents(&self, place: impl Into<Place>) -> Vec<OwnedSemaphorePermit> {
-        let place = turn(&self.place(place.into())).await;
-        place.into_iter().chain(turn(&self.documents).await).collect()
+    pub(super) async fn for_documents(&self, target: impl Into<ReadTarget>) -> Vec<OwnedSemaphorePermit> {
+        let target = turn(&self.target(target.into())).await;
+        target.into_iter().chain(turn(&self.documents).await).collect()
     }
 
-    fn place(&self, place: Place) -> Arc<Semaphore> {
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        places.retain(|_, turn| turn.strong_count() > 0);
-        places.get(&place).and_then(Weak::upgrade).unwrap_or_else(|| {
+    fn target(&self, target: ReadTarget) -> Arc<Semaphore> {
+        let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        targets.retain(|_, turn| turn.strong_count() > 0);
+        targets.get(&target).and_then(Weak::upgrade).unwrap_or_else(|| {
             let turn = Arc::new(Semaphore::new(1));
-            places.insert(place, Arc::downgrade(&turn));
+            targets.insert(target, Arc::downgrade(&turn));
             turn
         })
     }
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_bounded_number_of_documents_is_read_at_once_and_each_by_one() {
-        let turns = Turns::default();
+        let turns = ReadPermits::default();
         let turn = |number: usize| {
             let name = DocumentName::new(format!("d/{number}")).ok();
             turns.for_documents((SpaceId([1; 32]), name)).now_or_never()
@@ -95,11 +95,11 @@ mod tests {
         reading.pop();
         assert!(turn(0).is_none(), "somebody reads it");
         assert!(turn(DOCUMENTS_READ_MAX).is_some());
-        let past = Place::Past(SpaceId([1; 32]), DocumentName::new("d/0").ok());
+        let past = ReadTarget::Historical(SpaceId([1; 32]), DocumentName::new("d/0").ok());
         assert!(turns.for_documents(past).now_or_never().is_some());
         assert!(turns.for_rows().now_or_never().is_some());
         reading.clear();
         assert!(turn(0).is_some());
-        assert_eq!(turns.places.lock().expect("nobody panicked").len(), 1, "what nobody reads is forgotten");
+        assert_eq!(turns.targets.lock().expect("nobody panicked").len(), 1, "what nobody reads is forgotten");
     }
 }

@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The queued lines of one batch.
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct RoundRobinQueue {
     /// Lines by document. No queue is empty.
     waiting: BTreeMap<DocumentName, VecDeque<Waiting>>,
     /// The documents in round-robin order.
@@ -31,7 +31,7 @@ struct Waiting {
     write: Write,
 }
 
-impl Turns {
+impl RoundRobinQueue {
     /// Returns true if another line may be queued.
     pub(super) fn has_capacity(&self) -> bool {
         self.bytes < BYTES_MAX
@@ -75,7 +75,7 @@ mod tests {
 
     use super::*;
 
-    fn put(turns: &mut Turns, number: u64, document: &str) {
+    fn put(turns: &mut RoundRobinQueue, number: u64, document: &str) {
         let write = Write {
             space: SpaceId([1; 32]),
             document: document.parse().expect("a name"),
@@ -86,13 +86,13 @@ mod tests {
         turns.push(number, 100, write);
     }
 
-    fn all(turns: &mut Turns) -> Vec<u64> {
+    fn all(turns: &mut RoundRobinQueue) -> Vec<u64> {
         std::iter::from_fn(|| turns.pop()).map(|(number, _)| number).collect()
     }
 
     #[test]
     fn lines_of_a_document_leave_together_and_in_their_order() {
-        let mut turns = Turns::default();
+        let mut turns = RoundRobinQueue::default();
         for (number, document) in (0..).zip(["a", "b", "a", "c", "b", "a"]) {
             put(&mut turns, number, document);
         }
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_document_of_many_lines_lets_the_others_pass() {
-        let mut turns = Turns::default();
+        let mut turns = RoundRobinQueue::default();
         let many = DELTA_CHANGES_MAX as u64 + 10;
         (0..many).for_each(|number| put(&mut turns, number, "many"));
         put(&mut turns, many, "one");
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_line_that_comes_in_its_documents_turn_leaves_in_it() {
-        let mut turns = Turns::default();
+        let mut turns = RoundRobinQueue::default();
         put(&mut turns, 0, "a");
         put(&mut turns, 1, "a");
         put(&mut turns, 2, "b");
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn queued_lines_are_bounded_by_bytes() {
-        let mut turns = Turns::default();
+        let mut turns = RoundRobinQueue::default();
         let fits = (0..).take_while(|number| {
             let had_capacity = turns.has_capacity();
             if had_capacity {

@@ -24,17 +24,17 @@ impl Service {
     /// Counts the changes that removals did not accept, and lists those that stay because a member built on them.
     pub async fn late_changes(&self, space: &str, query: LateQuery) -> Result<LateChanges, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::of(query.doc.as_deref()))?;
-        node.aside(move |reader| late_changes(reader, space, &query)).await?
+        node.run_blocking(move |reader| late_changes(reader, space, &query)).await?
     }
 
     /// Restores a change that a revocation quarantined, together with the changes it depends on.
-    pub async fn readmit(&self, space: &str, mut asked: Readmit) -> Result<Readmit, ServiceError> {
-        let (node, space, document) = self.authorize_document(Role::Admin, space, &asked.doc)?;
-        let (name, text) = (document.clone(), asked.change.clone());
-        let change = node.aside(move |reader| find_quarantined(reader, space, &name, &text)).await??;
+    pub async fn readmit(&self, space: &str, mut request: Readmit) -> Result<Readmit, ServiceError> {
+        let (node, space, document) = self.authorize_document(Role::Admin, space, &request.doc)?;
+        let (name, text) = (document.clone(), request.change.clone());
+        let change = node.run_blocking(move |reader| find_quarantined(reader, space, &name, &text)).await??;
         node.command(space, Command::Readmit { document, change }).await?;
-        asked.change = change.to_string();
-        Ok(asked)
+        request.change = change.to_string();
+        Ok(request)
     }
 }
 

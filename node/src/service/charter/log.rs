@@ -40,7 +40,7 @@ impl Service {
 
     async fn load_charter(&self, space: &str) -> Result<(Charter, Roster, WallTime), ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
-        let charter = node.aside(move |reader| -> Result<_, ServiceError> {
+        let charter = node.run_blocking(move |reader| -> Result<_, ServiceError> {
             Ok(Charter::load(&*reader.store().snapshot()?, &reader.space(space)?)?)
         });
         Ok((charter.await??, Roster::load(node, space).await?, node.handle.clock().now().wall))
@@ -62,7 +62,7 @@ fn signed_by(
 
 fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
     let genesis = charter.genesis();
-    let founders: Vec<_> = genesis.founders().iter().map(|key| called(charter, roster, *key)).collect();
+    let founders: Vec<_> = genesis.founders().iter().map(|key| display_name(charter, roster, *key)).collect();
     let summary = format!("created {} with admin {}", genesis.name().as_str(), founders.join(", "));
     let mut entry = signed_by(roster, genesis.founders()[0], genesis.time(), "create", summary);
     (entry.statement, entry.stands) = (charter.space().to_string(), true);
@@ -71,7 +71,7 @@ fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
 
 /// Describes a statement for the log. Returns `None` for a frontier part.
 fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> Option<CharterEntry> {
-    let who = |key| called(charter, roster, key);
+    let who = |key| display_name(charter, roster, key);
     let under = |prefix: &Option<Prefix>| {
         prefix.as_ref().map_or_else(String::new, |prefix| format!(" under {prefix}"))
     };
@@ -113,7 +113,7 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
     Some(entry)
 }
 
-fn called(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
+fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
     let name =
         if charter.is_offline_key(key) { OFFLINE_KEY_NAME.to_owned() } else { roster.holder(key).name };
     format!("{name} ({key:.8})")

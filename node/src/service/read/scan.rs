@@ -89,21 +89,22 @@ impl Scan<'_> {
         Ok(page)
     }
 
-    /// Merges up to `most` documents and `most` entries by name. If either list was cut short, the rows end at the
+    /// Merges up to `rows_max` documents and `rows_max` entries by name. If either list was cut short, the rows end at the
     /// earlier cut, and that name is returned as the cursor.
     fn rows(
         &self,
         query: &ListingQuery,
-        most: usize,
+        rows_max: usize,
     ) -> Result<(BTreeMap<String, Row>, Option<String>), ServiceError> {
         let (prefix, after) = (query.prefix.as_deref().unwrap_or_default(), query.after.as_deref());
-        let stored = self.reader.list(self.space, prefix, after, most, query.deleted)?;
+        let stored = self.reader.list(self.space, prefix, after, rows_max, query.deleted)?;
         let documents = stored.documents.into_iter();
         let mut rows: BTreeMap<_, _> =
             documents.map(|(name, record)| (name.to_string(), Row::Document(name, record))).collect();
         let Some((entries, now)) = self.entries else { return Ok((rows, stored.next)) };
-        let entries = entries.list(self.space, prefix, after, most);
-        let next = entries.get(most - 1).map(|(name, _)| name.clone()).into_iter().chain(stored.next).min();
+        let entries = entries.list(self.space, prefix, after, rows_max);
+        let next =
+            entries.get(rows_max - 1).map(|(name, _)| name.clone()).into_iter().chain(stored.next).min();
         for (name, entry) in entries {
             if rows.get(&name).is_none_or(Row::is_deleted) {
                 let remaining = entry.deadline.since(now);

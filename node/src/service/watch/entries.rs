@@ -25,34 +25,34 @@ pub(super) struct EntryWatch {
     space: SpaceId,
     prefix: String,
     changes: Receiver<(SpaceId, String)>,
-    seen: BTreeMap<String, Arc<Entry>>,
-    /// Names that may differ from `seen`.
+    reported: BTreeMap<String, Arc<Entry>>,
+    /// Names that may differ from `reported`.
     pending: BTreeSet<String>,
 }
 
 impl EntryWatch {
     pub(super) fn new(node: Backend, space: SpaceId, prefix: String) -> Self {
         let changes = node.handle.entries().changes();
-        let seen = node.handle.entries().list(space, &prefix, None, usize::MAX).into_iter().collect();
-        Self { node, space, prefix, changes, seen, pending: BTreeSet::new() }
+        let reported = node.handle.entries().list(space, &prefix, None, usize::MAX).into_iter().collect();
+        Self { node, space, prefix, changes, reported, pending: BTreeSet::new() }
     }
 
     /// Forgets what was reported, so that every live entry is sent again.
     pub(super) fn resend(&mut self) {
-        self.pending.extend(std::mem::take(&mut self.seen).into_keys());
+        self.pending.extend(std::mem::take(&mut self.reported).into_keys());
     }
 
     /// Marks every live or reported entry for comparison, and discards the queued notifications.
     pub(super) fn compare_all(&mut self) {
         self.changes = self.changes.resubscribe();
         let live = self.node.handle.entries().list(self.space, &self.prefix, None, usize::MAX);
-        self.pending.extend(live.into_iter().map(|(name, _)| name).chain(self.seen.keys().cloned()));
+        self.pending.extend(live.into_iter().map(|(name, _)| name).chain(self.reported.keys().cloned()));
     }
 
     /// Records that a document event replaced the watcher's state for this name. An entry of that name is checked
     /// again, because deleting the document uncovers it.
     pub(super) fn document_reported(&mut self, name: &str) {
-        self.seen.remove(name);
+        self.reported.remove(name);
         if self.node.handle.entries().get(self.space, name).is_some() {
             self.pending.insert(name.to_owned());
         }
@@ -79,12 +79,12 @@ impl EntryWatch {
     /// document.
     pub(super) fn pop(&mut self, position: Position) -> Result<Option<Change>, ServiceError> {
         while let Some(name) = self.pending.pop_first() {
-            let old = self.seen.remove(&name);
+            let old = self.reported.remove(&name);
             if self.node.is_stored(self.space, &read::document_name(&name)?)? {
                 continue;
             }
             let new = self.node.handle.entries().get(self.space, &name);
-            self.seen.extend(new.clone().map(|entry| (name.clone(), entry)));
+            self.reported.extend(new.clone().map(|entry| (name.clone(), entry)));
             let entry = match (&old, &new) {
                 (Some(old), Some(new)) if is_refresh(old, new) => continue,
                 (_, Some(entry)) | (Some(entry), None) => entry,

@@ -53,7 +53,7 @@ impl Service {
             entries.resend();
         }
         let is_joining = watch.node.host.readiness.is_unsynced(watch.space);
-        let marker = if is_joining { Marker::Joining } else { Marker::Waiting };
+        let marker = if is_joining { Marker::AwaitingFirstSync } else { Marker::AwaitingEntries };
         let source = Source { watch, entries, values: query.values || query.initial, position, marker };
         let updates = stream::unfold(source, |mut source| async move {
             let update = source.next().await.inspect_err(log_end).ok()??;
@@ -80,9 +80,9 @@ struct Source {
 #[derive(Clone, Copy)]
 enum Marker {
     /// The node has not finished its first sync, so its documents are incomplete.
-    Joining,
+    AwaitingFirstSync,
     /// The node may still be fetching entries from its peers.
-    Waiting,
+    AwaitingEntries,
     /// The marker is sent as soon as the pending entries have been.
     Due,
     Sent,
@@ -109,15 +109,17 @@ impl Source {
             }
             // Nothing is ready to send. Advance the marker, or choose how long to wait before checking it again.
             let wait = match (self.marker, &mut self.entries) {
-                (Marker::Joining, _) if self.watch.node.host.readiness.is_unsynced(self.watch.space) => {
+                (Marker::AwaitingFirstSync, _)
+                    if self.watch.node.host.readiness.is_unsynced(self.watch.space) =>
+                {
                     Some(CHECK_PERIOD)
                 }
-                (Marker::Joining, _) => {
+                (Marker::AwaitingFirstSync, _) => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
-                    (self.marker, self.watch.behind) = (Marker::Waiting, true);
+                    (self.marker, self.watch.behind) = (Marker::AwaitingEntries, true);
                     continue;
                 }
-                (Marker::Waiting, Some(entries)) => {
+                (Marker::AwaitingEntries, Some(entries)) => {
                     let remaining = self.watch.node.handle.entries().first_sync_remaining();
                     if remaining.is_zero() {
                         entries.compare_all();
@@ -126,7 +128,7 @@ impl Source {
                     }
                     Some(remaining)
                 }
-                (Marker::Waiting | Marker::Due, _) => {
+                (Marker::AwaitingEntries | Marker::Due, _) => {
                     self.marker = Marker::Sent;
                     return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
                 }

@@ -63,7 +63,7 @@ impl Change {
 #[derive(Default)]
 pub(super) struct Disk {
     /// Contents visible to readers.
-    pub(super) seen: Image,
+    pub(super) visible: Image,
     /// Durable contents.
     synced: Image,
     unsynced: VecDeque<Change>,
@@ -79,7 +79,7 @@ pub(super) struct Disk {
     pub(super) fired: bool,
     pub(super) blocks_max: Option<usize>,
     /// Reserved blocks. They hold no data but count against the capacity.
-    pub(super) aside: usize,
+    pub(super) reserved_blocks: usize,
     /// Bytes that cannot be read.
     pub(super) unreadable: Option<Range<u64>>,
 }
@@ -87,7 +87,7 @@ pub(super) struct Disk {
 impl Disk {
     /// A disk that holds `image`, synced.
     pub(super) fn holding(image: Image) -> Self {
-        Self { seen: image.clone(), synced: image, ..Self::default() }
+        Self { visible: image.clone(), synced: image, ..Self::default() }
     }
 
     fn has_power(&self) -> bool {
@@ -123,7 +123,7 @@ impl Disk {
         let Some((_, plan)) = plan.filter(|(after, _)| done == after + 1) else { return Ok(()) };
         self.fired = true;
         match plan {
-            Plan::Fill => self.blocks_max = Some(self.seen.blocks()),
+            Plan::Fill => self.blocks_max = Some(self.visible.blocks()),
             Plan::Vanish => {
                 for operation in [Operation::Read, Operation::Write, Operation::Resize, Operation::Sync] {
                     self.failing.insert(operation, ErrorKind::Other);
@@ -143,15 +143,15 @@ impl Disk {
     }
 
     fn change(&mut self, change: Change) {
-        change.apply(&mut self.seen);
+        change.apply(&mut self.visible);
         self.unsynced_bytes += change.bytes();
         self.unsynced.push_back(change);
         while self.unsynced_bytes > UNSYNCED_BYTES_MAX {
-            self.settle_oldest();
+            self.sync_oldest();
         }
     }
 
-    fn settle_oldest(&mut self) {
+    fn sync_oldest(&mut self) {
         if let Some(change) = self.unsynced.pop_front() {
             self.unsynced_bytes -= change.bytes();
             change.apply(&mut self.synced);
@@ -159,20 +159,20 @@ impl Disk {
     }
 
     pub(super) fn len(&self) -> IoResult<u64> {
-        if self.has_power() { Ok(self.seen.len()) } else { Err(without_power()) }
+        if self.has_power() { Ok(self.visible.len()) } else { Err(without_power()) }
     }
 
     pub(super) fn read(&mut self, offset: u64, out: &mut [u8]) -> IoResult<()> {
         self.admit(Operation::Read)?;
         let end = offset.saturating_add(out.len() as u64);
-        if end > self.seen.len() {
+        if end > self.visible.len() {
             return Err(IoError::from(ErrorKind::UnexpectedEof));
         }
         if self.unreadable.as_ref().is_some_and(|range| range.start < end && offset < range.end) {
             return Err(IoError::other("the simulated disk cannot read there"));
         }
         out.fill(0);
-        self.seen.lay_over(offset, out);
+        self.visible.copy_written_into(offset, out);
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl Disk {
     pub(super) fn sync(&mut self) -> IoResult<()> {
         self.admit(Operation::Sync)?;
         while !self.unsynced.is_empty() {
-            self.settle_oldest();
+            self.sync_oldest();
         }
         self.syncs += 1;
         Ok(())
@@ -193,12 +193,12 @@ impl Disk {
 
     /// Number of free blocks, or `None` if the capacity is unlimited.
     pub(super) fn free_blocks(&self) -> Option<usize> {
-        self.blocks_max.map(|max| max.saturating_sub(self.seen.blocks() + self.aside))
+        self.blocks_max.map(|max| max.saturating_sub(self.visible.blocks() + self.reserved_blocks))
     }
 
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> IoResult<()> {
         self.admit(Operation::Write)?;
-        let missing = self.seen.missing(offset, data.len()).len();
+        let missing = self.visible.missing(offset, data.len()).len();
         if self.free_blocks().is_some_and(|free_blocks| missing > free_blocks) {
             return Err(IoError::from(ErrorKind::StorageFull));
         }
@@ -210,7 +210,7 @@ impl Disk {
     pub(super) fn survivors(&self, loss: Loss) -> Image {
         match loss {
             Loss::All => self.synced.clone(),
-            Loss::Nothing => self.seen.clone(),
+            Loss::Nothing => self.visible.clone(),
             Loss::Some { seed } => self.drawn_survivors(Draw(seed)),
         }
     }

@@ -35,14 +35,14 @@ fn fill(database: &Database, rounds: std::ops::Range<u64>) {
     }
 }
 
-fn looked(disk: &LossyBackend) -> Result<Option<ScanResult>, Refusal> {
-    look(disk, 0, "us")
+fn scan_result(disk: &LossyBackend) -> Result<Option<ScanResult>, OpenFailure> {
+    inspect(disk, 0, "us")
 }
 
 #[track_caller]
 fn damage(disk: &LossyBackend) -> String {
-    match looked(disk) {
-        Err(Refusal::Store(StoreError::Corrupt(why))) => why,
+    match scan_result(disk) {
+        Err(OpenFailure::Store(StoreError::Corrupt(why))) => why,
         other => panic!("{other:?}"),
     }
 }
@@ -51,7 +51,7 @@ fn damage(disk: &LossyBackend) -> String {
 fn redb_finds_nothing(bytes: &[u8]) -> bool {
     let disk = LossyBackend::holding(bytes);
     let check = || Ok(Builder::new().create_with_backend(disk).and_then(|mut store| store.check_integrity()));
-    matches!(crate::fault::contain(check), Ok(Ok(true)))
+    matches!(crate::fault::catch_panic(check), Ok(Ok(true)))
 }
 
 fn used_pages(bytes: &[u8]) -> Vec<usize> {
@@ -66,7 +66,7 @@ fn what_redb_finds_wrong_is_found_and_nothing_else() {
     let disk = LossyBackend::new();
     fill(&database(&disk), 0..5);
     let bytes = disk.contents();
-    let sound = looked(&disk).unwrap().unwrap();
+    let sound = scan_result(&disk).unwrap().unwrap();
     assert_eq!(sound.identity.unwrap()[&b"round"[..]], [4]);
     assert!(sound.has_tables && redb_finds_nothing(&bytes));
     let (mut damaged, mut harmless) = (0, 0);
@@ -74,11 +74,11 @@ fn what_redb_finds_wrong_is_found_and_nothing_else() {
         for within in [0, 2, 9, 20 + number % 40, 100 + number * 37 % 3_900, PAGE - 1] {
             let mut bytes = bytes.clone();
             bytes[page + within] ^= 1 << (number % 8);
-            let found = looked(&LossyBackend::holding(&bytes));
+            let found = scan_result(&LossyBackend::holding(&bytes));
             let story = format!("byte {within} of the page at {page}: {found:?}");
             match &found {
                 Ok(Some(_)) => harmless += 1,
-                Err(Refusal::Store(StoreError::Corrupt(_))) => damaged += 1,
+                Err(OpenFailure::Store(StoreError::Corrupt(_))) => damaged += 1,
                 _ => panic!("{story}"),
             }
             assert_eq!(found.is_ok(), redb_finds_nothing(&bytes), "{story}");
@@ -110,15 +110,16 @@ fn after_a_kill_the_commit_before_counts_where_the_newest_was_cut_short() {
     let before = disk.contents();
     fill(&database, 3..4);
     let after = disk.contents();
-    let round =
-        |bytes: &[u8]| looked(&LossyBackend::holding(bytes)).map(|looked| looked.unwrap().identity.unwrap());
+    let round = |bytes: &[u8]| {
+        scan_result(&LossyBackend::holding(bytes)).map(|scan_result| scan_result.unwrap().identity.unwrap())
+    };
     assert_eq!((round(&before).unwrap()[&b"round"[..]][0], round(&after).unwrap()[&b"round"[..]][0]), (2, 3));
     let (mut older, mut newer, mut neither) = (0, 0, 0);
     for page in used_pages(&after) {
         let mut bytes = after.clone();
         bytes[page] ^= 1;
         // The page may belong to either commit, both or neither. The result must match redb's.
-        let opened = crate::fault::contain(|| {
+        let opened = crate::fault::catch_panic(|| {
             let database = Builder::new().create_with_backend(LossyBackend::holding(&bytes));
             let round = database.ok().and_then(|database| {
                 let transaction = redb::ReadableDatabase::begin_read(&database).ok()?;
@@ -143,7 +144,7 @@ fn pages_are_read_in_large_pieces_and_each_once() {
     let disk = LossyBackend::new();
     fill(&database(&disk), 0..150);
     let (pages, before) = (used_pages(&disk.contents()).len() as u64, disk.reads());
-    looked(&disk).unwrap();
+    scan_result(&disk).unwrap();
     let reads = disk.reads() - before;
     assert!(pages > 400 && reads < pages / 20, "{reads} reads of {pages} pages");
 }
@@ -153,16 +154,16 @@ fn a_page_that_cannot_be_read_is_the_disks_fault() {
     let disk = LossyBackend::new();
     fill(&database(&disk), 0..2);
     disk.fail(crate::backend::Operation::Read, std::io::ErrorKind::Other);
-    assert!(matches!(looked(&disk), Err(Refusal::Disk(_))));
+    assert!(matches!(scan_result(&disk), Err(OpenFailure::Disk(_))));
 }
 
 #[test]
 fn what_is_not_redbs_is_left_to_redb() {
     for bytes in [&b""[..], b"short", &[7; 5000], &[0; 5000]] {
-        assert!(looked(&LossyBackend::holding(bytes)).unwrap().is_none());
+        assert!(scan_result(&LossyBackend::holding(bytes)).unwrap().is_none());
     }
     let empty = LossyBackend::new();
     drop(database(&empty));
-    let found = looked(&empty).unwrap().unwrap();
+    let found = scan_result(&empty).unwrap().unwrap();
     assert!(found.identity.is_none() && !found.has_tables);
 }

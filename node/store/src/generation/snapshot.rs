@@ -6,7 +6,7 @@ use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 
 use super::Generation;
-use crate::fault::contain;
+use crate::fault::catch_panic;
 use crate::seen::{ReadView, first_rows, last_row, stored_value};
 
 /// A reader's snapshot of one commit. Reads fail once its handle has been replaced after a disk error, because its
@@ -23,24 +23,24 @@ impl StoreRead for Snapshot {
     }
 
     fn value(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        contain(|| match self.seen.written(table, key) {
+        catch_panic(|| match self.seen.written(table, key) {
             Some(value) => Ok(value),
             None => stored_value(&self.seen.pages, table, key),
         })
     }
 
     fn rows(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Result<Vec<Row>, StoreError> {
-        let written = self.seen.first_written(table, range, limit);
-        contain(|| first_rows(&self.seen.pages, table, range, limit, written))
+        let written = self.seen.first_wal_entries(table, range, limit);
+        catch_panic(|| first_rows(&self.seen.pages, table, range, limit, written))
     }
 
     fn last_row(&self, table: Table, range: KeyRange<'_>) -> Result<Option<Row>, StoreError> {
-        let written = self.seen.last_written(table, range);
-        contain(|| last_row(&self.seen.pages, table, range, written))
+        let written = self.seen.last_wal_entries(table, range);
+        catch_panic(|| last_row(&self.seen.pages, table, range, written))
     }
 
     /// Returns a new snapshot of the latest commit.
     fn snapshot(&self) -> Result<Arc<dyn StoreRead>, StoreError> {
-        Ok(Arc::new(contain(|| self.generation.snapshot())?))
+        Ok(Arc::new(catch_panic(|| self.generation.snapshot())?))
     }
 }

@@ -13,11 +13,11 @@ use crate::image::BLOCK_BYTES;
 /// half of the SHA-256 of those fields and the payload.
 const HEAD_BYTES: usize = 8 + 4 + 4 + 16;
 /// Payload bytes per block.
-pub(super) const PIECE_BYTES: usize = BLOCK_BYTES - HEAD_BYTES;
+pub(super) const PAYLOAD_BYTES: usize = BLOCK_BYTES - HEAD_BYTES;
 /// Size of a multi-block batch's trailer: half of the SHA-256 of the encoded batch.
-const END_BYTES: usize = 16;
+const TRAILER_BYTES: usize = 16;
 /// The value length that marks a tombstone.
-const REMOVED: u32 = u32::MAX;
+const TOMBSTONE: u32 = u32::MAX;
 
 /// A block with a valid checksum.
 struct Block<'a> {
@@ -25,7 +25,7 @@ struct Block<'a> {
     index: u32,
     /// Length of the whole encoded batch.
     bytes: usize,
-    piece: &'a [u8],
+    payload: &'a [u8],
 }
 
 impl<'a> Block<'a> {
@@ -35,22 +35,22 @@ impl<'a> Block<'a> {
         let (index, rest) = rest.split_first_chunk::<4>()?;
         let (bytes, digest) = rest.split_first_chunk::<4>()?;
         let (index, bytes) = (u32::from_be_bytes(*index), u32::from_be_bytes(*bytes) as usize);
-        let left = bytes.checked_sub((index as usize).checked_mul(PIECE_BYTES)?)?;
-        let piece = pieces.get(..left.min(PIECE_BYTES))?;
-        let whole = !piece.is_empty() && digest_of(&head[..16], piece) == *digest;
-        whole.then_some(Self { batch: u64::from_be_bytes(*batch), index, bytes, piece })
+        let left = bytes.checked_sub((index as usize).checked_mul(PAYLOAD_BYTES)?)?;
+        let payload = pieces.get(..left.min(PAYLOAD_BYTES))?;
+        let whole = !payload.is_empty() && digest_of(&head[..16], payload) == *digest;
+        whole.then_some(Self { batch: u64::from_be_bytes(*batch), index, bytes, payload })
     }
 }
 
-fn digest_of(head: &[u8], piece: &[u8]) -> [u8; 16] {
-    let digest = Sha256::new().chain_update(head).chain_update(piece).finalize();
+fn digest_of(head: &[u8], payload: &[u8]) -> [u8; 16] {
+    let digest = Sha256::new().chain_update(head).chain_update(payload).finalize();
     let mut half = [0; 16];
     half.copy_from_slice(&digest[..16]);
     half
 }
 
 /// Returns the block's batch number if its checksum is valid.
-pub(super) fn batch_of(block: &[u8]) -> Option<u64> {
+pub(super) fn batch_number_of(block: &[u8]) -> Option<u64> {
     Block::open(block).map(|block| block.batch)
 }
 
@@ -58,38 +58,38 @@ pub(super) fn batch_of(block: &[u8]) -> Option<u64> {
 pub(super) fn batch_at(blocks: &[&[u8]], number: u64) -> Option<(Vec<u8>, usize)> {
     let first = Block::open(blocks.first()?)?;
     let mut bytes = Vec::new();
-    let taken = first.bytes.div_ceil(PIECE_BYTES);
+    let taken = first.bytes.div_ceil(PAYLOAD_BYTES);
     for (place, block) in blocks.get(..taken)?.iter().enumerate() {
         let block = Block::open(block)?;
         if (block.batch, block.index as usize, block.bytes) != (number, place, first.bytes) {
             return None;
         }
-        bytes.extend_from_slice(block.piece);
+        bytes.extend_from_slice(block.payload);
     }
     if taken > 1 {
-        let (batch, end) = bytes.split_last_chunk::<END_BYTES>()?;
+        let (batch, end) = bytes.split_last_chunk::<TRAILER_BYTES>()?;
         if digest_of(&[], batch) != *end {
             return None;
         }
-        bytes.truncate(bytes.len() - END_BYTES);
+        bytes.truncate(bytes.len() - TRAILER_BYTES);
     }
     Some((bytes, taken))
 }
 
 /// Number of blocks that the batch needs.
-pub(super) fn blocks_of(batch: &WriteBatch) -> usize {
+pub(super) fn block_count(batch: &WriteBatch) -> usize {
     let bytes = encoded_bytes(batch);
-    (bytes + end_bytes(bytes)).div_ceil(PIECE_BYTES)
+    (bytes + trailer_bytes(bytes)).div_ceil(PAYLOAD_BYTES)
 }
 
 /// Trailer size for an encoded batch of `batch` bytes.
-fn end_bytes(batch: usize) -> usize {
-    if batch > PIECE_BYTES { END_BYTES } else { 0 }
+fn trailer_bytes(batch: usize) -> usize {
+    if batch > PAYLOAD_BYTES { TRAILER_BYTES } else { 0 }
 }
 
 /// Appends the trailer if the encoded batch needs more than one block.
-fn ended(mut batch: Vec<u8>) -> Vec<u8> {
-    if end_bytes(batch.len()) > 0 {
+fn with_trailer(mut batch: Vec<u8>) -> Vec<u8> {
+    if trailer_bytes(batch.len()) > 0 {
         let end = digest_of(&[], &batch);
         batch.extend_from_slice(&end);
     }
@@ -98,16 +98,16 @@ fn ended(mut batch: Vec<u8>) -> Vec<u8> {
 
 /// Encodes the batch as checksummed blocks.
 pub(super) fn encode_blocks(number: u64, batch: &WriteBatch) -> Vec<u8> {
-    let batch = ended(encode(batch));
-    let mut blocks = Vec::with_capacity(batch.len().div_ceil(PIECE_BYTES) * BLOCK_BYTES);
-    for (index, piece) in batch.chunks(PIECE_BYTES).enumerate() {
+    let batch = with_trailer(encode(batch));
+    let mut blocks = Vec::with_capacity(batch.len().div_ceil(PAYLOAD_BYTES) * BLOCK_BYTES);
+    for (index, payload) in batch.chunks(PAYLOAD_BYTES).enumerate() {
         let start = blocks.len();
         blocks.extend_from_slice(&number.to_be_bytes());
         blocks.extend_from_slice(&(index as u32).to_be_bytes());
         blocks.extend_from_slice(&(batch.len() as u32).to_be_bytes());
-        let digest = digest_of(&blocks[start..], piece);
+        let digest = digest_of(&blocks[start..], payload);
         blocks.extend_from_slice(&digest);
-        blocks.extend_from_slice(piece);
+        blocks.extend_from_slice(payload);
         blocks.resize(start + BLOCK_BYTES, 0);
     }
     blocks
@@ -129,7 +129,7 @@ pub(super) fn encode(batch: &WriteBatch) -> Vec<u8> {
         bytes.extend_from_slice(name.as_bytes());
         bytes.extend_from_slice(&(key.len() as u32).to_be_bytes());
         bytes.extend_from_slice(key);
-        bytes.extend_from_slice(&value.map_or(REMOVED, |value| value.len() as u32).to_be_bytes());
+        bytes.extend_from_slice(&value.map_or(TOMBSTONE, |value| value.len() as u32).to_be_bytes());
         bytes.extend_from_slice(value.unwrap_or_default());
     }
     bytes
@@ -159,7 +159,7 @@ fn row(bytes: &mut &[u8]) -> Option<Written> {
     let length = number(bytes)?;
     let key = bytes.split_off(..length as usize)?.to_vec();
     let value = match number(bytes)? {
-        REMOVED => None,
+        TOMBSTONE => None,
         length => Some(bytes.split_off(..length as usize)?.to_vec()),
     };
     Some((table, key, value))

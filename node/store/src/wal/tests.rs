@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use starling_crdt::store::Table;
 
-use super::block::{PIECE_BYTES, encode, encoded_bytes};
+use super::block::{PAYLOAD_BYTES, encode, encoded_bytes};
 use super::*;
 use crate::backend::{Loss, LossyBackend};
 use crate::medium::Medium;
@@ -9,16 +9,16 @@ use crate::medium::Medium;
 /// Creates a WAL with two segments of `segment_blocks` blocks each.
 fn laid_out(disk: &LossyBackend, segment_blocks: u32) -> Handle {
     let layout = Layout::create(disk, 2 * segment_blocks).unwrap();
-    Handle::through(&Medium::new(Box::new(disk.clone()), None), layout)
+    Handle::direct(&Medium::new(Box::new(disk.clone()), None), layout)
 }
 
 fn handle(disk: &LossyBackend) -> Handle {
     let layout = Layout::read(disk).unwrap();
-    Handle::through(&Medium::new(Box::new(disk.clone()), None), layout)
+    Handle::direct(&Medium::new(Box::new(disk.clone()), None), layout)
 }
 
 fn opened(handle: &Handle, checkpointed: u64) -> (Wal, Replayed) {
-    Wal::read(handle, checkpointed, Damage::Refuse).unwrap()
+    Wal::read(handle, checkpointed, OnDamage::Refuse).unwrap()
 }
 
 fn batch(number: u8, bytes: usize) -> WriteBatch {
@@ -36,29 +36,29 @@ fn small(numbers: std::ops::RangeInclusive<u8>) -> Vec<WriteBatch> {
 #[track_caller]
 fn append_all(wal: &mut Wal, handle: &Handle, batches: &[WriteBatch]) {
     for batch in batches {
-        assert_eq!(wal.place(batch), Place::Here);
+        assert_eq!(wal.destination(batch), Destination::ActiveSegment);
         wal.append(handle, batch).unwrap();
     }
 }
 
 fn read(disk: &LossyBackend, checkpointed: u64) -> Result<Vec<WriteBatch>, StoreError> {
-    Wal::read(&handle(disk), checkpointed, Damage::Refuse)
-        .map(|(_, held)| [held.frozen, held.current].concat())
+    Wal::read(&handle(disk), checkpointed, OnDamage::Refuse)
+        .map(|(_, replayed)| [replayed.frozen, replayed.current].concat())
 }
 
 /// Returns the number of batches in the frozen and the active segment.
-fn held(disk: &LossyBackend, checkpointed: u64) -> (usize, usize) {
-    let (wal, held) = opened(&handle(disk), checkpointed);
-    assert_eq!(wal.is_frozen(), !held.frozen.is_empty());
-    (held.frozen.len(), held.current.len())
+fn replayed(disk: &LossyBackend, checkpointed: u64) -> (usize, usize) {
+    let (wal, replayed) = opened(&handle(disk), checkpointed);
+    assert_eq!(wal.is_frozen(), !replayed.frozen.is_empty());
+    (replayed.frozen.len(), replayed.current.len())
 }
 
 #[test]
 fn appended_batches_are_replayed_until_checkpointed() {
     let disk = LossyBackend::new();
     let medium = laid_out(&disk, 16);
-    let (mut wal, held) = opened(&medium, 0);
-    assert!(held.current.is_empty() && wal.is_empty());
+    let (mut wal, replayed) = opened(&medium, 0);
+    assert!(replayed.current.is_empty() && wal.is_empty());
     let batches = [batch(1, 10), batch(2, 9_000), batch(3, 0)];
     append_all(&mut wal, &medium, &batches);
     let after = disk.restart(Loss::All);
@@ -76,12 +76,12 @@ fn a_batch_that_does_not_fit_goes_to_the_other_segment_or_redb() {
     let disk = LossyBackend::new();
     let medium = laid_out(&disk, 4);
     let (mut wal, _) = opened(&medium, 0);
-    assert_eq!(wal.place(&batch(1, 2 * PIECE_BYTES)), Place::Redb, "more than half of a part");
+    assert_eq!(wal.destination(&batch(1, 2 * PAYLOAD_BYTES)), Destination::Redb, "more than half of a part");
     append_all(&mut wal, &medium, &small(1..=4));
-    assert_eq!(wal.place(&batch(5, 100)), Place::OtherSegment);
+    assert_eq!(wal.destination(&batch(5, 100)), Destination::OtherSegment);
     wal.freeze();
     append_all(&mut wal, &medium, &small(5..=8));
-    assert_eq!(wal.place(&batch(9, 100)), Place::OtherSegment);
+    assert_eq!(wal.destination(&batch(9, 100)), Destination::OtherSegment);
     wal.restart(9);
     append_all(&mut wal, &medium, &small(10..=10));
     assert_eq!(read(&disk, 9).unwrap(), small(10..=10));
@@ -93,19 +93,19 @@ fn both_segments_are_replayed_in_order() {
     let medium = laid_out(&disk, 4);
     let (mut wal, _) = opened(&medium, 0);
     append_all(&mut wal, &medium, &small(1..=4));
-    assert_eq!(held(&disk, 0), (0, 4), "full, and nothing in the other part yet");
+    assert_eq!(replayed(&disk, 0), (0, 4), "full, and nothing in the other part yet");
     wal.freeze();
     append_all(&mut wal, &medium, &small(5..=6));
-    assert_eq!((read(&disk, 0).unwrap(), held(&disk, 0)), (small(1..=6), (4, 2)));
+    assert_eq!((read(&disk, 0).unwrap(), replayed(&disk, 0)), (small(1..=6), (4, 2)));
     // The first segment was checkpointed, but not released before the crash.
-    assert_eq!((read(&disk, 4).unwrap(), held(&disk, 4)), (small(5..=6), (0, 2)));
+    assert_eq!((read(&disk, 4).unwrap(), replayed(&disk, 4)), (small(5..=6), (0, 2)));
     wal.release();
     append_all(&mut wal, &medium, &small(7..=8));
     wal.freeze();
     append_all(&mut wal, &medium, &small(9..=9));
-    assert_eq!((read(&disk, 4).unwrap(), held(&disk, 4)), (small(5..=9), (4, 1)));
-    assert_eq!((read(&disk, 8).unwrap(), held(&disk, 8)), (small(9..=9), (0, 1)));
-    assert_eq!(held(&disk, 9), (0, 0));
+    assert_eq!((read(&disk, 4).unwrap(), replayed(&disk, 4)), (small(5..=9), (4, 1)));
+    assert_eq!((read(&disk, 8).unwrap(), replayed(&disk, 8)), (small(9..=9), (0, 1)));
+    assert_eq!(replayed(&disk, 9), (0, 0));
 }
 
 #[test]
@@ -119,13 +119,13 @@ fn after_an_open_the_batches_go_on_where_they_ended() {
             wal.freeze();
             append_all(&mut wal, &medium, &small(first + 1..=first + then));
         }
-        let (mut wal, held) = opened(&medium, 0);
-        wal.settle(&medium, &held).unwrap();
+        let (mut wal, replayed) = opened(&medium, 0);
+        wal.rewrite_replayed(&medium, &replayed).unwrap();
         let mut next = first + then + 1;
-        if wal.place(&batch(next, 100)) == Place::OtherSegment {
+        if wal.destination(&batch(next, 100)) == Destination::OtherSegment {
             wal.freeze();
         }
-        while wal.place(&batch(next, 100)) == Place::Here {
+        while wal.destination(&batch(next, 100)) == Destination::ActiveSegment {
             append_all(&mut wal, &medium, &small(next..=next));
             next += 1;
         }
@@ -143,14 +143,14 @@ fn a_failed_append_is_never_replayed_instead_of_the_next() {
         let (mut wal, _) = opened(&medium, 0);
         append_all(&mut wal, &medium, &small(1..=3));
         let before = disk.contents();
-        if wal.place(&failed) == Place::OtherSegment {
+        if wal.destination(&failed) == Destination::OtherSegment {
             wal.freeze();
         }
         append_all(&mut wal, &medium, &[failed]);
         // The open after the failure does not see the failed batch, but its writes go to the disk that holds it.
-        let (mut wal, held) = opened(&handle(&LossyBackend::holding(&before)), 0);
-        wal.settle(&medium, &held).unwrap();
-        if wal.place(&next) == Place::OtherSegment {
+        let (mut wal, replayed) = opened(&handle(&LossyBackend::holding(&before)), 0);
+        wal.rewrite_replayed(&medium, &replayed).unwrap();
+        if wal.destination(&next) == Destination::OtherSegment {
             wal.freeze();
         }
         append_all(&mut wal, &medium, std::slice::from_ref(&next));
@@ -229,8 +229,13 @@ fn corruption_in_either_segment_is_an_error() {
         bytes[number * BLOCK_BYTES + 50] ^= 1;
         let error = read(&LossyBackend::holding(&bytes), 0).unwrap_err();
         assert!(error.to_string().contains(&format!("after commit {} of", number - 1)), "{number}: {error}");
-        let (_, held) = Wal::read(&handle(&LossyBackend::holding(&bytes)), 0, Damage::ReadBefore).unwrap();
-        assert_eq!([held.frozen, held.current].concat(), small(1..=7)[..number - 1], "{number}: to be saved");
+        let (_, replayed) =
+            Wal::read(&handle(&LossyBackend::holding(&bytes)), 0, OnDamage::ReplayPrefix).unwrap();
+        assert_eq!(
+            [replayed.frozen, replayed.current].concat(),
+            small(1..=7)[..number - 1],
+            "{number}: to be saved"
+        );
     }
 }
 
@@ -238,21 +243,21 @@ fn corruption_in_either_segment_is_an_error() {
 fn a_single_segment_wal_is_read_whole_and_split_once_empty() {
     let disk = LossyBackend::new();
     let layout = Layout::create_single_segment(&disk, 8);
-    let medium = Handle::through(&Medium::new(Box::new(disk.clone()), None), layout);
+    let medium = Handle::direct(&Medium::new(Box::new(disk.clone()), None), layout);
     let (mut wal, _) = opened(&medium, 0);
     append_all(&mut wal, &medium, &small(1..=6));
-    assert_eq!((read(&disk, 0).unwrap(), held(&disk, 0)), (small(1..=6), (0, 6)));
+    assert_eq!((read(&disk, 0).unwrap(), replayed(&disk, 0)), (small(1..=6), (0, 6)));
     append_all(&mut wal, &medium, &small(7..=8));
-    assert_eq!(wal.place(&batch(9, 100)), Place::Redb, "there is no other part");
+    assert_eq!(wal.destination(&batch(9, 100)), Destination::Redb, "there is no other part");
     let medium = handle(&disk);
     let (mut wal, _) = opened(&medium, 8);
     assert!(wal.is_empty() && medium.layout().is_old());
-    wal.divide(medium.upgrade_layout().unwrap());
+    wal.split_into_segments(medium.upgrade_layout().unwrap());
     append_all(&mut wal, &medium, &small(9..=12));
-    assert_eq!(wal.place(&batch(13, 100)), Place::OtherSegment);
+    assert_eq!(wal.destination(&batch(13, 100)), Destination::OtherSegment);
     wal.freeze();
     append_all(&mut wal, &medium, &small(13..=13));
-    assert_eq!((read(&disk, 8).unwrap(), held(&disk, 8)), (small(9..=13), (4, 1)));
+    assert_eq!((read(&disk, 8).unwrap(), replayed(&disk, 8)), (small(9..=13), (4, 1)));
 }
 
 #[test]

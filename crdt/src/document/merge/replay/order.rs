@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::document::index::{Effect, Index, NONE, NodeRef, Op, OpRef};
+use crate::document::index::{ChangeRef, Effect, Index, NONE, Op, OpRef};
 
 pub(super) type GroupRef = usize;
 
@@ -16,8 +16,8 @@ pub(in crate::document::merge) struct Group {
     pub(in crate::document::merge) ops: Vec<OpRef>,
     /// True if the group is hidden because it lost a clash.
     pub(in crate::document::merge) is_loser: bool,
-    /// The groups directly before this one that `retire` took out of the ring. `into_groups` puts them back.
-    retired: Vec<GroupRef>,
+    /// The groups directly before this one that `exclude_droppable` took out of the ring. `into_groups` puts them back.
+    excluded: Vec<GroupRef>,
     before: GroupRef,
     after: GroupRef,
 }
@@ -28,7 +28,7 @@ pub(super) struct Order {
     /// The group of each insertion.
     by_op: BTreeMap<OpRef, GroupRef>,
     /// Each group with each change that deleted it.
-    deleted: BTreeSet<(GroupRef, NodeRef)>,
+    deleted: BTreeSet<(GroupRef, ChangeRef)>,
 }
 
 impl Order {
@@ -60,17 +60,17 @@ impl Order {
 
     /// Excludes from the comparison anything that a snapshot may have dropped, so that nodes with and without the
     /// snapshot get the same result. That is every value overwritten in all compared versions, and every element
-    /// removed in all of them, unless it is in `named`.
+    /// removed in all of them, unless it is in `referenced`.
     ///
-    /// `named` holds the elements that compared operations refer to. `is_common` returns true for an operation that all
+    /// `referenced` holds the elements that compared operations refer to. `is_common` returns true for an operation that all
     /// compared versions have seen.
-    pub(super) fn retire(
+    pub(super) fn exclude_droppable(
         &mut self,
         index: &Index,
-        named: &BTreeSet<OpRef>,
+        referenced: &BTreeSet<OpRef>,
         is_common: impl Fn(OpRef) -> bool,
     ) {
-        let mut retired = Vec::new();
+        let mut excluded = Vec::new();
         for group in Vec::from_iter(self.all()) {
             let ops = &mut self.groups[group].ops;
             let last = ops.iter().copied().rfind(|op| is_common(*op));
@@ -78,15 +78,15 @@ impl Order {
             if let [element, removal] = ops[..]
                 && is_common(removal)
                 && index.op(removal).effect == Effect::Delete
-                && !named.contains(&element)
+                && !referenced.contains(&element)
             {
                 self.unlink(group);
-                retired.push(group);
+                excluded.push(group);
             } else {
-                self.groups[group].retired = std::mem::take(&mut retired);
+                self.groups[group].excluded = std::mem::take(&mut excluded);
             }
         }
-        self.groups[END].retired = retired;
+        self.groups[END].excluded = excluded;
     }
 
     /// The group of the element that this operation inserted.
@@ -132,7 +132,7 @@ impl Order {
     }
 
     pub(super) fn into_groups(mut self) -> Vec<Group> {
-        let with_retired = |group: GroupRef| self.groups[group].retired.iter().copied().chain([group]);
+        let with_retired = |group: GroupRef| self.groups[group].excluded.iter().copied().chain([group]);
         let order: Vec<GroupRef> =
             self.all().chain([END]).flat_map(with_retired).filter(|group| *group != END).collect();
         order.into_iter().map(|group| std::mem::take(&mut self.groups[group])).collect()
@@ -146,8 +146,8 @@ impl Order {
 
     fn unlink(&mut self, group: GroupRef) {
         let Group { before, after, .. } = self.groups[group];
-        let retired = std::mem::take(&mut self.groups[group].retired);
-        self.groups[after].retired.splice(..0, retired);
+        let excluded = std::mem::take(&mut self.groups[group].excluded);
+        self.groups[after].excluded.splice(..0, excluded);
         self.groups[before].after = after;
         self.groups[after].before = before;
     }

@@ -20,16 +20,17 @@ impl Scope<'_> {
         // For each actor, the indexes so far of its declarative operations and of all its operations.
         let (mut earlier, mut first) = (BTreeMap::<ActorRef, [Vec<usize>; 2]>::new(), ops.len());
         for (rank, op) in ops.iter().copied().enumerate() {
-            let (is_declared, is_seen) = (self.is_declared(op), |rank: &usize| self.saw(op, ops[*rank]));
+            let (is_declarative, is_seen) =
+                (self.is_declarative(op), |rank: &usize| self.op_has_seen(op, ops[*rank]));
             // Check a declarative operation against all earlier operations, and any other against the declarative ones.
-            for ranks in earlier.values().map(|ranks| &ranks[usize::from(is_declared)]) {
+            for ranks in earlier.values().map(|ranks| &ranks[usize::from(is_declarative)]) {
                 if !ranks.last().is_none_or(is_seen) {
                     first = first.min(ranks[ranks.partition_point(is_seen)]);
                 }
             }
             if rank < first {
                 let [declared, all] = earlier.entry(self.index.node(self.change(op)).actor).or_default();
-                declared.extend(is_declared.then_some(rank));
+                declared.extend(is_declarative.then_some(rank));
                 all.push(rank);
             }
         }

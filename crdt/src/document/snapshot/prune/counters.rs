@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Bound, Keep, Pruner, partners};
+use super::{Bound, Keep, Pruner, paired_with};
 use crate::document::index::{Effect, OpRef};
 
 impl Pruner<'_> {
@@ -18,13 +18,16 @@ impl Pruner<'_> {
         }
         increments.retain(|op| {
             self.covers(&bound.horizon, *op)
-                && partners(self.targets, *op).all(|value| self.effect(value) == Effect::Counter)
+                && paired_with(self.predecessor_pairs, *op).all(|value| self.effect(value) == Effect::Counter)
         });
         let clocks: Vec<_> = writes.iter().map(|write| self.scope.clock(self.scope.change(*write))).collect();
         let mut groups = BTreeMap::<_, Vec<OpRef>>::new();
         for op in increments {
             let seen = Vec::from_iter(clocks.iter().map(|clock| self.covers(clock, op)));
-            groups.entry((Vec::from_iter(partners(self.targets, op)), seen)).or_default().push(op);
+            groups
+                .entry((Vec::from_iter(paired_with(self.predecessor_pairs, op)), seen))
+                .or_default()
+                .push(op);
         }
         groups.into_values().for_each(|group| self.sum_group(&group, bound));
     }
@@ -33,7 +36,8 @@ impl Pruner<'_> {
     fn sum_group(&mut self, group: &[OpRef], bound: &Bound) {
         let mut sums: Vec<OpRef> = Vec::new();
         for &op in group.iter().rev() {
-            let takes = |later: &OpRef| self.scope.saw(*later, op) && self.supersedes(bound, *later, op);
+            let takes =
+                |later: &OpRef| self.scope.op_has_seen(*later, op) && self.supersedes(bound, *later, op);
             let Some(later) = sums.iter().rev().take(super::COMPARED_MAX).copied().find(takes) else {
                 sums.push(op);
                 continue;

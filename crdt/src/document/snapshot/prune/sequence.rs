@@ -3,25 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Bound, Keep, Pruner};
-use crate::document::index::{Clock, Effect, NONE, NodeRef, ObjectRef, OpRef};
+use crate::document::index::{ChangeRef, Clock, Effect, NONE, ObjectRef, OpRef};
 
 impl Pruner<'_> {
     /// Prunes a list or text, and returns the bound used inside it. If the whole object may have a copy, the merge
     /// rules compare all its operations, so its horizon is empty.
-    pub(super) fn sequence(&mut self, object: ObjectRef, outer: &Bound, has_copies: bool) -> Bound {
+    pub(super) fn sequence(&mut self, object: ObjectRef, outer: &Bound, may_have_copies: bool) -> Bound {
         let index = self.index;
         let horizon =
-            if has_copies { Clock::default() } else { self.sequence_horizon(object, &outer.horizon) };
+            if may_have_copies { Clock::default() } else { self.sequence_horizon(object, &outer.horizon) };
         let bound = Bound { horizon, in_sequence: true };
         let insertions = || index.ops_in(object).filter(|op| index.op(*op).insert);
         let live = index.ops_in(object).filter(|op| self.is_live(*op));
-        let inserters: BTreeSet<NodeRef> = live.map(|op| self.scope.change(index.op(op).key)).collect();
+        let inserters: BTreeSet<ChangeRef> = live.map(|op| self.scope.change(index.op(op).key)).collect();
         // An element that two changes removed is a conflict if one of them inserted it again.
         let may_have_moved = |pruner: &Self, ops: &[OpRef]| {
             let removals = || ops.iter().filter(|op| pruner.effect(**op) == Effect::Delete);
             removals().count() > 1 && removals().any(|op| inserters.contains(&index.op(*op).change))
         };
-        self.places(index.ops_in(object), &bound, may_have_moved);
+        self.prune_places(index.ops_in(object), &bound, may_have_moved);
         // An insertion outside the horizon keeps its original anchor.
         for op in insertions().filter(|op| index.op(*op).link != NONE) {
             if !self.covers(&bound.horizon, op) {
@@ -55,7 +55,7 @@ impl Pruner<'_> {
     /// nearest kept element before it with a smaller ID, from which automerge derives the same order.
     pub(super) fn reanchor(&mut self) {
         let index = self.index;
-        let is_adrift = |op: &OpRef| {
+        let has_dropped_anchor = |op: &OpRef| {
             let found = index.op(*op);
             found.insert
                 && self.kept(*op) != Keep::Nothing
@@ -63,7 +63,7 @@ impl Pruner<'_> {
                 && self.kept(found.link) == Keep::Nothing
         };
         let objects: BTreeSet<_> =
-            (0..index.next_op()).filter(is_adrift).map(|op| index.op(op).object).collect();
+            (0..index.next_op()).filter(has_dropped_anchor).map(|op| index.op(op).object).collect();
         for object in objects {
             // Rebuild the full order as a linked list. In ID order, each element goes directly after its anchor.
             let mut next = BTreeMap::new();

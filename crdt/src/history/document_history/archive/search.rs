@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Archive, DocumentHistory, PREFIX_BYTES, Run, Summary, run_key};
+use super::{Archive, DocumentHistory, PREFIX_BYTES, PrefixRow, Summary, prefix_row_key};
 use crate::chunk::ChangeChunk;
 use crate::history::{Source, Stream};
 use crate::id::{Actor, ChangeHash};
@@ -36,9 +36,10 @@ impl Source<'_> {
             Ok::<_, StoreError>(())
         };
         // Search the prefix rows, if the summary still matches the store. Then scan the changes after the summary.
-        let places = self.starts_with(&tips, &history.tips())?.then(|| history.archive.find(self, is_wanted));
-        let Some(places) = places.transpose()?.flatten() else { return Ok(None) };
-        for (actor, seq) in places {
+        let locations =
+            self.starts_with(&tips, &history.tips())?.then(|| history.archive.find(self, is_wanted));
+        let Some(locations) = locations.transpose()?.flatten() else { return Ok(None) };
+        for (actor, seq) in locations {
             self.chunk(actor, seq)?.into_iter().try_for_each(&mut check)?;
         }
         let mut stream = Stream::new(self, &history.tips(), &tips)?;
@@ -49,7 +50,7 @@ impl Source<'_> {
     }
 }
 
-impl Run<'_> {
+impl PrefixRow<'_> {
     /// The actor and sequence number of each change with a wanted prefix.
     fn find(&self, is_wanted: impl Fn(u32) -> bool) -> impl Iterator<Item = (Actor, u64)> {
         let prefixes = self.prefixes.as_chunks::<PREFIX_BYTES>().0.iter().zip(self.first_seq..);
@@ -73,11 +74,12 @@ impl DocumentHistory {
         let (mut actors, mut found) = (BTreeSet::new(), Vec::new());
         let recent = newest.iter().map(|(_, actor)| actor).filter(|actor| actors.insert(**actor));
         for actor in recent.take(RECENT_ACTORS_MAX) {
-            let [start, end] = [0, u64::MAX].map(|seq| run_key(source.space, source.name, *actor, seq));
+            let [start, end] =
+                [0, u64::MAX].map(|seq| prefix_row_key(source.space, source.name, *actor, seq));
             if let Some((key, value)) = source.store.last_row(Table::Meta, KeyRange::between(&start, &end))?
-                && let Some(run) = cache::open::<Run<'_>>(&key, &value)
+                && let Some(prefix_row) = cache::open::<PrefixRow<'_>>(&key, &value)
             {
-                found.extend(run.find(|prefix| wanted.binary_search(&prefix).is_ok()));
+                found.extend(prefix_row.find(|prefix| wanted.binary_search(&prefix).is_ok()));
             }
         }
         Ok(found)
@@ -95,14 +97,15 @@ impl Archive {
         let (prefix, mut found, mut covered) =
             (Cache::Hashes.key(source.space, source.name, &[]), Vec::new(), BTreeMap::new());
         let mut search = |key: &[u8], value: &[u8]| {
-            if let Some(run) = cache::open::<Run<'_>>(key, value) {
-                let last = covered.entry(run.actor).or_insert(0);
+            if let Some(prefix_row) = cache::open::<PrefixRow<'_>>(key, value) {
+                let last = covered.entry(prefix_row.actor).or_insert(0);
                 // Use only rows that continue the actor's previous row, up to the last archived change. A reader may
                 // see rows that are newer than its summary.
-                if run.first_seq == *last + 1 && self.seqs.get(&run.actor).is_some_and(|saved| *last < *saved)
+                if prefix_row.first_seq == *last + 1
+                    && self.seqs.get(&prefix_row.actor).is_some_and(|saved| *last < *saved)
                 {
-                    *last += (run.prefixes.len() / PREFIX_BYTES) as u64;
-                    found.extend(run.find(&is_wanted));
+                    *last += (prefix_row.prefixes.len() / PREFIX_BYTES) as u64;
+                    found.extend(prefix_row.find(&is_wanted));
                 }
             }
             Ok(())

@@ -36,7 +36,7 @@ impl Core {
                 && space.pin(document, actor).is_some_and(|pin| !pin.is_in(history, actor))
         };
         let cuts = space.forks.cuts(document).into_iter().filter(|(actor, _)| has_lost(*actor));
-        let dropped = history.descendants(cuts.flat_map(|(actor, cut)| history.run_after(actor, cut - 1)));
+        let dropped = history.descendants(cuts.flat_map(|(actor, cut)| history.chain_after(actor, cut - 1)));
         if dropped.is_empty() {
             return Ok(());
         }

@@ -55,12 +55,12 @@ impl Core {
         }
         let tips = frontier(&step.transaction, index, document)?;
         let changes = changes_up_to(&step.transaction, index, document, &tips, &BTreeMap::new(), &|_| false)?;
-        let may_write = self.check_writer(id, document).is_ok();
+        let may_write = self.check_write_permission(id, document).is_ok();
         let incarnation = self.single_use_actor(id)?;
         let history = self.loaded_history(id, document)?;
         // A node restored from a backup may find re-issues that it wrote after the backup was taken.
         let reissues = history.reissues().iter().filter(|(reissue, _)| own.contains(*reissue));
-        let done: Hashes = reissues.flat_map(|(_, originals)| originals).copied().collect();
+        let already_reissued: Hashes = reissues.flat_map(|(_, originals)| originals).copied().collect();
         let honest: Hashes = history.excluded().difference(&suspect).chain(&lost).copied().collect();
         let edits = replay::lost_edits(
             &build(&changes, &history.ancestors(honest.iter().copied())),
@@ -76,12 +76,12 @@ impl Core {
             message: None,
         };
         for edit in edits {
-            let (change, mut made) = (edit.hash, Vec::new());
-            let is_reissued = done.contains(&change)
+            let (change, mut new_changes) = (edit.hash, Vec::new());
+            let is_reissued = already_reissued.contains(&change)
                 || (may_write
                     && !suspect.contains(&change)
-                    && edit.replay(&mut base, commit, &mut made).is_some());
-            for change in made {
+                    && edit.replay(&mut base, commit, &mut new_changes).is_some());
+            for change in new_changes {
                 self.write_single_use(step, document.clone(), &incarnation, change)?;
             }
             let row = outcome(&edit, if is_reissued { REISSUED } else { NOT_REISSUED }, rows.get(&change));
@@ -111,13 +111,13 @@ impl Core {
         let mut found = Authorship::default();
         for (actor, last) in history.actors() {
             let author = space.author(&step.transaction, actor)?;
-            let standing =
+            let accepted_seq =
                 space.cutoff(&step.transaction, document, actor)?.map_or(last, |cutoff| cutoff.seq.min(last));
-            found
-                .suspect
-                .extend(history.run_after(actor, if suspects.contains(&author) { 0 } else { standing }));
+            found.suspect.extend(
+                history.chain_after(actor, if suspects.contains(&author) { 0 } else { accepted_seq }),
+            );
             if keys.contains(&author) {
-                found.own.extend(history.run_after(actor, 0).zip(0..standing).map(|(hash, _)| hash));
+                found.own.extend(history.chain_after(actor, 0).zip(0..accepted_seq).map(|(hash, _)| hash));
             }
         }
         Ok(found)
@@ -130,19 +130,20 @@ impl Core {
 /// If a re-issue has itself been lost, all `suspect` changes are omitted. Otherwise an attacker could make this node
 /// re-issue an edit indefinitely by proving ever earlier forks.
 fn base(history: &DocumentHistory, changes: &[StoredChange], lost: &Hashes, suspect: &Hashes) -> Hashes {
-    let (mut seen, reissues) = (history.ancestors(lost.iter().copied()), history.reissues());
-    let originals: Hashes = seen.iter().filter_map(|hash| reissues.get(hash)).flatten().copied().collect();
-    seen.extend(originals);
+    let (mut causal_past, reissues) = (history.ancestors(lost.iter().copied()), history.reissues());
+    let originals: Hashes =
+        causal_past.iter().filter_map(|hash| reissues.get(hash)).flatten().copied().collect();
+    causal_past.extend(originals);
     let is_repeated = lost.iter().any(|hash| reissues.contains_key(hash));
     let mut base = Hashes::new();
     for StoredChange { chunk, .. } in changes {
-        let was_seen = seen.contains(&chunk.hash)
+        let is_in_causal_past = causal_past.contains(&chunk.hash)
             || reissues
                 .get(&chunk.hash)
                 .and_then(|named| named.first())
-                .is_some_and(|first| seen.contains(first));
+                .is_some_and(|first| causal_past.contains(first));
         let is_safe = history.shows(&chunk.hash) && !(is_repeated && suspect.contains(&chunk.hash));
-        if was_seen && is_safe && chunk.dependencies.iter().all(|hash| base.contains(hash)) {
+        if is_in_causal_past && is_safe && chunk.dependencies.iter().all(|hash| base.contains(hash)) {
             base.insert(chunk.hash);
         }
     }

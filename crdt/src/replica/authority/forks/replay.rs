@@ -29,24 +29,24 @@ pub(super) struct LostChange {
 /// Returns the `lost` changes in causal order, without the operations that a later change in `honest` overwrote.
 ///
 /// `honest` holds the lost changes and the other quarantined changes, except those of equivocators and those past a
-/// cutoff. `whole` is a document that contains all of them.
+/// cutoff. `full_document` is a document that contains all of them.
 pub(super) fn lost_edits(
-    whole: &Document,
+    full_document: &Document,
     history: &DocumentHistory,
     changes: &[StoredChange],
     honest: &BTreeSet<ChangeHash>,
     lost: &BTreeSet<ChangeHash>,
 ) -> Vec<LostChange> {
-    let (mut edits, mut writers) = (Vec::new(), BTreeMap::<Vec<String>, Vec<ChangeHash>>::new());
+    let (mut edits, mut overwriters) = (Vec::new(), BTreeMap::<Vec<String>, Vec<ChangeHash>>::new());
     for change in changes.iter().filter(|change| honest.contains(&change.chunk.hash)) {
-        let (hash, described) = (change.chunk.hash, read_operations(whole, change));
+        let (hash, described) = (change.chunk.hash, read_operations(full_document, change));
         if !lost.contains(&hash) {
             for operation in described
                 .told
                 .iter()
                 .filter(|operation| !operation.gone && matches!(operation.deed, Deed::Set(_) | Deed::Remove))
             {
-                writers.entry(operation.pointer.steps().to_vec()).or_default().push(hash);
+                overwriters.entry(operation.pointer.steps().to_vec()).or_default().push(hash);
             }
             continue;
         }
@@ -65,10 +65,10 @@ pub(super) fn lost_edits(
         });
     }
     // Drop each lost operation at or below a path that a causally later change set or removed.
-    for (path, writers) in writers {
+    for (path, overwriters) in overwriters {
         let is_below = |operation: &Told| operation.pointer.steps().starts_with(&path);
         if edits.iter().flat_map(|edit| edit.operations.iter().flatten()).any(is_below) {
-            let overwritten = history.ancestors(writers);
+            let overwritten = history.ancestors(overwriters);
             let edits = edits.iter_mut().filter(|edit| overwritten.contains(&edit.hash));
             for LostChange { operations, values, .. } in edits {
                 for operation in operations
@@ -86,25 +86,26 @@ pub(super) fn lost_edits(
     edits
 }
 
-fn read_operations(whole: &Document, change: &StoredChange) -> Telling {
+fn read_operations(full_document: &Document, change: &StoredChange) -> Telling {
     if change.chunk.deletes() {
         return Telling {
             told: vec![Told { pointer: Pointer::root(), deed: Deed::Remove, gone: false }],
             omitted: 0,
         };
     }
-    let read = whole.contains(&change.chunk.hash).then(|| whole.tell(&[&change.bytes]).ok()?.pop());
+    let read =
+        full_document.contains(&change.chunk.hash).then(|| full_document.tell(&[&change.bytes]).ok()?.pop());
     read.flatten().unwrap_or(Telling { told: Vec::new(), omitted: change.chunk.ops as usize })
 }
 
 impl LostChange {
-    /// Replays the change on `base` and appends the new changes to `made`. Returns `None` unless every operation was
+    /// Replays the change on `base` and appends the new changes to `new_changes`. Returns `None` unless every operation was
     /// replayed.
     pub(super) fn replay(
         &self,
         base: &mut Document,
         commit: Commit<'_>,
-        made: &mut Vec<Vec<u8>>,
+        new_changes: &mut Vec<Vec<u8>>,
     ) -> Option<()> {
         let operations = self.operations.as_ref()?;
         operations.iter().try_for_each(|operation| self.edits(base, operation).map(drop))?;
@@ -112,7 +113,7 @@ impl LostChange {
             for (edit, tag) in self.edits(base, operation)? {
                 let message = format!("{}\n{tag}", self.message);
                 let edited = base.edit(Commit { message: Some(&message), ..commit }, &edit).ok()?;
-                made.extend(edited.changes.into_iter().map(|change| change.bytes));
+                new_changes.extend(edited.changes.into_iter().map(|change| change.bytes));
             }
         }
         Some(())

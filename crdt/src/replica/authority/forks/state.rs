@@ -20,7 +20,7 @@ pub(crate) struct Forks {
     cuts: BTreeMap<DocumentName, BTreeMap<Actor, u64>>,
     pub(super) unsent: BTreeMap<AuthorKey, BTreeSet<(DocumentName, Actor)>>,
     /// Documents with a new proof, which must be synced with every peer again.
-    pub(super) fresh: BTreeSet<DocumentName>,
+    pub(super) newly_forked: BTreeSet<DocumentName>,
     /// Documents to recover, each with the actors whose local branch is not the pinned one.
     recovering: BTreeMap<DocumentName, BTreeSet<Actor>>,
     recover_at: Option<Moment>,
@@ -60,7 +60,7 @@ impl Forks {
         }
     }
 
-    pub(crate) fn recover(
+    pub(crate) fn schedule_recovery(
         &mut self,
         now: Moment,
         document: &DocumentName,

@@ -32,7 +32,10 @@ impl Space {
             if let Some(cutoff) = self.cutoff(store, document, actor)? {
                 late.extend(
                     history
-                        .run_after(actor, cutoff.seq.max(history.floor().map_or(0, |floor| floor.seq(actor))))
+                        .chain_after(
+                            actor,
+                            cutoff.seq.max(history.floor().map_or(0, |floor| floor.seq(actor))),
+                        )
                         .map(|hash| (hash, Exclusion::Revoked(cutoff.removal))),
                 );
             }
@@ -40,21 +43,23 @@ impl Space {
         // `cut`, `undecided` and `pinned` hold only the first change of each such branch. Its descendants are implied.
         let (mut cut, mut undecided, mut pinned, mut losers) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for (actor, first) in
+        for (actor, cut_seq) in
             self.forks.cuts(document).into_iter().filter(|_| !is_planted("keep-first-branch"))
         {
-            let after = |seq| history.run_after(actor, seq).next();
+            let change_after = |seq| history.chain_after(actor, seq).next();
             match self.pin(document, actor) {
-                None => cut.extend(after(first - 1)),
+                None => cut.extend(change_after(cut_seq - 1)),
                 Some(pin) if pin.is_in(history, actor) => {
-                    pinned.extend(after(first - 1));
-                    cut.extend(after(pin.seq));
+                    pinned.extend(change_after(cut_seq - 1));
+                    cut.extend(change_after(pin.seq));
                 }
                 // The local branch is shorter than the pin, so it may be a prefix of the pinned branch. Quarantine it,
                 // but keep it in the items so that fetching continues from its end.
-                Some(pin) if after(pin.seq - 1).is_none() => undecided.extend(after(first - 1)),
+                Some(pin) if change_after(pin.seq - 1).is_none() => {
+                    undecided.extend(change_after(cut_seq - 1))
+                }
                 Some(_) => {
-                    cut.extend(after(first - 1));
+                    cut.extend(change_after(cut_seq - 1));
                     losers.push(actor);
                 }
             }
@@ -72,13 +77,13 @@ impl Space {
         Ok(Exclusions { excluded: excluding(&cut), withheld: history.descendants(cut), losers })
     }
 
-    /// Returns the changes in `saved` (those kept only by a pin) that their authors have already re-issued.
+    /// Returns the changes in `kept_by_pin` (those kept only by a pin) that their authors have already re-issued.
     fn superseded(
         &self,
         store: &dyn StoreRead,
         document: &DocumentName,
         history: &DocumentHistory,
-        saved: &BTreeSet<ChangeHash>,
+        kept_by_pin: &BTreeSet<ChangeHash>,
         excluded: &BTreeMap<ChangeHash, Exclusion>,
     ) -> Result<Vec<ChangeHash>, StoreError> {
         let authors = history.actors().map(|(actor, _)| Ok((actor, self.author(store, actor)?)));
@@ -92,7 +97,7 @@ impl Space {
             // An equivocator must not be able to withdraw its own accepted changes.
             let is_own =
                 |hash| author(hash).is_some_and(|key| keys.contains(&key) && !equivocators.contains(&key));
-            superseded.extend(originals.iter().filter(|hash| saved.contains(*hash) && is_own(*hash)));
+            superseded.extend(originals.iter().filter(|hash| kept_by_pin.contains(*hash) && is_own(*hash)));
         }
         Ok(superseded)
     }
@@ -127,8 +132,8 @@ fn exclusions(
     let mut excluded = late;
     excluded.extend(history.descendants(cut).into_iter().map(|hash| (hash, Exclusion::Forked)));
     if !excluded.is_empty() {
-        let clean = history.ancestors(history.hashes().filter(|hash| !excluded.contains_key(hash)));
-        excluded.retain(|hash, _| !clean.contains(hash));
+        let kept = history.ancestors(history.hashes().filter(|hash| !excluded.contains_key(hash)));
+        excluded.retain(|hash, _| !kept.contains(hash));
     }
     excluded
 }

@@ -16,10 +16,10 @@ use crate::view::DocumentKey;
 /// Time without remote changes after which the node counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// Maximum delay before validation on a node that is never idle.
-const CHECK_WAIT_MAX: Duration = Duration::from_secs(600);
+const VALIDATION_DELAY_MAX: Duration = Duration::from_secs(600);
 /// Pause between validation steps, so that reads and writes can run in between.
-const CHECK_PAUSE: Duration = Duration::from_millis(50);
-/// After a slow build, the next one waits this multiple of its duration, up to [`CHECK_WAIT_MAX`]. Otherwise a document
+const VALIDATION_PAUSE: Duration = Duration::from_millis(50);
+/// After a slow build, the next one waits this multiple of its duration, up to [`VALIDATION_DELAY_MAX`]. Otherwise a document
 /// that changes constantly would be rebuilt continuously.
 const SLOW_PAUSE_FACTOR: u32 = 20;
 
@@ -107,14 +107,14 @@ impl ValidationQueue {
     /// Queues a document after a remote change was admitted.
     pub(crate) fn note(&mut self, now: Moment, commit: u64, document: DocumentKey) {
         if self.waiting.lowest().is_none() {
-            self.overdue = now + CHECK_WAIT_MAX;
+            self.overdue = now + VALIDATION_DELAY_MAX;
         }
         self.due = Some((now + IDLE_AFTER).min(self.overdue).max(self.paused_until));
         self.waiting.insert(document, commit);
     }
 
     /// Dequeues a document that was built with all its changes.
-    pub(crate) fn built(&mut self, document: &DocumentKey) {
+    pub(crate) fn dequeue(&mut self, document: &DocumentKey) {
         self.waiting.remove(document);
         self.slow.remove(document);
     }
@@ -137,7 +137,7 @@ impl ValidationQueue {
 
     /// Starts the pause that follows a validation step.
     pub(crate) fn pause(&mut self, now: Moment) {
-        self.paused_until = now + CHECK_PAUSE;
+        self.paused_until = now + VALIDATION_PAUSE;
         self.due = self.waiting.lowest().map(|_| self.paused_until);
     }
 
@@ -161,7 +161,7 @@ impl ValidationQueue {
     pub(crate) fn slow_build_finished(&mut self, now: Moment) {
         if let Some((_, since)) = self.building.take() {
             let delay = now.since(since).saturating_mul(SLOW_PAUSE_FACTOR);
-            self.slow_at = now + delay.min(CHECK_WAIT_MAX);
+            self.slow_at = now + delay.min(VALIDATION_DELAY_MAX);
         }
     }
 
@@ -198,13 +198,13 @@ mod tests {
     #[test]
     fn new_changes_do_not_postpone_the_deadline() {
         let mut validation_queue = ValidationQueue::default();
-        let overdue = Moment(0) + CHECK_WAIT_MAX;
+        let overdue = Moment(0) + VALIDATION_DELAY_MAX;
         for step in 0..=62_000 {
             let now = Moment(step * 10_000);
             validation_queue.note(now, 8, document("a"));
             assert_eq!(validation_queue.due, Some((now + IDLE_AFTER).min(overdue)));
         }
-        validation_queue.paused_until = Moment(0) + 2 * CHECK_WAIT_MAX;
+        validation_queue.paused_until = Moment(0) + 2 * VALIDATION_DELAY_MAX;
         validation_queue.note(overdue, 9, document("b"));
         assert_eq!(validation_queue.due, Some(validation_queue.paused_until));
     }
@@ -218,13 +218,13 @@ mod tests {
         validation_queue.note(Moment(0), 10, document("a"));
         assert_eq!(validation_queue.checked(10), 7);
         for commit in 10..20 {
-            validation_queue.built(&document("b"));
+            validation_queue.dequeue(&document("b"));
             let waiting = validation_queue.waiting.order.len();
             assert_eq!((validation_queue.checked(commit), waiting), (7, 1), "the oldest waits alone");
             validation_queue.note(Moment(0), commit, document("b"));
         }
-        validation_queue.built(&document("b"));
-        validation_queue.built(&document("a"));
+        validation_queue.dequeue(&document("b"));
+        validation_queue.dequeue(&document("a"));
         assert_eq!((validation_queue.checked(11), validation_queue.next()), (11, None));
         // Commit 0, as in an empty store.
         validation_queue.note(Moment(0), 0, document("a"));
@@ -244,7 +244,7 @@ mod tests {
         assert_eq!((validation_queue.next_slow(Moment(1)), validation_queue.wakeup()), (None, None));
         // The document changes during its build, and another is built on demand.
         validation_queue.note(Moment(1), 9, document("busy"));
-        validation_queue.built(&document("a"));
+        validation_queue.dequeue(&document("a"));
         assert_eq!(validation_queue.checked(9), 2);
         let took = Duration::from_secs(2);
         validation_queue.slow_build_finished(Moment(0) + took);
@@ -262,7 +262,7 @@ mod tests {
     fn a_busy_node_validates_at_the_deadline() {
         let mut validation_queue = ValidationQueue::default();
         let mut now = Moment(0);
-        let end = now + CHECK_WAIT_MAX;
+        let end = now + VALIDATION_DELAY_MAX;
         while !validation_queue.is_due(now) {
             validation_queue.note(now, 1, document("busy"));
             now = now + Duration::from_secs(1);

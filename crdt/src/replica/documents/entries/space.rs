@@ -78,7 +78,7 @@ impl SpaceEntries {
         for (peer, neighbour) in &mut self.neighbours {
             let digest = neighbour.digest(now.monotonic, charter.space(), &self.table);
             // Build pages on demand, so that they use no memory in the queue and their remaining lifetimes are current.
-            let page = (neighbour.transfer.is_some() && outbox.is_idle(*peer))
+            let page = (neighbour.transfer.is_some() && outbox.is_queue_empty(*peer))
                 .then(|| neighbour.page(now.monotonic, charter.space(), &self.table));
             for notice in digest.into_iter().chain(page.flatten()).filter(|_| charter.is_member(*peer)) {
                 outbox.push(*peer, notice);

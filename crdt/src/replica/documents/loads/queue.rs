@@ -66,7 +66,7 @@ impl Loads {
     }
 
     /// Queues a write behind its document's load. Returns false if there is no load or the queue is full.
-    pub(crate) fn hold(&mut self, key: &DocumentKey, ticket: RequestTicket, write: &Write) -> bool {
+    pub(crate) fn queue_write(&mut self, key: &DocumentKey, ticket: RequestTicket, write: &Write) -> bool {
         let (writes, bytes) = self
             .documents
             .values()
@@ -94,14 +94,14 @@ impl Loads {
     }
 
     /// Forgets a document, unless its load failed or its writes started another.
-    pub(crate) fn settle(&mut self, key: &DocumentKey) {
+    pub(crate) fn forget_if_done(&mut self, key: &DocumentKey) {
         if self.documents.get(key).is_some_and(|tracked| !tracked.is_loading && !tracked.has_failed) {
             self.documents.remove(key);
         }
     }
 
     /// Clears an earlier failure after a step has loaded the document.
-    pub(crate) fn succeeded(&mut self, key: &DocumentKey) {
+    pub(crate) fn clear_failure(&mut self, key: &DocumentKey) {
         if self.documents.get(key).is_some_and(|tracked| tracked.has_failed) {
             self.documents.remove(key);
         }

@@ -99,7 +99,8 @@ impl Core {
             return self.check_over_quota(step, from, &delta);
         }
         self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
-        let Admission { admitted, out_of_view, begun, ended } = self.admit_changes(space, &delta);
+        let Admission { admitted, out_of_view, has_admitted_prefix, stopped_by } =
+            self.admit_changes(space, &delta);
         if let Some((last_seq, last_hash)) = admitted.last().copied() {
             step.source_peers.insert(from);
             self.store_admitted(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
@@ -107,23 +108,23 @@ impl Core {
             woken.extend(admitted.iter().map(|(_, hash)| *hash));
         }
         self.note_forked_delta(step, from, &delta);
-        match ended {
+        match stopped_by {
             None => Ok(DeltaOutcome::Whole),
             Some(Misfit::Missing(missing)) => {
                 let first = missing.first().copied().unwrap_or(ChangeHash([0; 32]));
                 Ok(self.hold(step, Waiting::Change(first), from, delta))
             }
-            Some(misfit) => self.misfit(step, from, &delta, begun, misfit),
+            Some(misfit) => self.misfit(step, from, &delta, has_admitted_prefix, misfit),
         }
     }
 
-    /// Handles a change that can never be admitted. `begun` is true if earlier changes of the delta are in history.
+    /// Handles a change that can never be admitted. `has_admitted_prefix` is true if earlier changes of the delta are in history.
     fn misfit(
         &mut self,
         step: &mut Step<'_>,
         from: AuthorKey,
         delta: &VerifiedDelta,
-        begun: bool,
+        has_admitted_prefix: bool,
         misfit: Misfit,
     ) -> Result<DeltaOutcome, StoreError> {
         let (space, document, actor) = (delta.delta().space, &delta.delta().document, delta.delta().actor);
@@ -146,7 +147,7 @@ impl Core {
                 }
                 Ok(DeltaOutcome::AuthorsFault)
             }
-            misfit if begun => {
+            misfit if has_admitted_prefix => {
                 self.blame_author(step, delta.author(), Offence::SequenceViolation, misfit.code());
                 Ok(DeltaOutcome::AuthorsFault)
             }
@@ -208,16 +209,16 @@ impl Core {
         for chunk in delta.chunks() {
             match history.check(chunk) {
                 Ok(()) => {
-                    admission.begun = true;
+                    admission.has_admitted_prefix = true;
                     let shown = history.insert(chunk);
                     admission.admitted.push((chunk.seq, chunk.hash));
                     if !shown {
                         admission.out_of_view.push(chunk.hash);
                     }
                 }
-                Err(Misfit::Known) => admission.begun = true,
+                Err(Misfit::Known) => admission.has_admitted_prefix = true,
                 Err(misfit) => {
-                    admission.ended = Some(misfit);
+                    admission.stopped_by = Some(misfit);
                     break;
                 }
             }
@@ -268,6 +269,6 @@ struct Admission {
     admitted: Vec<(u64, ChangeHash)>,
     out_of_view: Vec<ChangeHash>,
     /// True if at least one of the delta's changes is in history, possibly from earlier.
-    begun: bool,
-    ended: Option<Misfit>,
+    has_admitted_prefix: bool,
+    stopped_by: Option<Misfit>,
 }

@@ -16,13 +16,13 @@ const FORWARD_AGE_MAX_MS: i64 = 10 * 60 * 1_000;
 impl Space {
     /// Returns true if the frame is an old delta or statement that this node already has.
     pub(super) fn is_replayed(&self, now: WallTime, frame: &ScreenedFrame) -> bool {
-        let is_old = |made: WallTime| now.0.saturating_sub(made.0) > FORWARD_AGE_MAX_MS;
+        let is_old = |written_at: WallTime| now.0.saturating_sub(written_at.0) > FORWARD_AGE_MAX_MS;
         match frame {
             ScreenedFrame::Delta(ScreenedDelta::Verified(delta, _)) => {
                 let sent = delta.delta();
-                let made = delta.chunks().last().map(|last| WallTime(last.time.saturating_mul(1_000)));
+                let written_at = delta.chunks().last().map(|last| WallTime(last.time.saturating_mul(1_000)));
                 let known = || self.items.item(ItemKey::of(&sent.document, sent.actor));
-                made.is_some_and(is_old) && known().is_some_and(|item| item.tip.seq >= delta.last_seq())
+                written_at.is_some_and(is_old) && known().is_some_and(|item| item.tip.seq >= delta.last_seq())
             }
             ScreenedFrame::Statement(statement) => {
                 is_old(statement.time) && self.charter.statement(statement.id()).is_some()

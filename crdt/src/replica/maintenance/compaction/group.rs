@@ -12,16 +12,21 @@ pub(super) struct Group {
     pub(super) merged: DeltaRecord,
     bytes: usize,
     /// Size of the original rows, in bytes.
-    pub(super) read: u64,
+    pub(super) row_bytes: u64,
     pub(super) parts: u64,
     /// Keys of the rows to remove: every part after the first, and deltas that the group already contains.
     pub(super) obsolete: Vec<Vec<u8>>,
 }
 
 impl Group {
-    pub(super) fn of(key: Vec<u8>, (actor, first_seq): (Actor, u64), stored: DeltaRecord, read: u64) -> Self {
+    pub(super) fn of(
+        key: Vec<u8>,
+        (actor, first_seq): (Actor, u64),
+        stored: DeltaRecord,
+        row_bytes: u64,
+    ) -> Self {
         let bytes = stored.changes.iter().map(|change| change.len()).sum();
-        Self { key, actor, first_seq, merged: stored, bytes, read, parts: 1, obsolete: Vec::new() }
+        Self { key, actor, first_seq, merged: stored, bytes, row_bytes, parts: 1, obsolete: Vec::new() }
     }
 
     fn next_seq(&self) -> u64 {
@@ -50,9 +55,9 @@ impl Group {
         follows || self.covered(first_seq, stored)
     }
 
-    pub(super) fn take(&mut self, key: Vec<u8>, first_seq: u64, stored: DeltaRecord, read: u64) {
+    pub(super) fn take(&mut self, key: Vec<u8>, first_seq: u64, stored: DeltaRecord, row_bytes: u64) {
         self.parts += 1;
-        self.read += read;
+        self.row_bytes += row_bytes;
         self.obsolete.push(key);
         if first_seq != self.next_seq() {
             return;

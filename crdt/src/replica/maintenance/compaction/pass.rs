@@ -35,7 +35,7 @@ pub(super) struct CompactedRecord {
 
 /// The state of a running pass.
 pub(super) struct Pass {
-    pub(super) begun: CompactedRecord,
+    pub(super) start_point: CompactedRecord,
     /// An earlier pass scanned the documents changed up to this commit.
     since: u64,
     space: Option<SpaceId>,
@@ -48,9 +48,9 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub(super) fn new(since: u64, begun: CompactedRecord) -> Self {
+    pub(super) fn new(since: u64, start_point: CompactedRecord) -> Self {
         Self {
-            begun,
+            start_point,
             since,
             space: None,
             after: Vec::new(),
@@ -91,7 +91,7 @@ impl Pass {
             let Some((id, space)) = spaces.range((from, Bound::Unbounded)).next() else {
                 return Ok(false);
             };
-            let (all, until) = (space.index.all(), self.begun.commit.saturating_add(1).to_be_bytes());
+            let (all, until) = (space.index.all(), self.start_point.commit.saturating_add(1).to_be_bytes());
             if self.space != Some(*id) || self.after.is_empty() {
                 self.space = Some(*id);
                 self.after = [all.as_slice(), &self.since.saturating_add(1).to_be_bytes()].concat();
@@ -119,8 +119,8 @@ impl Pass {
     /// Compacts the next page of the current document's deltas. Returns the number of deltas scanned.
     fn compact_document(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> Result<usize, StoreError> {
         let Some((index, name, start)) = self.document.take() else { return Ok(0) };
-        let past = after_prefix(&index.document_rows(&name));
-        let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let end_key = after_prefix(&index.document_rows(&name));
+        let end = end_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let from = match &start {
             Bound::Included(key) => Bound::Included(key.as_slice()),
             Bound::Excluded(key) => Bound::Excluded(key.as_slice()),
@@ -130,24 +130,24 @@ impl Pass {
         let (scanned, is_full) = (rows.len(), rows.len() == SLICE_DELTAS);
         // Decode the whole page before counting or merging anything.
         let deltas = rows.into_iter().map(|(key, value)| {
-            let place =
+            let actor_and_seq =
                 delta_key(&key).ok_or_else(|| StoreError::Corrupt("a delta key is malformed".into()))?;
             let stored: DeltaRecord = record(&value, "delta record")?;
-            let read = (key.len() + value.len()) as u64;
-            Ok((key, place, stored, read))
+            let row_bytes = (key.len() + value.len()) as u64;
+            Ok((key, actor_and_seq, stored, row_bytes))
         });
         let deltas = deltas.collect::<Result<Vec<_>, StoreError>>()?;
         let mut group: Option<Group> = None;
-        for (key, (actor, first_seq), stored, read) in deltas {
+        for (key, (actor, first_seq), stored, row_bytes) in deltas {
             self.stats.deltas_before += 1;
-            self.stats.bytes_before += read;
+            self.stats.bytes_before += row_bytes;
             match &mut group {
                 Some(group) if group.takes(actor, first_seq, &stored) => {
-                    group.take(key, first_seq, stored, read);
+                    group.take(key, first_seq, stored, row_bytes);
                 }
                 _ => {
-                    let done = group.replace(Group::of(key, (actor, first_seq), stored, read));
-                    self.close(step, spaces, (index, &name), done)?;
+                    let done = group.replace(Group::of(key, (actor, first_seq), stored, row_bytes));
+                    self.write_group(step, spaces, (index, &name), done)?;
                 }
             }
         }
@@ -155,12 +155,12 @@ impl Pass {
         match group {
             Some(last) if is_full && last.parts < scanned as u64 => {
                 self.stats.deltas_before -= last.parts;
-                self.stats.bytes_before -= last.read;
+                self.stats.bytes_before -= last.row_bytes;
                 self.document = Some((index, name, Bound::Included(last.key)));
             }
             last => {
                 let next = last.as_ref().map(Group::last_key);
-                self.close(step, spaces, (index, &name), last)?;
+                self.write_group(step, spaces, (index, &name), last)?;
                 self.document = next.filter(|_| is_full).map(|key| (index, name, Bound::Excluded(key)));
             }
         }
@@ -168,7 +168,7 @@ impl Pass {
     }
 
     /// Verifies a merged delta's signature and replaces its parts with it.
-    fn close(
+    fn write_group(
         &mut self,
         step: &mut Step<'_>,
         spaces: &Spaces,
@@ -178,14 +178,14 @@ impl Pass {
         let Some(group) = group else { return Ok(()) };
         if group.obsolete.is_empty() {
             self.stats.deltas_after += 1;
-            self.stats.bytes_after += group.read;
+            self.stats.bytes_after += group.row_bytes;
             return Ok(());
         }
         let (key, value) = (group.key.clone(), crate::codec::encode(&group.merged));
         if !Self::is_signed(step, spaces, index, name, &group)? {
             // One of the parts is corrupt. Leave them all unchanged; verification identifies it.
             self.stats.deltas_after += group.parts;
-            self.stats.bytes_after += group.read;
+            self.stats.bytes_after += group.row_bytes;
             self.stats.refused += 1;
             return Ok(());
         }

@@ -31,14 +31,14 @@ pub(super) struct WriteSchedule {
     /// Earliest time for the next write of changed peers.
     peers_at: Moment,
     /// Time at which the writes so far would have been due at the sustained rate.
-    paid_at: Moment,
+    sustained_at: Moment,
     /// Time of the next write of all member states.
     members_at: Moment,
 }
 
 impl WriteSchedule {
     pub(super) fn new(now: Moment) -> Self {
-        Self { peers_at: now, paid_at: now, members_at: now + MEMBERS_STORED_EVERY }
+        Self { peers_at: now, sustained_at: now, members_at: now + MEMBERS_STORED_EVERY }
     }
 }
 
@@ -69,9 +69,9 @@ impl Peers {
             store_members(spaces, step, Everybody::Too);
         }
         if now >= self.writes.peers_at && self.has_unstored(spaces) {
-            let paid_at = self.writes.paid_at.max(now) + PEERS_STORED_EVERY;
-            self.writes.paid_at = paid_at;
-            self.writes.peers_at = now + paid_at.since(now + PEERS_STORED_EVERY * PEERS_STORED_BURST);
+            let sustained_at = self.writes.sustained_at.max(now) + PEERS_STORED_EVERY;
+            self.writes.sustained_at = sustained_at;
+            self.writes.peers_at = now + sustained_at.since(now + PEERS_STORED_EVERY * PEERS_STORED_BURST);
             self.store_peers(step);
             store_members(spaces, step, Everybody::Not);
         }

@@ -34,14 +34,14 @@ impl DifferingItems {
         }
     }
 
-    pub(super) fn of(items: &Items, run: Reconciliation) -> Self {
-        let complete = run.is_complete();
-        let Reconciliation { wants, offers, forked, .. } = run;
+    pub(super) fn of(items: &Items, reconciliation: Reconciliation) -> Self {
+        let complete = reconciliation.is_complete();
+        let Reconciliation { wants, offers, forked, .. } = reconciliation;
         let seq = |key: &ItemKey| items.item(*key).map_or(0, |item| item.tip.seq);
         let count = (wants.len() + offers.len() + forked.len()) as u64;
         let forks = forked.iter().map(|key| (*key, seq(key)));
-        let less = offers.iter().map(|offer| (offer.mine.key, offer.theirs));
-        let all: BTreeMap<ItemKey, u64> = wants.into_iter().chain(less).chain(forks).collect();
+        let peer_behind = offers.iter().map(|offer| (offer.mine.key, offer.theirs));
+        let all: BTreeMap<ItemKey, u64> = wants.into_iter().chain(peer_behind).chain(forks).collect();
         let listed: BTreeMap<ItemKey, u64> = all.into_iter().take(COMPARED_ITEMS_MAX).collect();
         let unknown = listed.keys().filter(|key| items.item(**key).is_none()).copied().collect();
         let forked = forked.into_iter().collect();
@@ -59,12 +59,12 @@ pub(super) fn differences(
 ) -> Result<(Vec<Difference>, u64), StoreError> {
     let listed = names(&found.unknown, after);
     let mut authors: BTreeMap<Actor, Option<AuthorKey>> = BTreeMap::new();
-    let (mut differences, mut arrived) = (Vec::new(), 0);
+    let (mut differences, mut resolved) = (Vec::new(), 0);
     for (key, theirs) in &found.items {
         let item = space.items.item(*key);
         let (ours, forked) = (item.map_or(0, |item| item.tip.seq), found.forked.contains(key));
         if ours == *theirs && !forked {
-            arrived += 1;
+            resolved += 1;
             continue;
         }
         let held = item.map(|item| ItemName { document: (*item.document).clone(), actor: item.actor });
@@ -83,7 +83,7 @@ pub(super) fn differences(
         differences.push(Difference { document, actor, author, ours, theirs: *theirs, forked });
     }
     differences.sort_by(|a, b| (&a.document, a.actor).cmp(&(&b.document, b.actor)));
-    Ok((differences, arrived))
+    Ok((differences, resolved))
 }
 
 /// Returns the item names in the peer's response, dropping any that do not hash to their key.

@@ -83,33 +83,34 @@ pub(super) fn deltas(
             by_document.entry(&item.document).or_default().push((item, want.after));
         }
     }
-    let bytes_max = bytes_max.and_then(|most| usize::try_from(most).ok()).filter(|most| *most < CHUNK_BYTES);
+    let bytes_max =
+        bytes_max.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit < CHUNK_BYTES);
     let (mut chunk, mut faults) = (Chunk { bytes_max, ..Chunk::default() }, Vec::new());
-    for runs in by_document.into_values() {
-        faults.extend(document_deltas(step, space, &runs, &mut chunk).err());
+    for wanted_items in by_document.into_values() {
+        faults.extend(document_deltas(step, space, &wanted_items, &mut chunk).err());
         if chunk.more {
             break;
         }
     }
-    if let Some((run, delta)) = chunk.oversized.take().filter(|_| chunk.deltas.is_empty()) {
-        faults.extend(chunk.take(step, space, run, delta).err());
+    if let Some((item_position, delta)) = chunk.oversized.take().filter(|_| chunk.deltas.is_empty()) {
+        faults.extend(chunk.take(step, space, item_position, delta).err());
     }
     chunk.more |= chunk.oversized_bytes > 0;
     (chunk, faults)
 }
 
 /// Trims a delta to the changes that follow `after`. The signature on the last change also covers any suffix.
-fn past(after: u64, first_seq: u64, mut delta: DeltaRecord) -> (u64, DeltaRecord) {
-    let held = (after + 1).saturating_sub(first_seq);
-    delta.changes.drain(..usize::try_from(held).unwrap_or(usize::MAX).min(delta.changes.len()));
-    delta.admitted = delta.admitted.saturating_sub(held);
-    (first_seq + held, delta)
+fn suffix_after(after: u64, first_seq: u64, mut delta: DeltaRecord) -> (u64, DeltaRecord) {
+    let skipped = (after + 1).saturating_sub(first_seq);
+    delta.changes.drain(..usize::try_from(skipped).unwrap_or(usize::MAX).min(delta.changes.len()));
+    delta.admitted = delta.admitted.saturating_sub(skipped);
+    (first_seq + skipped, delta)
 }
 
 fn document_deltas(
     step: &Step<'_>,
     space: &Space,
-    runs: &[(&Item, u64)],
+    wanted_items: &[(&Item, u64)],
     chunk: &mut Chunk,
 ) -> Result<(), StoreError> {
     // One cursor per item, keyed by the arrival number of its next delta. It holds the item, the last sequence number
@@ -120,26 +121,28 @@ fn document_deltas(
             return Ok(None);
         }
         let stored = stored_delta(&step.transaction, space.index, &item.document, item.actor, after + 1)?;
-        Ok(stored.map(|(first_seq, delta)| past(after, first_seq, delta)))
+        Ok(stored.map(|(first_seq, delta)| suffix_after(after, first_seq, delta)))
     };
-    let mut until = u64::MAX;
-    for (item, after) in runs {
+    let mut first_omitted_arrival = u64::MAX;
+    for (item, after) in wanted_items {
         if let Some((first_seq, delta)) = next(item, *after)? {
             cursors.insert(delta.arrival, (item, *after, first_seq, delta));
         }
         // Keep the earliest items, because later ones may depend on them. The requester fetches the rest next.
         if cursors.len() > CURSORS_MAX {
-            until = cursors.pop_last().map_or(until, |(arrival, _)| until.min(arrival));
+            first_omitted_arrival = cursors
+                .pop_last()
+                .map_or(first_omitted_arrival, |(arrival, _)| first_omitted_arrival.min(arrival));
         }
     }
     while let Some((arrival, (item, after, first_seq, delta))) = cursors.pop_first() {
-        if arrival > until {
+        if arrival > first_omitted_arrival {
             break;
         }
         let last = delta.last_admitted(first_seq);
         let encoded =
             codec::encode(&delta.into_delta(space.id, (*item.document).clone(), item.actor, first_seq));
-        if chunk.bytes_max.is_some_and(|most| encoded.len() > most) {
+        if chunk.bytes_max.is_some_and(|limit| encoded.len() > limit) {
             // Skip the rest of the document, which may depend on this delta.
             chunk.oversized_bytes += encoded.len();
             if chunk.oversized.as_ref().is_none_or(|(_, shortest)| encoded.len() < shortest.len()) {
@@ -157,6 +160,6 @@ fn document_deltas(
             cursors.insert(delta.arrival, (item, last, first_seq, delta));
         }
     }
-    chunk.more = until < u64::MAX;
+    chunk.more = first_omitted_arrival < u64::MAX;
     Ok(())
 }

@@ -19,7 +19,7 @@ impl Sessions<'_> {
         space: SpaceId,
         mut goals: Goals,
     ) -> Option<(InFlight, Request)> {
-        if self.is_full(space) {
+        if self.is_quota_exhausted(space) {
             // Fork proofs are fetched even when the quota is full.
             goals.retain(|_, goal| matches!(goal, Goal::ProveFork(_)));
         }
@@ -50,7 +50,7 @@ impl Sessions<'_> {
         space: SpaceId,
         mut round: Box<Round>,
     ) -> Option<(InFlight, Request)> {
-        let items = &self.context.spaces.get(&space).filter(|_| !self.is_full(space))?.items;
+        let items = &self.context.spaces.get(&space).filter(|_| !self.is_quota_exhausted(space))?.items;
         let peer_state = self.state.peers.get_mut(&peer)?;
         // A document's items depend on each other, so skip the round while any of them is being fetched.
         if let Some(first) = round.first()
@@ -137,13 +137,19 @@ impl Sessions<'_> {
     }
 
     /// Handles a peer's offer by planning a fetch of the items that this node lacks.
-    pub(crate) fn take_offer(&mut self, now: Moment, key: AuthorKey, space: SpaceId, items: &[OfferedItem]) {
-        if self.is_full(space) {
+    pub(crate) fn receive_offer(
+        &mut self,
+        now: Moment,
+        key: AuthorKey,
+        space: SpaceId,
+        items: &[OfferedItem],
+    ) {
+        if self.is_quota_exhausted(space) {
             return;
         }
-        let Some(held) = self.context.spaces.get(&space) else { return };
+        let Some(space_state) = self.context.spaces.get(&space) else { return };
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
-        if peer.pace.place(space).is_some() {
+        if peer.pace.loss_rank(space).is_some() {
             // Offers are fetched first, but a fetch in this space was lost, so the space must wait its turn.
             return;
         }
@@ -151,7 +157,9 @@ impl Sessions<'_> {
             .iter()
             .take(OFFERED_ITEMS_MAX)
             .filter(|offered| !peer.is_refused(now, (space, offered.key), offered.seq))
-            .filter(|offered| held.items.item(offered.key).is_none_or(|item| item.tip.seq < offered.seq))
+            .filter(|offered| {
+                space_state.items.item(offered.key).is_none_or(|item| item.tip.seq < offered.seq)
+            })
             .map(|offered| (offered.key, Goal::Reach(offered.seq)))
             .collect();
         if goals.is_empty() {
@@ -165,7 +173,7 @@ impl Sessions<'_> {
     }
 
     /// Clears the in-flight marks for `goals`, except those since reassigned to another peer.
-    pub(crate) fn release(&mut self, peer: AuthorKey, space: SpaceId, goals: &Goals) {
+    pub(crate) fn release_items(&mut self, peer: AuthorKey, space: SpaceId, goals: &Goals) {
         for item in goals.keys() {
             if self.state.fetching.get(&(space, *item)) == Some(&peer) {
                 self.state.fetching.remove(&(space, *item));

@@ -38,21 +38,21 @@ impl Sessions<'_> {
         key: AuthorKey,
         space: SpaceId,
         fingerprints: Fingerprints,
-        run: Box<Reconciliation>,
+        reconciliation: Box<Reconciliation>,
     ) {
-        if !run.is_done() {
-            self.push_task(key, Task::Reconcile { space, fingerprints, run });
+        if !reconciliation.is_done() {
+            self.push_task(key, Task::Reconcile { space, fingerprints, reconciliation });
             return;
         }
-        let is_complete = run.is_complete();
-        let Reconciliation { wants, offers, forked, .. } = *run;
+        let is_complete = reconciliation.is_complete();
+        let Reconciliation { wants, offers, forked, .. } = *reconciliation;
         let now = step.now.monotonic;
         let forked: Vec<_> =
             forked.into_iter().filter_map(|item| Some((item, self.unproven_fork(space, item)?))).collect();
         let Some(peer) = self.state.peers.get(&key) else { return };
-        let takes = !self.is_full(space);
+        let has_quota = !self.is_quota_exhausted(space);
         let wants =
-            wants.into_iter().filter(|(item, seq)| takes && !peer.is_refused(now, (space, *item), *seq));
+            wants.into_iter().filter(|(item, seq)| has_quota && !peer.is_refused(now, (space, *item), *seq));
         let mut goals: Goals = wants.map(|(item, seq)| (item, Goal::Reach(seq))).collect();
         for (item, seq) in forked {
             if !peer.is_refused(now, (space, item), seq) {
@@ -60,7 +60,7 @@ impl Sessions<'_> {
             }
         }
         // With a full quota, an incomplete reconciliation is a stall too: nothing more would be fetched.
-        if goals.is_empty() && (is_complete || !takes) {
+        if goals.is_empty() && (is_complete || !has_quota) {
             self.record_stall(now, key, space, fingerprints);
         } else {
             self.clear_stall(key, space);
@@ -97,10 +97,10 @@ impl Sessions<'_> {
         actor: Actor,
         seq: u64,
     ) {
-        let (item, is_full) = (ItemKey::of(document, actor), self.is_full(space));
+        let (item, is_quota_exhausted) = (ItemKey::of(document, actor), self.is_quota_exhausted(space));
         if let Some(peer) = self.state.peers.get_mut(&key) {
             // The quota is still full, so a rejected proof would be rejected again.
-            if is_full && peer.is_refused(now, (space, item), seq) {
+            if is_quota_exhausted && peer.is_refused(now, (space, item), seq) {
                 return;
             }
             peer.plan_fetch(space, Goals::from([(item, Goal::ProveFork(seq))]));

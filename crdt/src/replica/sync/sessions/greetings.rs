@@ -76,7 +76,7 @@ impl Sessions<'_> {
         let (mut tasks, mut equal) = (Vec::new(), Vec::new());
         let mut common: Vec<(&SpaceId, &Greeting)> = theirs.iter().collect();
         if let Some(peer) = self.state.peers.get(&key) {
-            common.sort_by_key(|(space, _)| peer.pace.place(**space));
+            common.sort_by_key(|(space, _)| peer.pace.loss_rank(**space));
         }
         for (id, greeting) in common {
             let Some(space) = self.context.spaces.get(id) else { continue };
@@ -84,8 +84,8 @@ impl Sessions<'_> {
             if fingerprints.mine == fingerprints.theirs {
                 equal.push(*id);
             } else if !self.is_stalled(now, key, *id, greeting.items) {
-                let run = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
-                tasks.push(Task::Reconcile { space: *id, fingerprints, run });
+                let reconciliation = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
+                tasks.push(Task::Reconcile { space: *id, fingerprints, reconciliation });
             }
         }
         let own = self.context.identity.key();
@@ -95,7 +95,7 @@ impl Sessions<'_> {
         }
         // Both sides start a session on connect. In that first session the node with the lower key reconciles
         // immediately, and the other waits.
-        if !peer.greeting || own < key {
+        if !peer.is_first_session || own < key {
             peer.tasks.extend(tasks);
         } else if !tasks.is_empty() {
             let due = now + between(self.context.rng, SYNC_LATER.1, SYNC_LATER.1 * 2);

@@ -80,11 +80,11 @@ impl Sessions<'_> {
                 let pushed = InFlight::Task(Task::Push { space, ids });
                 (!is_empty).then_some((pushed, request))
             }
-            Task::Reconcile { space, fingerprints, mut run } => {
+            Task::Reconcile { space, fingerprints, mut reconciliation } => {
                 // Resend unchanged the ranges that a busy peer did not answer.
-                let ranges = run.repeat_ranges().or_else(|| run.next_ranges())?;
-                let request = Request::Reconcile { space, salt: run.salt(), ranges };
-                Some((InFlight::Task(Task::Reconcile { space, fingerprints, run }), request))
+                let ranges = reconciliation.repeat_ranges().or_else(|| reconciliation.next_ranges())?;
+                let request = Request::Reconcile { space, salt: reconciliation.salt(), ranges };
+                Some((InFlight::Task(Task::Reconcile { space, fingerprints, reconciliation }), request))
             }
             Task::Offer { space, mut items } => {
                 let rest = items.split_off(items.len().min(OFFERED_ITEMS_MAX));

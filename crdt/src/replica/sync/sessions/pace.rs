@@ -37,17 +37,17 @@ impl Default for Pace {
 
 impl Pace {
     /// Returns true if the response size has reached the server's maximum.
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn is_at_max(&self) -> bool {
         self.bytes >= CHUNK_BYTES
     }
 
     /// Returns the size limit to request, or `None` at the maximum.
     pub(super) fn bytes_max(&self) -> Option<u64> {
-        (!self.is_full()).then_some(self.bytes as u64)
+        (!self.is_at_max()).then_some(self.bytes as u64)
     }
 
     /// Records the latency of a full-sized response.
-    pub(super) fn filled(&mut self, time: Duration) {
+    pub(super) fn on_full_response(&mut self, time: Duration) {
         self.fast = if time <= FAST { self.fast + 1 } else { 0 };
         if self.fast == FAST_ANSWERS {
             self.bytes = CHUNK_BYTES.min(self.bytes * 2);
@@ -69,7 +69,7 @@ impl Pace {
     }
 
     /// Returns a sort key for a space. Spaces without losses (`None`) come first, and the most recent loss comes last.
-    pub(super) fn place(&self, space: SpaceId) -> Option<usize> {
+    pub(super) fn loss_rank(&self, space: SpaceId) -> Option<usize> {
         self.lost.iter().position(|lost| *lost == space)
     }
 }
@@ -87,23 +87,23 @@ mod tests {
             for answer in 1..=100 {
                 let time = Duration::from_millis(pace.bytes as u64 * 1_000 / bytes_per_second);
                 if time < Duration::from_secs(20) {
-                    pace.filled(time);
+                    pace.on_full_response(time);
                 } else {
                     pace.lost(SPACES[0]);
                     last_lost = answer;
                 }
             }
             assert!(last_lost <= 5, "answer {last_lost} was lost at {bytes_per_second} bytes a second");
-            assert_eq!(pace.is_full(), bytes_per_second == 1_000_000);
+            assert_eq!(pace.is_at_max(), bytes_per_second == 1_000_000);
         }
     }
 
     #[test]
     fn a_broken_link_loses_no_more_than_it_delivered() {
         let (mut pace, mut delivered) = (Pace::default(), 0);
-        while !pace.is_full() {
+        while !pace.is_at_max() {
             delivered += pace.bytes;
-            pace.filled(Duration::ZERO);
+            pace.on_full_response(Duration::ZERO);
             assert!(pace.bytes <= delivered);
         }
         assert_eq!(pace.bytes_max(), None);
@@ -114,7 +114,7 @@ mod tests {
         let mut pace = Pace::default();
         let order = |pace: &Pace| {
             let mut spaces = SPACES;
-            spaces.sort_by_key(|space| pace.place(*space));
+            spaces.sort_by_key(|space| pace.loss_rank(*space));
             spaces.map(|space| space.0[0])
         };
         pace.lost(SPACES[0]);

@@ -37,19 +37,19 @@ pub(crate) struct Peer {
     pub(crate) member: bool,
     pub(crate) in_flight: BTreeMap<u64, InFlight>,
     /// Earliest time for the next confirmation request, after a "busy" response.
-    pub(crate) confirms_from: Moment,
+    pub(crate) confirm_not_before: Moment,
     pub(super) tasks: VecDeque<Task>,
     /// Start time of the next session.
     pub(super) due: Moment,
     pub(super) running: bool,
     /// Start time of the current or last session.
-    pub(super) begun: Moment,
+    pub(super) session_started_at: Moment,
     pub(super) failures: u32,
     /// Number of fetch responses that added changes to a history.
     pub(super) productive_fetches: u64,
     pub(super) pace: Pace,
     /// True if the current session has found work to do.
-    pub(super) busy: bool,
+    pub(super) found_work: bool,
     /// Consecutive sessions that found nothing, capped. The exponent of the idle backoff.
     pub(super) idle_sessions: u32,
     /// Spaces whose statements were already pushed to prove a membership or a removal.
@@ -63,7 +63,7 @@ pub(crate) struct Peer {
     /// Spaces whose sync is stalled: the items differ, but nothing can be fetched.
     pub(super) stalls: BTreeMap<SpaceId, Stall>,
     /// True until the first session on this connection completes. The peer starts one at the same time.
-    pub(super) greeting: bool,
+    pub(super) is_first_session: bool,
 }
 
 impl Peer {
@@ -76,22 +76,22 @@ impl Peer {
             has_sent: false,
             member: false,
             in_flight: BTreeMap::new(),
-            confirms_from: now,
+            confirm_not_before: now,
             tasks: VecDeque::new(),
             due: now,
             running: false,
-            begun: now,
+            session_started_at: now,
             failures: 0,
             productive_fetches: 0,
             pace: Pace::default(),
-            busy: false,
+            found_work: false,
             idle_sessions: 0,
             pushed: BTreeSet::new(),
             introduced: BTreeSet::new(),
             refused: BTreeMap::new(),
             deferred: BTreeMap::new(),
             stalls: BTreeMap::new(),
-            greeting: true,
+            is_first_session: true,
         }
     }
 
@@ -117,7 +117,7 @@ impl Peer {
     /// Returns true if fetches may be pipelined: only at the full response size, and not after a failure, which may
     /// have been a timeout on a slow link.
     pub(super) fn may_pipeline(&self) -> bool {
-        self.failures == 0 && self.pace.is_full()
+        self.failures == 0 && self.pace.is_at_max()
     }
 
     /// Removes the running session's next task, if nothing is in flight or it is a fetch that can be pipelined.
@@ -129,7 +129,7 @@ impl Peer {
     }
 
     /// Records that the peer's changes for an item, up to `seq`, were rejected.
-    pub(super) fn refuse(&mut self, now: Moment, item: (SpaceId, ItemKey), seq: u64) {
+    pub(super) fn record_refused(&mut self, now: Moment, item: (SpaceId, ItemKey), seq: u64) {
         let known = self.refused.get(&item).filter(|(_, until)| now < *until);
         let seq = known.map_or(seq, |(known, _)| seq.max(*known));
         self.refused.insert(item, (seq, now + REFUSED_TTL));
@@ -162,7 +162,7 @@ impl Peer {
     /// Drops the deferrals that expired before this session began. The session did not need those items, so other peers
     /// delivered them.
     pub(super) fn expire_deferrals(&mut self) {
-        self.deferred.retain(|_, since| self.begun < *since + DEFERRAL_TIMEOUT);
+        self.deferred.retain(|_, since| self.session_started_at < *since + DEFERRAL_TIMEOUT);
     }
 
     /// Clears the state for a space that this node is leaving, so that a rejoin fetches everything.
@@ -170,8 +170,8 @@ impl Peer {
         self.pushed.remove(&space);
         self.introduced.remove(&space);
         self.stalls.remove(&space);
-        self.refused.retain(|(of, _), _| *of != space);
-        self.deferred.retain(|(of, _), _| *of != space);
+        self.refused.retain(|(space_id, _), _| *space_id != space);
+        self.deferred.retain(|(space_id, _), _| *space_id != space);
     }
 
     /// Plans a fetch, merging it into the space's queued fetch if there is one. This bounds memory if a peer offers

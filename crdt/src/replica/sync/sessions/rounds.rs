@@ -26,7 +26,7 @@ pub(crate) struct Round {
     early: Goals,
     late: Goals,
     has_begun: bool,
-    is_probed: bool,
+    is_probing_done: bool,
     has_grown: bool,
 }
 
@@ -53,8 +53,8 @@ impl Round {
         if self.unprobed.is_empty() && self.early.len() > FETCH_WANTS_MAX {
             self.unprobed = take(&mut self.early);
         }
-        self.is_probed = self.unprobed.is_empty();
-        let page = match self.is_probed {
+        self.is_probing_done = self.unprobed.is_empty();
+        let page = match self.is_probing_done {
             true => take(&mut self.early),
             false => std::iter::from_fn(|| self.unprobed.pop_first()).take(FETCH_WANTS_MAX).collect(),
         };
@@ -68,7 +68,7 @@ impl Round {
         let early: BTreeSet<_> =
             page.keys().filter(|key| received.contains(*key)).take(EARLY_MAX).copied().collect();
         for (key, goal) in page {
-            let is_early = if self.is_probed { has_grown } else { early.contains(&key) };
+            let is_early = if self.is_probing_done { has_grown } else { early.contains(&key) };
             if is_early { &mut self.early } else { &mut self.late }.insert(key, goal);
         }
     }

@@ -99,7 +99,7 @@ impl Sessions<'_> {
     pub(super) fn clear_stall(&mut self, peer: AuthorKey, space: SpaceId) {
         if let Some(peer) = self.state.peers.get_mut(&peer) {
             peer.stalls.remove(&space);
-            peer.busy = true;
+            peer.found_work = true;
         }
     }
 
@@ -123,7 +123,7 @@ impl Sessions<'_> {
         let known = peer.stalls.get(&space);
         let noted =
             known.map_or(Stall::new(now, fingerprints), |known| known.again(now, fingerprints, quota_state));
-        peer.busy |= noted == Stall::new(now, fingerprints);
+        peer.found_work |= noted == Stall::new(now, fingerprints);
         peer.stalls.insert(space, noted);
         // Drop the stalls of spaces that this node has left.
         peer.stalls.retain(|space, _| self.context.spaces.contains_key(space));

@@ -15,11 +15,12 @@ impl Sessions<'_> {
         space: SpaceId,
         author: AuthorKey,
         statements_differ: bool,
-        other_items: Option<u64>,
+        differing_fingerprint: Option<u64>,
     ) {
         let now = self.context.now;
-        let fetches = other_items
-            .is_some_and(|theirs| !self.is_full(space) && !self.is_stalled(now, author, space, theirs));
+        let fetches = differing_fingerprint.is_some_and(|theirs| {
+            !self.is_quota_exhausted(space) && !self.is_stalled(now, author, space, theirs)
+        });
         if statements_differ || fetches {
             self.sync_later(now, author);
         }
@@ -30,7 +31,7 @@ impl Sessions<'_> {
         let Some(own) = self.context.spaces.get(&space).map(Space::progress) else { return };
         let may_have_more = theirs.fingerprint != own.fingerprint
             && own.changes.saturating_sub(theirs.changes) <= CATCHING_UP;
-        if may_have_more && !self.is_full(space) {
+        if may_have_more && !self.is_quota_exhausted(space) {
             self.sync_soon(self.context.now, peer);
         }
     }

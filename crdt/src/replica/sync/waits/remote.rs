@@ -39,7 +39,7 @@ impl Waits {
         if waiter.on_confirmed == OnConfirmed::Leave || peers.is_empty() {
             return None;
         }
-        remote(waiter, peers).next()?;
+        unconfirmed_non_neighbours(waiter, peers).next()?;
         // If the connected peers alone could satisfy the wait, delay the first poll.
         let needs_all = !matches!(waiter.nodes, Nodes::Count(count) if count <= peers.len());
         Some(waiter.poll_at.unwrap_or(if needs_all { waiter.began } else { waiter.began + REPEAT.0 }))
@@ -65,23 +65,26 @@ impl Waits {
             documents: Vec::new(),
         };
         let (mut documents, mut targets, mut overdue) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for place in self.due_waiters(now, id, peers) {
-            let waiter = &self.waiters[place];
+        for index in self.due_waiters(now, id, peers) {
+            let waiter = &self.waiters[index];
             let waited = now.since(waiter.began);
-            targets.extend(remote(waiter, peers));
+            targets.extend(unconfirmed_non_neighbours(waiter, peers));
             // If no member has confirmed, this node's own link is the more likely fault.
             if waited >= PROMPT_AFTER && !waiter.holders.is_empty() {
-                overdue.extend(remote(waiter, peers).filter(|member| !waiter.acknowledged.contains(member)));
+                overdue.extend(
+                    unconfirmed_non_neighbours(waiter, peers)
+                        .filter(|member| !waiter.acknowledged.contains(member)),
+                );
             }
             // A document with too many heads to list is confirmed through the whole space's fingerprint.
-            match waiter.document.as_ref().filter(|_| bytes(waiter) <= DOCUMENTS_BYTES_MAX) {
+            match waiter.document.as_ref().filter(|_| encoded_len(waiter) <= DOCUMENTS_BYTES_MAX) {
                 Some(document) => {
                     pending.documents.push(waiter.ticket);
                     documents.push(document.clone());
                 }
                 None => pending.whole_space.push(waiter.ticket),
             }
-            self.waiters[place].poll_at = Some(now + (waited / 2).clamp(REPEAT.0, REPEAT.1));
+            self.waiters[index].poll_at = Some(now + (waited / 2).clamp(REPEAT.0, REPEAT.1));
         }
         let request = ConfirmRequest {
             number: (space.presence.own_counter(), serial),
@@ -100,13 +103,13 @@ impl Waits {
     fn due_waiters(&self, now: Moment, space: SpaceId, peers: &Connected) -> Vec<usize> {
         let of_space = self.waiters.iter().enumerate().filter(|(_, waiter)| waiter.space == space);
         let due: BTreeSet<(Moment, usize)> = of_space
-            .filter_map(|(place, waiter)| {
-                Some((Self::poll_due(waiter, peers).filter(|at| *at <= now)?, place))
+            .filter_map(|(index, waiter)| {
+                Some((Self::poll_due(waiter, peers).filter(|at| *at <= now)?, index))
             })
             .collect();
         let mut total = 0;
-        let fitting = due.into_iter().map(|(_, place)| place).take_while(|place| {
-            total += bytes(&self.waiters[*place]).min(DOCUMENTS_BYTES_MAX);
+        let fitting = due.into_iter().map(|(_, index)| index).take_while(|index| {
+            total += encoded_len(&self.waiters[*index]).min(DOCUMENTS_BYTES_MAX);
             total <= DOCUMENTS_BYTES_MAX
         });
         fitting.take(REQUEST_DOCUMENTS_MAX).collect()
@@ -116,16 +119,16 @@ impl Waits {
     pub(crate) fn on_ack(&mut self, now: Moment, space: &mut Space, ack: &Signed<Ack>) {
         if let Some(pending) = self.polls.find(space.id, ack.request) {
             space.presence.on_progress(now, ack.author(), ack.progress);
-            pending.credit(&mut self.waiters, ack.author(), &ack.held);
+            pending.apply_confirmations(&mut self.waiters, ack.author(), &ack.held);
         }
     }
 }
 
-fn bytes(waiter: &Waiter) -> usize {
+fn encoded_len(waiter: &Waiter) -> usize {
     waiter.document.as_ref().map_or(0, |document| codec::encode(document).len())
 }
 
 /// Returns the members that have not confirmed and are not neighbours.
-fn remote(waiter: &Waiter, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
+fn unconfirmed_non_neighbours(waiter: &Waiter, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
     waiter.missing.iter().copied().filter(|member| !peers.contains_key(member))
 }

@@ -82,19 +82,19 @@ impl Waiter {
             self.holders.clear();
         }
         let (mut present, mut absent) = (BTreeSet::new(), Vec::new());
-        for (member, seen) in space.presence.members() {
-            if matches!(seen.state, State::Away | State::Left) {
+        for (member, sighting) in space.presence.members() {
+            if matches!(sighting.state, State::Away | State::Left) {
                 absent.push(member);
             } else {
                 present.insert(member);
             }
-            let has_left = seen.state == State::Left;
+            let has_left = sighting.state == State::Left;
             let in_sync = |beacon: &VerifiedBeacon| {
                 fingerprint.is_some_and(|all| beacon.facts.documents == all.to_be_bytes())
             };
             match self.on_confirmed {
                 // A member that left may have deleted the data in its last heartbeat.
-                OnConfirmed::Reply if !has_left && seen.beacon.as_ref().is_some_and(in_sync) => {
+                OnConfirmed::Reply if !has_left && sighting.beacon.as_ref().is_some_and(in_sync) => {
                     self.holders.insert(member);
                 }
                 OnConfirmed::Leave if has_left => {
@@ -128,8 +128,13 @@ pub(crate) struct PendingRequest {
 
 impl PendingRequest {
     /// Applies a member's response. Documents that it omits are requested again later.
-    pub(super) fn credit(&self, waiters: &mut [Waiter], member: AuthorKey, held: &[bool]) {
-        let Some((whole_space, documents)) = held.split_first() else { return };
+    pub(super) fn apply_confirmations(
+        &self,
+        waiters: &mut [Waiter],
+        member: AuthorKey,
+        confirmations: &[bool],
+    ) {
+        let Some((whole_space, documents)) = confirmations.split_first() else { return };
         let whole_space = self.whole_space.iter().map(|ticket| (ticket, whole_space));
         let answers: BTreeMap<&RequestTicket, &bool> =
             whole_space.chain(self.documents.iter().zip(documents)).collect();
