@@ -291,9 +291,7 @@ fn not_joined(space: &SpaceReport) -> Option<Warning> {
                 .to_owned(),
             "starling join TICKET",
         ),
-        Some(reason) if reason.contains("`starling grant`") => {
-            (format!("the join was refused: {reason}"), "starling id")
-        }
+        Some(reason) if space.needs_grant() => (format!("the join was refused: {reason}"), "starling id"),
         Some(reason) => {
             (format!("the join was refused: {reason}; ask an admin for a new ticket"), "starling join TICKET")
         }

@@ -3,10 +3,14 @@
 //! Each cause is encoded as a fixed string in a more general variant. Only this module writes or reads those strings.
 
 use super::effect::Refusal;
+use super::status::SpaceReport;
 use crate::entry::{TOO_MANY_NAMES, TOO_MANY_PUTS};
 
 /// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
 pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
+/// The reason that a member sends a revoked key which tries to join. The released protocol has no code for it.
+pub(super) const JOIN_OF_REVOKED_KEY: &str =
+    "this key was revoked; only an admin's `starling grant` readmits it";
 const TOO_MANY_SPACES: &str = "spaces";
 
 /// A specific cause of a [`Refusal`], from [`Refusal::specific_cause`].
@@ -44,6 +48,13 @@ impl Refusal {
             Self::TooMany { what: TOO_MANY_SPACES } => Some(RefusalCause::TooManySpaces),
             _ => None,
         }
+    }
+}
+
+impl SpaceReport {
+    /// Returns true if the join was refused because this key was revoked, so that no ticket can admit it.
+    pub fn needs_grant(&self) -> bool {
+        self.join_refused.as_deref() == Some(JOIN_OF_REVOKED_KEY)
     }
 }
 

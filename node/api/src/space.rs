@@ -98,13 +98,16 @@ pub struct Space {
     pub created: Option<String>,
 }
 
+/// The start of `join_refused` on a revoked node. `JoinState` is released, so it cannot gain a value for that.
+const REVOKED_PREFIX: &str = "revoked ";
+
 impl Space {
     /// Returns true if this node's membership was revoked. The state is then `joining`, and `join_refused` names the
     /// revoker.
     #[must_use]
     pub fn is_revoked(&self) -> bool {
         self.state == JoinState::Joining
-            && self.join_refused.as_deref().is_some_and(|why| why.starts_with("revoked "))
+            && self.join_refused.as_deref().is_some_and(|why| why.starts_with(REVOKED_PREFIX))
     }
 }
 

@@ -17,6 +17,7 @@ use crate::gossip::{ScreenedNotice, ScreenedRequest};
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::SPACES_MAX;
 use crate::replica::authority::admission::WitnessFault;
+use crate::replica::cause::JOIN_OF_REVOKED_KEY;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Effect, Note};
 use crate::replica::step::Step;
@@ -214,10 +215,7 @@ impl Core {
                 refused(RefusalCode::NotAdmitted, reason.to_string())
             }
             Err(WitnessFault::Refused(reason)) => refused(RefusalCode::JoinRefused, reason.to_string()),
-            Err(WitnessFault::Revoked) => refused(
-                RefusalCode::JoinRefused,
-                "this key was revoked; only an admin's `starling grant` readmits it",
-            ),
+            Err(WitnessFault::Revoked) => refused(RefusalCode::JoinRefused, JOIN_OF_REVOKED_KEY),
             Err(WitnessFault::Failed) => refused(RefusalCode::NotAdmitted, "this node cannot witness now"),
         }
     }
