@@ -3,19 +3,26 @@
 //! A conflict is a value that lost to the visible one, an edit whose target was removed, replaced or moved, or a
 //! document deletion concurrent with edits. Equal values and objects that merge into one are not conflicts. The first
 //! value of a conflict is always the one that a read returns at its pointer.
+//!
+//! A hidden value that equals the visible one is *dormant*: it is not listed, but would be once the visible value
+//! changed. So a write settles the dormant conflicts that it could wake.
 
 mod deletion;
 mod lost;
 mod sequence;
 
+use std::collections::BTreeSet;
+
 use automerge::{ObjId, ReadDoc};
 
-use super::Document;
-use super::index::ChangeRef;
+use super::index::{ChangeRef, OpRef};
 use super::json::Json;
 use super::merge::Scope;
-use super::pointer::Pointer;
+use super::patch::PatchStep;
+use super::pointer::{Pointer, list_position};
 use super::read::{Crashed, Entry, Node, ReadError, View};
+use super::tag::Settlement;
+use super::{Document, Edit, bridge};
 use crate::id::{Actor, ChangeHash};
 pub(super) use deletion::DeletionConflict;
 use lost::Lost;
@@ -60,37 +67,110 @@ impl Document {
             let deletion_conflict = DeletionConflict::find(view.scope)
                 .map(|deletion_conflict| deletion_conflict.conflict(view))
                 .transpose()?;
-            let mut walk = ConflictCollector {
-                view,
-                place: Pointer::root(),
-                found: deletion_conflict.into_iter().collect(),
-                bytes: 0,
-            };
+            let mut walk = ConflictCollector::new(view);
+            walk.found.extend(deletion_conflict);
             walk.members(view.root().node.objects())?;
             Ok(walk.found)
         })
+    }
+
+    /// Returns the settlements of the dormant conflicts that an edit could wake.
+    pub(super) fn dormant_settlements(&self, edit: &Edit) -> Result<BTreeSet<Settlement>, ReadError> {
+        if !self.index.has_races() {
+            return Ok(BTreeSet::new());
+        }
+        let (path, descends) = reach(edit);
+        self.with_view(None, |view| {
+            let mut walk = ConflictCollector { path, descends, ..ConflictCollector::new(view) };
+            walk.members(view.root().node.objects())?;
+            Ok(walk.dormant)
+        })
+    }
+}
+
+/// The path along which an edit changes values, and true if it may also change values below the path's end.
+fn reach(edit: &Edit) -> (&[String], bool) {
+    match edit {
+        Edit::Put { .. } | Edit::Revert { .. } => (&[], true),
+        Edit::Remove => (&[], false),
+        Edit::Set { pointer, .. } | Edit::Merge { pointer, .. } | Edit::Resolve { pointer, .. } => {
+            (pointer.steps(), true)
+        }
+        Edit::Splice { pointer, .. } => (pointer.steps(), false),
+        Edit::Unset { pointer } | Edit::Insert { pointer, .. } | Edit::Increment { pointer, .. } => {
+            (pointer.steps().split_last().map_or(&[], |(_, parent)| parent), false)
+        }
+        Edit::Patch(patch) => {
+            let paths = patch.steps().iter().flat_map(|step| match step {
+                PatchStep::Move { from, path } => [from, path],
+                PatchStep::Add { path, .. }
+                | PatchStep::Remove { path }
+                | PatchStep::Replace { path, .. }
+                | PatchStep::Copy { path, .. }
+                | PatchStep::Test { path, .. } => [path, path],
+            });
+            let common = paths.map(Pointer::steps).reduce(|common, path| {
+                &common[..common.iter().zip(path).take_while(|(one, other)| one == other).count()]
+            });
+            (common.unwrap_or_default(), true)
+        }
     }
 }
 
 type VisitResult = Result<(), Crashed>;
 
 /// A traversal of the document that collects conflicts.
-struct ConflictCollector<'a> {
-    view: &'a View<'a, automerge::Automerge>,
+struct ConflictCollector<'a, R> {
+    view: &'a View<'a, R>,
+    /// Only the values along this path are visited, and those below its end if `descends` is set.
+    path: &'a [String],
+    descends: bool,
     /// Pointer to the value being visited.
     place: Pointer,
     found: Vec<Conflict>,
     /// Estimated size of `found`.
     bytes: usize,
+    /// The settlements of the dormant conflicts found.
+    dormant: BTreeSet<Settlement>,
 }
 
-impl ConflictCollector<'_> {
+impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
+    fn new(view: &'a View<'a, R>) -> Self {
+        let (found, dormant) = (Vec::new(), BTreeSet::new());
+        Self { view, path: &[], descends: true, place: Pointer::root(), found, bytes: 0, dormant }
+    }
+
+    /// The changes that wrote a hidden value inside `node`, which the operation `maker` created.
+    fn hidden_changes(view: &'a View<'a, R>, node: &Node, maker: OpRef) -> Result<Vec<ChangeRef>, Crashed> {
+        let (index, mut walk) = (view.scope.index, Self::new(view));
+        let entry = Entry::new(vec![(node.clone(), bridge::object_id(index.id(maker)))], true);
+        walk.visit(String::new(), entry.as_ref(), &[])?;
+        let hidden = walk.found.iter().flat_map(|conflict| conflict.values.iter().skip(1));
+        Ok(hidden.filter_map(|value| index.node_of(&value.change)).collect())
+    }
+
     /// Visits the fields of maps that merge into one, including removed fields that may have lost edits.
     fn members(&mut self, maps: &[ObjId]) -> VisitResult {
         let view = self.view;
-        view.live_and_raced_members(maps)?.into_iter().try_for_each(|(key, live)| {
-            let (entry, lost) = view.merge_with_lost_edits(&view.places(maps, &key), live);
+        let members = match self.path.get(self.place.steps().len()) {
+            Some(key) => [(key.clone(), view.live_member(maps, key)?)].into(),
+            None if self.descends => view.live_and_raced_members(maps)?,
+            None => return Ok(()),
+        };
+        members.into_iter().try_for_each(|(key, live)| {
+            let (entry, lost) = view.merge_with_lost_edits(&view.places(maps, &key), live)?;
             self.visit(key, entry.as_ref(), &lost)
+        })
+    }
+
+    /// The elements of a list to visit, with their positions.
+    fn elements(&self, lists: &[ObjId]) -> Result<Vec<(usize, Entry)>, Crashed> {
+        Ok(match self.path.get(self.place.steps().len()).map(|step| list_position(step)) {
+            Some(Some(position)) => {
+                self.view.element(lists, position)?.map(|entry| (position, entry)).into_iter().collect()
+            }
+            None if self.descends => self.view.elements(lists)?.into_iter().enumerate().collect(),
+            _ => Vec::new(),
         })
     }
 
@@ -102,12 +182,17 @@ impl ConflictCollector<'_> {
         let mut findings =
             node.map(|node| self.view.sequence_conflicts(node)).transpose()?.unwrap_or_default();
         self.report(entry, lost, &findings.alternatives)?;
+        if findings.has_dormant && findings.alternatives.is_empty() {
+            let scope = self.view.scope;
+            let maker = entry.and_then(|entry| scope.op(&entry.id));
+            self.dormant.extend(maker.map(|maker| Settlement::Sequence(scope.short_id(maker))));
+        }
         match node {
             Some(Node::Map(maps)) => self.members(maps)?,
             Some(Node::List(lists)) => {
-                for (position, entry) in self.view.elements(lists)?.iter().enumerate() {
+                for (position, entry) in self.elements(lists)? {
                     let lost = findings.lost.remove(&position).unwrap_or_default();
-                    self.visit(position.to_string(), Some(entry), &lost)?;
+                    self.visit(position.to_string(), Some(&entry), &lost)?;
                 }
             }
             _ => {}
@@ -144,10 +229,17 @@ impl ConflictCollector<'_> {
             + values.iter().flat_map(|value| &value.value).map(Json::weight).sum::<usize>();
         let mut conflict = Conflict { pointer: self.place.clone(), values, omitted: 0 };
         for lost in lost {
-            let json = view.json(&lost.node)?;
-            for change in lost.changes.iter().filter(|_| shown.as_ref() != Some(&json)) {
-                self.add(&mut conflict, *change, scope.index.id(lost.value).0, || Ok(json.clone()))?;
+            let mut is_dormant = true;
+            for change in &lost.changes {
+                let has_capacity = self.bytes < REPORT_BYTES_MAX;
+                let version = has_capacity.then(|| view.version(&lost.node, *change)).transpose()?;
+                if version.is_none() || version != shown {
+                    is_dormant = false;
+                    let op = scope.index.id(lost.value).0;
+                    self.add(&mut conflict, *change, op, || Ok(version.unwrap_or(Json::Null)))?;
+                }
             }
+            self.dormant.extend(is_dormant.then(|| Settlement::Discard(scope.short_id(lost.value))));
         }
         if let Some((entry, shown)) = entry.zip(shown.as_ref()) {
             for alternative in alternatives {

@@ -253,7 +253,11 @@ fn members(
     let mut found = Members::new();
     let maps = std::slice::from_ref(map);
     for (key, live) in view.live_members(maps)? {
-        let entry = view.scope.merge(&view.places(maps, &key), live).entry;
+        let (entry, lost) = view.merge_with_lost_edits(&view.places(maps, &key), live)?;
+        // An edit here may have to settle a dormant conflict, which only the full document can find.
+        if !lost.is_empty() {
+            return Ok(None);
+        }
         let (Some(Entry { node, id, is_only_value: true, .. }), Some(left)) =
             (&entry, capacity.checked_sub(1))
         else {

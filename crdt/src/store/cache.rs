@@ -15,7 +15,7 @@ use crate::planted::is_planted;
 /// Start of every key.
 pub(crate) const PREFIX: &[u8] = b"cache/";
 /// Raise it when a format, a digest or a merge rule changes. Rows of other versions are ignored.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 const CHECKSUM_BYTES: usize = 16;
 
 /// Changes of a document between two saves. A shorter history has no cache rows.

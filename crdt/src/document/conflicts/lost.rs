@@ -7,16 +7,18 @@
 //! result  {}    with a conflict at /m that lists {"a": 2}
 //! ```
 //!
-//! Automerge drops B's edit silently. This module finds the removed value and rebuilds it with the edit. The conflict
-//! is reported until a writer that has seen the edit resolves it, writes to the same place or deletes the document.
+//! Automerge drops B's edit silently. This module finds the removed value and its editors. Each editor's own version of
+//! the value is reported until a writer that has seen the edit resolves it, writes to the same place or deletes the
+//! document.
 
 use std::collections::BTreeMap;
 
 use automerge::ReadDoc;
 
+use super::ConflictCollector;
 use crate::document::index::{ChangeRef, Effect, OpRef, Place};
 use crate::document::json::Json;
-use crate::document::read::{Entry, Node, Values, View};
+use crate::document::read::{Crashed, Entry, Node, Values, View};
 use crate::document::tag::Settlement;
 
 /// A value that was removed or replaced concurrently with changes to it.
@@ -25,9 +27,10 @@ pub(in crate::document) struct Lost {
     pub(in crate::document) value: OpRef,
     /// The operation that removed or replaced the value, or a copy of it.
     pub(super) removal: OpRef,
-    /// Each actor's last edit of the value, if it is unresolved. For an unedited value, the change that wrote it.
+    /// The unresolved edits whose versions are listed: each actor's last one, and those that wrote a hidden value
+    /// inside. For an unedited value, the change that wrote it.
     pub(super) changes: Vec<ChangeRef>,
-    /// The value with those changes.
+    /// The value, to be read as of each of those changes.
     pub(super) node: Node,
 }
 
@@ -38,7 +41,7 @@ impl<R: ReadDoc> View<'_, R> {
         &self,
         places: &[Place],
         live: Values,
-    ) -> (Option<Entry>, Vec<Lost>) {
+    ) -> Result<(Option<Entry>, Vec<Lost>), Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         let merged = scope.merge(places, live);
         // The candidates are values that were removed concurrently with an edit, and values that are still live but
@@ -67,20 +70,27 @@ impl<R: ReadDoc> View<'_, R> {
             if changes.is_empty() && merged.entry.is_none() && !scope.is_initial(value) {
                 changes.push(scope.change(value));
             }
-            changes.retain(|change| !self.is_edit_resolved(places, value, *change));
-            changes.sort_by_key(|change| index.rank(*change));
+            let is_unresolved = |change: &ChangeRef| !self.is_edit_resolved(places, value, *change);
+            changes.retain(is_unresolved);
             if !changes.is_empty()
                 && let Some(node) = self.removed_value(places, value, removal).or(live)
             {
+                // An author's last version may show a concurrent value in place of one that it wrote earlier.
+                if index.is_shared(value) || node.objects().len() > 1 {
+                    let hidden = ConflictCollector::hidden_changes(self, &node, value)?;
+                    changes.extend(hidden.into_iter().filter(is_unresolved));
+                }
+                changes.sort_by_key(|change| index.rank(*change));
+                changes.dedup();
                 lost.push(Lost { value, removal, changes, node });
             }
         }
-        (merged.entry, lost)
+        Ok((merged.entry, lost))
     }
 
     /// Returns true if the loss of `change` is no longer a conflict, because a writer that had seen `change` discarded
     /// or removed the value, wrote to its place or deleted the document.
-    fn is_edit_resolved(&self, places: &[Place], value: OpRef, change: ChangeRef) -> bool {
+    pub(super) fn is_edit_resolved(&self, places: &[Place], value: OpRef, change: ChangeRef) -> bool {
         let (scope, index) = (self.scope, self.scope.index);
         let clock = scope.clock(change);
         let later = places.iter().flat_map(|place| index.unseen_at(*place, &clock));

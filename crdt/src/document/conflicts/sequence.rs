@@ -55,6 +55,8 @@ pub(in crate::document) struct SequenceConflicts {
     pub(in crate::document) alternatives: Vec<Alternative>,
     /// Lost values at the visible elements, by position.
     pub(in crate::document) lost: BTreeMap<usize, Vec<Lost>>,
+    /// True if an alternative is not listed only because it equals what is shown.
+    pub(super) has_dormant: bool,
 }
 
 impl<R: ReadDoc> View<'_, R> {
@@ -62,17 +64,18 @@ impl<R: ReadDoc> View<'_, R> {
     pub(in crate::document) fn sequence_conflicts(&self, node: &Node) -> Result<SequenceConflicts, Crashed> {
         let (scope, mut findings) = (self.scope, SequenceConflicts::default());
         let (Node::List(ids) | Node::Text(ids)) = node else { return Ok(findings) };
-        let mut raced =
-            ids.iter().filter_map(|id| scope.object(id)).flat_map(|list| scope.index.raced_values_in(list));
-        if !scope.may_have_copies(ids) && raced.next().is_none() {
-            return Ok(findings);
-        }
+
         let makers: Vec<OpRef> = ids.iter().filter_map(|id| scope.op(id)).collect();
         let is_open = |changes: &[ChangeRef]| {
             !makers
                 .iter()
                 .any(|maker| scope.is_settled(Settlement::Sequence(scope.short_id(*maker)), changes))
         };
+        let mut raced =
+            ids.iter().filter_map(|id| scope.object(id)).flat_map(|list| scope.index.raced_values_in(list));
+        if !scope.may_have_copies(ids) && !raced.any(|value| self.has_open_edit(value, &is_open)) {
+            return Ok(findings);
+        }
         let (full_layout, shown) = (self.full_layout(ids)?, self.json(node)?);
         if let Json::List(items) = &shown {
             findings = self.element_conflicts(ids, &full_layout, items, &is_open)?;
@@ -83,11 +86,30 @@ impl<R: ReadDoc> View<'_, R> {
         }
         let mut listed = BTreeSet::new();
         for [winner, change] in versions.into_iter().filter(|changes| is_open(changes)) {
-            if listed.insert(change) && (full_layout.is_partial || self.version(node, change)? != shown) {
+            if !listed.insert(change) {
+                continue;
+            }
+            if full_layout.is_partial || self.version(node, change)? != shown {
                 findings.alternatives.push(Alternative { change, winner, proposal: Proposal::Version });
+            } else {
+                findings.has_dormant = true;
             }
         }
         Ok(findings)
+    }
+
+    /// Returns true if a raced element of a list without copies may have an unresolved edit. This avoids reading a list
+    /// whose conflicts are all resolved.
+    fn has_open_edit(&self, value: OpRef, is_open: &dyn Fn(&[ChangeRef]) -> bool) -> bool {
+        let (scope, index, empty) = (self.scope, self.scope.index, Clock::default());
+        let place = index.place(value);
+        let is_removed = index.op(value).insert
+            && index.unseen_at(place, &empty).all(|op| index.op(op).effect == Effect::Delete);
+        let removal = index.removals(value).max_by_key(|op| index.id(*op)).filter(|_| is_removed);
+        scope.last_edits(value).any(|edit| {
+            !self.is_edit_resolved(&[place], value, edit)
+                && removal.is_none_or(|removal| is_open(&[edit, scope.change(removal)]))
+        })
     }
 
     /// Finds the conflicts that concern single elements of a list. `items` holds the visible values. `is_open` returns
@@ -104,7 +126,7 @@ impl<R: ReadDoc> View<'_, R> {
         let (mut findings, mut position, mut compared) = (SequenceConflicts::default(), 0, 0..COMPARED_MAX);
         for (element, is_shown) in &full_layout.elements {
             let (_, lost) =
-                self.merge_with_lost_edits(&element.places, self.live_element(lists, &element.spots)?);
+                self.merge_with_lost_edits(&element.places, self.live_element(lists, &element.spots)?)?;
             if *is_shown {
                 findings.lost.insert(position, lost);
                 position += 1;
@@ -113,7 +135,7 @@ impl<R: ReadDoc> View<'_, R> {
             for Lost { removal, changes, node, .. } in lost {
                 let winner = self.scope.change(removal);
                 for change in changes.into_iter().filter(|change| is_open(&[*change, winner])) {
-                    let value = compared.next().map(|_| self.json(&node)).transpose()?;
+                    let value = compared.next().map(|_| self.version(&node, change)).transpose()?;
                     // The record was moved if the list shows it in an element that the editor had not seen. Nothing is
                     // lost if that element already has the edited value.
                     let is_new = |at: &usize| {
@@ -124,7 +146,10 @@ impl<R: ReadDoc> View<'_, R> {
                     };
                     let proposal =
                         match value.as_ref().and_then(|value| record::find(items, value)).filter(is_new) {
-                            Some(moved) if Some(&items[moved]) == value.as_ref() => continue,
+                            Some(moved) if Some(&items[moved]) == value.as_ref() => {
+                                findings.has_dormant = true;
+                                continue;
+                            }
                             Some(moved) => Proposal::Replace(moved, node.clone()),
                             None => Proposal::Insert(position, node.clone()),
                         };
@@ -170,14 +195,22 @@ impl<R: ReadDoc> View<'_, R> {
             });
         };
         for (position, op) in ops.iter().copied().enumerate().filter(|(_, op)| scope.is_declarative(*op)) {
-            let is_single = |at: usize| shown[at].places.len() == 1;
+            let writes = |at: usize| self.equal_writes(shown[at], ops[at]);
             // One side overwrote the element while the other removed it.
-            if is_single(position) && !index.op(op).insert {
+            if !index.op(op).insert {
                 let unseen = scope.unseen(&shown[position].places, &scope.clock(scope.change(op)));
-                let is_removal = |other: &OpRef| {
-                    index.op(*other).effect == Effect::Delete && !scope.op_has_seen(*other, op)
+                // An overwrite also deletes the element's other copies, which is not a removal.
+                let overwrites = |other: OpRef| {
+                    unseen
+                        .iter()
+                        .any(|op| index.op(*op).effect.is_value() && scope.change(*op) == scope.change(other))
                 };
-                if let Some(removal) = unseen.into_iter().find(is_removal) {
+                let is_removal = |other: &OpRef| {
+                    index.op(*other).effect == Effect::Delete
+                        && !overwrites(*other)
+                        && writes(position).iter().all(|write| scope.concurrent(*other, *write))
+                };
+                if let Some(removal) = unseen.iter().copied().find(is_removal) {
                     add_alternative(position, removal);
                 }
             }
@@ -189,10 +222,9 @@ impl<R: ReadDoc> View<'_, R> {
             let same_record =
                 record::name(&items[position]).and_then(|name| positions_by_identity.insert(name, position));
             if let Some(other) = same_record.or(neighbour)
-                && is_single(position)
-                && is_single(other)
                 && scope.is_declarative(ops[other])
-                && scope.concurrent(op, ops[other])
+                // If one side wrote both elements, it wanted both.
+                && writes(position).iter().all(|one| writes(other).iter().all(|rival| scope.concurrent(*one, *rival)))
             {
                 add_alternative(position, ops[other]);
                 if items[other] != items[position] {
@@ -201,6 +233,19 @@ impl<R: ReadDoc> View<'_, R> {
             }
         }
         Ok(found)
+    }
+
+    /// Returns `op` and the concurrent operations that gave a copy of the element the same value.
+    fn equal_writes(&self, element: &Element, op: OpRef) -> Vec<OpRef> {
+        let (scope, index) = (self.scope, self.scope.index);
+        let mut writes = scope.unseen(&element.places, &scope.clock(scope.change(op)));
+        writes.retain(|other| {
+            let is_equal = (index.op(op).insert && index.op(*other).insert)
+                || scope.content(op) == scope.content(*other);
+            is_equal && scope.concurrent(op, *other)
+        });
+        writes.push(op);
+        writes
     }
 
     /// For an element that several changes deleted, finds where one of them reinserted it (a move) while a concurrent
@@ -277,8 +322,8 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(Some(ends))
     }
 
-    /// The list or text as of `change`.
-    fn version(&self, node: &Node, change: ChangeRef) -> Result<Json, Crashed> {
+    /// A value as of `change`.
+    pub(super) fn version(&self, node: &Node, change: ChangeRef) -> Result<Json, Crashed> {
         self.within(&self.scope.after(change)).json(node)
     }
 
@@ -291,8 +336,12 @@ impl<R: ReadDoc> View<'_, R> {
     ) -> Result<Json, Crashed> {
         let mut value = shown.clone();
         match (&alternative.proposal, &mut value) {
-            (Proposal::Insert(at, lost), Json::List(items)) => items.insert(*at, self.json(lost)?),
-            (Proposal::Replace(at, lost), Json::List(items)) => items[*at] = self.json(lost)?,
+            (Proposal::Insert(at, lost), Json::List(items)) => {
+                items.insert(*at, self.version(lost, alternative.change)?)
+            }
+            (Proposal::Replace(at, lost), Json::List(items)) => {
+                items[*at] = self.version(lost, alternative.change)?
+            }
             (Proposal::Remove(at), Json::List(items)) => drop(items.remove(*at)),
             _ => return self.version(node, alternative.change),
         }

@@ -53,6 +53,7 @@ impl Document {
         let exists = self.index.heads_count() > 0 && !self.is_deleted(None);
         let counters_left = self.counters_left();
         let capacity = self.capacity.ops_available(&self.index, matches!(edit, Edit::Remove));
+        let settlements = self.dormant_settlements(edit)?;
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();
         let mut scope = Scope::new(&self.index, None);
@@ -65,7 +66,7 @@ impl Document {
             base: base.as_ref(),
             value_bytes: 0,
             made: RecordedOps::default(),
-            tag: Tag { intent: Intent::of(edit, false), ..Tag::default() },
+            tag: Tag { intent: Intent::of(edit, false), settlements },
             resolves_conflict: false,
         };
         let write = || {

@@ -30,7 +30,8 @@ pub(super) fn write(
     let view = writer.view();
     let (slot, (entry, lost)) = match (&holder, list_position(step)) {
         (Some(Node::Map(maps)), _) => {
-            let found = view.merge_with_lost_edits(&view.places(maps, step), view.live_member(maps, step)?);
+            let found =
+                view.merge_with_lost_edits(&view.places(maps, step), view.live_member(maps, step)?)?;
             (Slot::Member { maps: maps.clone(), key: step.to_owned() }, found)
         }
         (Some(list @ Node::List(lists)), Some(position)) => {

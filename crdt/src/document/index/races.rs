@@ -165,6 +165,16 @@ impl Index {
         self.races.raced.contains(&(self.place(value), value))
     }
 
+    /// Returns true if an object or counter has concurrent edits.
+    pub(in crate::document) fn is_shared(&self, value: OpRef) -> bool {
+        self.races.shared.contains(&value)
+    }
+
+    /// Returns true if any place or object has concurrent writes.
+    pub(in crate::document) fn has_races(&self) -> bool {
+        !(self.races.contested.is_empty() && self.races.shared.is_empty() && self.races.raced.is_empty())
+    }
+
     pub(in crate::document) fn settlements(&self) -> impl Iterator<Item = (Settlement, ChangeRef)> {
         self.races.settlements.iter().copied()
     }

@@ -124,7 +124,7 @@ impl Scope<'_> {
 
     /// Returns true if two operations at one place are the same declarative write, made concurrently. Two overwrites
     /// must also have replaced equal values.
-    fn are_copies(&self, one: OpRef, other: OpRef) -> bool {
+    pub(in crate::document) fn are_copies(&self, one: OpRef, other: OpRef) -> bool {
         let is_equal = self.content(one) == self.content(other);
         let is_same = match (self.index.op(one).insert, self.index.op(other).insert) {
             // Inserted elements share a place only if they were already identified as copies.

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use crate::document::conflicts::DeletionConflict;
 use crate::document::index::{ChangeRef, Clock, Effect, Index, Kind, NONE, ObjectRef, OpRef, ROOT};
 use crate::document::merge::Scope;
+use crate::document::tag::Settlement;
 
 /// Maximum number of values at one place to compare with each expired operation there.
 const COMPARED_MAX: usize = 256;
@@ -64,7 +65,8 @@ struct Pruner<'a> {
     /// Sorted pairs of a value and an operation that removed or replaced it.
     removals: Vec<(OpRef, OpRef)>,
     /// The clocks of the first and last change in each chain of laggards. A chain is either one actor's changes outside
-    /// the horizon that have not seen all of it, or one edit that a deletion conflict lists.
+    /// the horizon that have not seen all of it, one edit that a deletion conflict lists, or one actor's lost edits of
+    /// the value being pruned.
     laggards: Vec<[Rc<Clock>; 2]>,
     /// For each expired value, a removal seen by every laggard that saw the value.
     expiry: Vec<OpRef>,
@@ -181,8 +183,39 @@ impl Pruner<'_> {
                 ops.iter().for_each(|op| self.keep(*op, Keep::Whole));
             }
             self.place(&ops, bound);
+            let outer = self.laggards.len();
+            self.laggards.extend(self.lost_edits(&ops));
             self.prune_contents(&ops, bound);
+            self.laggards.truncate(outer);
         }
+    }
+
+    /// The chains of edits whose versions `conflicts` may list for the removed or superseded objects among `ops`.
+    fn lost_edits(&self, ops: &[OpRef]) -> Vec<[Rc<Clock>; 2]> {
+        let (index, scope, mut chains) = (self.index, &self.scope, Vec::new());
+        let objects = Vec::from_iter(ops.iter().copied().filter(|op| self.effect(*op) == Effect::Make));
+        for &value in objects.iter().filter(|op| self.kept(**op) == Keep::Whole) {
+            let is_dead_copy = |op: &OpRef| !self.is_live(*op) && scope.are_copies(value, *op);
+            if !self.pruned.raced.contains(&value)
+                && !(self.is_live(value) && objects.iter().any(is_dead_copy))
+            {
+                continue;
+            }
+            let is_resolved = |edit: &ChangeRef| {
+                index.removals(value).any(|removal| scope.has_seen(scope.change(removal), *edit))
+                    || scope.is_settled(Settlement::Discard(scope.short_id(value)), &[*edit])
+            };
+            // An edit other than the last is listed only if it lost to a concurrent one.
+            let has_rivals = index.is_shared(value) || objects.iter().any(|op| scope.concurrent(value, *op));
+            for edits in index.edits(value) {
+                let open = &edits[edits.partition_point(is_resolved)..];
+                let first = if has_rivals { open.first() } else { open.last() };
+                chains.extend(
+                    first.zip(open.last()).map(|(first, last)| [*first, *last].map(|edit| scope.clock(edit))),
+                );
+            }
+        }
+        chains
     }
 
     /// Decides which of the operations at one field or element to keep.

@@ -145,7 +145,7 @@ impl Core {
         if heads_differ || tag_differs || (*absent && exists) || (*present && !exists) {
             return Err(Refusal::Precondition { heads });
         }
-        let needs_document = matches!(write.edit, Edit::Remove);
+        let needs_document = matches!(write.edit, Edit::Remove | Edit::Resolve { .. });
         if needs_document && !exists {
             return Err(Refusal::UnknownDocument(write.document.clone()));
         }
