@@ -50,6 +50,7 @@ mod pointer;
 mod read;
 mod record;
 mod snapshot;
+mod stale;
 mod tag;
 mod timeline;
 mod validate;

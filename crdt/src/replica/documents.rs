@@ -16,6 +16,7 @@ pub(super) mod quarantine;
 pub(super) mod receive;
 pub(super) mod request_ids;
 pub(super) mod sign;
+pub(super) mod stale_base;
 pub(super) mod validation;
 pub(super) mod views;
 pub(super) mod write;

@@ -293,6 +293,14 @@ pub struct Written {
     pub created: bool,
 }
 
+impl Written {
+    /// Returns true if this was a put from a stale base that conflicts with a change made since.
+    pub fn opened_conflict(&self) -> bool {
+        // Any other change depends on all heads.
+        self.changed && self.heads.len() > 1
+    }
+}
+
 /// Statistics of a compaction pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Compacted {

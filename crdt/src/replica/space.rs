@@ -8,6 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use super::authority::forks::state::{Forks, cuts};
 use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
+use super::documents::stale_base::SpareActors;
 use super::members::views::schedule::ViewSchedule;
 use super::sync::confirm::routes::Routes;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
@@ -81,6 +82,7 @@ pub(super) struct OwnIncarnation {
     pub(super) created_at: Moment,
     /// This node's rights when the incarnation was created. It is replaced when they change.
     pub(super) rights: Vec<Right>,
+    pub(super) spares: SpareActors,
 }
 
 /// An actor's cached rights.

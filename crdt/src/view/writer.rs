@@ -1,7 +1,7 @@
 //! The in-memory document on which the replica thread makes local edits.
 
 use super::{BuiltView, Effort, Refreshed};
-use crate::document::{Commit, Deletion, Edit, EditError, Edited, Extent, PlainDocument, Poison};
+use crate::document::{Commit, Deletion, Document, Edit, EditError, Edited, Extent, PlainDocument, Poison};
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::SpaceIndex;
@@ -75,6 +75,11 @@ impl WriterView {
     /// As [`BuiltView::reach`].
     pub(crate) fn reach(&self) -> Option<u64> {
         if let Self::Built(view) = self { view.reach() } else { None }
+    }
+
+    /// The built document; `None` on the fast path.
+    pub(crate) fn document_mut(&mut self) -> Option<&mut Document> {
+        if let Self::Built(view) = self { Some(view.document_mut()) } else { None }
     }
 
     /// As [`crate::document::Document::limit_live_size`].

@@ -2,9 +2,8 @@
 
 use super::loads::WriteError;
 use super::request_ids::RequestId;
-use crate::document::{
-    Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_capacity, percent_used,
-};
+use super::stale_base::{Made, SpareActors, stale_put};
+use crate::document::{Commit, Deletion, Edit, EditError, LocalChange, fits, has_capacity, percent_used};
 use crate::feature::Feature;
 use crate::history::Source;
 use crate::id::{Actor, DocumentName, SpaceId};
@@ -157,15 +156,21 @@ impl Core {
             let history = self.loaded_history(write.space, &write.document)?;
             !history.view_heads().is_empty() && !history.deleted()
         };
-        let (actor, edited) = match self.edit(step, write)? {
-            (actor, Ok(edited)) => (actor, edited),
-            (_, Err(error)) => return Err(self.edit_failed(step, write, error).into()),
-        };
+        let made = self.edit(step, write)?.map_err(|error| self.edit_failed(step, write, error))?;
         let objects = self.loaded_view(write.space, &write.document)?.objects();
-        let Edited { changes, created, .. } = edited;
-        let changed = !changes.is_empty();
-        for change in changes {
-            self.record_local_change(step, write, actor, change)?;
+        let (Made::Regular(_, edited) | Made::Concurrent(_, edited)) = &made;
+        let (changed, created) = (!edited.changes.is_empty(), edited.created);
+        match made {
+            Made::Regular(actor, edited) => {
+                for change in edited.changes {
+                    self.record_local_change(step, write, actor, change)?;
+                }
+            }
+            Made::Concurrent(spare, edited) => {
+                for change in edited.changes {
+                    self.write_single_use(step, write.document.clone(), &spare, change.bytes)?;
+                }
+            }
         }
         step.count(Counted::Written, u64::from(changed));
         if objects > DOCUMENT_OBJECTS_ADVISED {
@@ -177,15 +182,11 @@ impl Core {
         Ok(Written { heads, position: self.position(commit), changed, created })
     }
 
-    /// Applies the edit and returns the actor that it used.
+    /// Makes the changes for an edit.
     ///
     /// Rebuilds the view and retries in three cases: the edit's base is older than the snapshot, a newer snapshot may
     /// free capacity, or the fast path cannot handle the edit.
-    fn edit(
-        &mut self,
-        step: &mut Step<'_>,
-        write: &Write,
-    ) -> Result<(Actor, Result<Edited, EditError>), WriteError> {
+    fn edit(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Result<Made, EditError>, WriteError> {
         let may_mark_deleted = matches!(write.edit, Edit::Remove)
             && self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()
             && !is_planted("delete-by-clearing");
@@ -202,12 +203,23 @@ impl Core {
             let snapshot_changes = view.extent().changes;
             let may_use_older_snapshot =
                 snapshot_changes > 0 && view.reach().is_none_or(|reach| snapshot_changes < reach);
-            match view.edit_with(commit, &write.edit, deletion).transpose() {
+            let edited = match stale_put(&write.edit, &view.heads()) {
+                Some((base, value)) => {
+                    match view.document_mut().map(|current| current.overlaps_since(base, value)) {
+                        Some(Ok(true)) => return self.put_on_base(step, write, base, commit, live_size_only),
+                        Some(Err(error)) => Some(Err(error.into())),
+                        Some(Ok(false)) => view.edit_with(commit, &write.edit, deletion).transpose(),
+                        None => None,
+                    }
+                }
+                None => view.edit_with(commit, &write.edit, deletion).transpose(),
+            };
+            match edited {
                 Some(Err(EditError::UnknownBase(base))) if may_use_older_snapshot => {
                     self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
                     let history = self.loaded_history(write.space, &write.document)?;
                     let Some((author, seq)) = history.actor_of(&base).zip(history.seq_of(&base)) else {
-                        return Ok((actor, Err(EditError::UnknownBase(base))));
+                        return Ok(Err(EditError::UnknownBase(base)));
                     };
                     let source = Source {
                         store: &step.transaction,
@@ -229,7 +241,7 @@ impl Core {
                     may_renew_snapshot = false;
                     self.build(step, write.space, &write.document, None)?;
                 }
-                Some(edited) => return Ok((actor, edited)),
+                Some(edited) => return Ok(edited.map(|edited| Made::Regular(actor, edited))),
                 // The fast path declined: build and retry.
                 None => self.build(step, write.space, &write.document, None)?,
             }
@@ -304,7 +316,12 @@ impl Core {
         let incarnation = VerifiedIncarnation::sign(&self.identity, space.id, nonce, tips);
         let actor = incarnation.actor();
         step.transaction.put(Table::Incarnations, space.index.incarnation(actor), incarnation.certificate());
-        space.own = Some(OwnIncarnation { incarnation, created_at: step.now.monotonic, rights });
+        space.own = Some(OwnIncarnation {
+            incarnation,
+            created_at: step.now.monotonic,
+            rights,
+            spares: SpareActors::default(),
+        });
         Ok(actor)
     }
 }
