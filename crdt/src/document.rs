@@ -27,6 +27,7 @@
 //! assert_eq!(document.read(None, None).unwrap(), value);
 //! ```
 
+mod annotation;
 mod apply;
 mod blame;
 pub mod body;
@@ -63,6 +64,7 @@ use crate::history::{Frontier, HistoryTotals};
 use crate::id::ChangeHash;
 use crate::store::tables::FrontierRecord;
 
+pub use annotation::{Annotation, AnnotationError};
 pub use apply::{Poison, PoisonReason, RULES};
 pub use blame::{BlamePage, BlameRange, Blamed, TextPart};
 pub(crate) use canonical::check_form;

@@ -20,6 +20,7 @@ use crate::limits::{
     CHANGE_DEPENDENCIES_MAX, CHANGE_MESSAGE_BYTES_MAX, CHANGE_TIME_SECONDS_MAX, COUNTER_START_MAX,
     COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX,
 };
+pub(super) use commit::carrier;
 use commit::{Finish, Start, hashes};
 pub(super) use made::{RecordedOps, admit, build_change, op_id};
 pub(super) use steps::patched;
@@ -168,7 +169,7 @@ pub struct LocalChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Edited {
     /// The new changes, in causal order. Empty if nothing changed. Otherwise there is one change, preceded by merge
-    /// changes if the document had too many heads.
+    /// changes if the document had too many heads, and by the carrier of a deletion's [`super::Annotation`].
     pub changes: Vec<LocalChange>,
     /// True if an increment created its counter.
     pub created: bool,
@@ -354,6 +355,10 @@ impl Document {
                 return Ok(Edited::default());
             }
             changes = self.merge_heads(commit, edit)?;
+        }
+        if matches!(edit, Edit::Remove) && !is_deleted {
+            let carrier = carrier(commit, &self.index, self.capacity);
+            changes.extend(carrier.and_then(|carrier| self.add_empty(&carrier).ok()));
         }
         match self.attempt(commit, edit, start, Finish::Commit) {
             Ok(None) => Ok(Edited { changes, created: false }),

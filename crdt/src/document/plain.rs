@@ -173,12 +173,18 @@ impl PlainDocument {
             // Fall back to the full document, which rejects the edit.
             return None;
         }
+        let mut changes = Vec::new();
+        if matches!(edit, Edit::Remove)
+            && let Some(carrier) = edit::carrier(commit, &self.index, self.capacity)
+        {
+            changes.push(edit::admit(&carrier, &mut self.index).ok()?);
+        }
         let message =
             Tag { intent: Intent::of(edit, created), ..Tag::default() }.message(commit.message, edit);
         let commit = Commit { message: message.as_deref(), ..commit };
-        let change = edit::build_change(operations, commit, heads, &self.index);
-        let change = edit::admit(&change, &mut self.index).ok()?;
-        Some(Edited { changes: vec![change], created })
+        let change = edit::build_change(operations, commit, self.index.heads(), &self.index);
+        changes.push(edit::admit(&change, &mut self.index).ok()?);
+        Some(Edited { changes, created })
     }
 
     fn set(&mut self, draft: &mut Draft, pointer: &Pointer, wanted: &Json) -> Option<()> {

@@ -2,13 +2,13 @@
 //!
 //! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces. A
 //! *settlement* records that a user resolved a conflict. For example, `~set d12@0a1b2c3d` marks a declarative write
-//! that also discards the hidden value written by operation 12 of actor `0a1b2c3d`. Unknown words are ignored. Release
-//! 0.1.0 ignores the whole line.
+//! that also discards the hidden value written by operation 12 of actor `0a1b2c3d`. `annotation` adds other words.
+//! Unknown words are ignored. Release 0.1.0 ignores the whole line.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::{DELETION_MESSAGE, Edit};
+use super::{DELETION_MESSAGE, Edit, annotation};
 use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 use crate::planted::is_planted;
@@ -135,16 +135,20 @@ impl Tag {
         }
     }
 
-    /// Builds the message of an edit's change. If the caller supplies a message in `user_message`, the tag is appended only if
-    /// it has settlements. Settlements that do not fit are left out, so their conflicts stay open.
+    /// Builds the message of an edit's change. An annotation always gets the tag. Any other `user_message` gets it only
+    /// if it has settlements. Settlements that do not fit are left out, so their conflicts stay open.
     pub(super) fn message(&self, user_message: Option<&str>, edit: &Edit) -> Option<String> {
         if matches!(edit, Edit::Remove) {
             return Some(DELETION_MESSAGE.to_owned());
         }
-        let mut message = user_message.map_or_else(String::new, |user_message| format!("{user_message}\n"))
-            + self.intent.word();
-        let is_needless =
-            self.settlements.is_empty() && (user_message.is_some() || self.intent == Intent::Explicit);
+        let annotated = annotation::with_intent(user_message, self.intent.word());
+        let is_needless = annotated.is_none()
+            && self.settlements.is_empty()
+            && (user_message.is_some() || self.intent == Intent::Explicit);
+        let mut message = annotated.unwrap_or_else(|| {
+            user_message.map_or_else(String::new, |user_message| format!("{user_message}\n"))
+                + self.intent.word()
+        });
         if is_needless || message.len() > CHANGE_MESSAGE_BYTES_MAX {
             return user_message.filter(|user_message| !user_message.is_empty()).map(str::to_owned);
         }

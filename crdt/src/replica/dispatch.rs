@@ -12,6 +12,7 @@ use super::sync::sessions::InFlight;
 use super::sync::waits::WaitRequest;
 use crate::address::Address;
 use crate::charter::IssueError;
+use crate::document::Annotation;
 use crate::gossip::ScreenedMessage;
 use crate::id::{AuthorKey, SpaceId};
 use crate::store::StoreError;
@@ -21,7 +22,9 @@ impl Core {
     pub(super) fn work(&mut self, step: &mut Step<'_>, work: Work) {
         match work {
             Work::One(event) => step.attempt(|step| self.handle(step, event)),
-            Work::Increments { requests, write } => self.increments(step, &requests, *write),
+            Work::Increments { requests, write, annotation } => {
+                self.increments(step, &requests, *write, &annotation)
+            }
         }
     }
 
@@ -45,6 +48,7 @@ impl Core {
                 };
                 step.effects.push(Effect::Verdict { token, verdict });
             }
+            Event::Write { ticket, write, annotation } => self.write(step, ticket, &write, &annotation),
             Event::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
             Event::Loaded(result) => self.loaded(step, result),
             Event::Command { ticket, space, command } => {
@@ -103,7 +107,7 @@ impl Core {
     fn local(&mut self, step: &mut Step<'_>, ticket: RequestTicket, request: LocalRequest) {
         let now = step.now.monotonic;
         let reply = match request {
-            LocalRequest::Write(write) => return self.write(step, ticket, &write),
+            LocalRequest::Write(write) => return self.write(step, ticket, &write, &Annotation::default()),
             LocalRequest::Wait { space, document, nodes, timeout } => {
                 let (space, request) =
                     (self.spaces.require(space), WaitRequest { ticket, document, nodes, timeout });

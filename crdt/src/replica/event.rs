@@ -3,9 +3,10 @@
 
 use super::command::Command;
 use super::effect::Effect;
-use super::input::{Input, MessageToken, RequestTicket};
+use super::input::{Input, MessageToken, RequestTicket, Write};
 use crate::address::Address;
 use crate::codec::CodecError;
+use crate::document::Annotation;
 use crate::entry::Entry;
 use crate::exchange::MessageError;
 use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
@@ -25,6 +26,15 @@ pub enum Event {
         space: SpaceId,
         /// The operation.
         command: Command,
+    },
+    /// Like [`LocalRequest::Write`](super::LocalRequest::Write), with an annotation for the change.
+    Write {
+        /// Identifies the request in its reply.
+        ticket: RequestTicket,
+        /// The write.
+        write: Box<Write>,
+        /// The annotation.
+        annotation: Annotation,
     },
     /// A snapshot from [`crate::view::Reader::take_snapshots`].
     Snapshot(crate::view::SnapshotOffer),
@@ -85,6 +95,7 @@ impl Event {
         match self {
             Self::Input(input) => input.space(),
             Self::Command { space, .. } => Some(*space),
+            Self::Write { write, .. } => Some(write.space),
             Self::Snapshot(_) | Self::Loaded(_) => None,
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),

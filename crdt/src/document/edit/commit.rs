@@ -10,6 +10,9 @@ use automerge::{Change, ExpandedChange, ReadDoc};
 use super::made::{self, RecordedOps};
 use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, steps};
 use crate::chunk::ChangeChunk;
+use crate::document::annotation::carrier_message;
+use crate::document::capacity::Capacity;
+use crate::document::index::Index;
 use crate::document::merge::Scope;
 use crate::document::tag::{Intent, Tag};
 use crate::document::write::Writer;
@@ -191,19 +194,23 @@ impl Document {
                 extra_bytes: Vec::new(),
                 author: None,
             };
-            let change = Change::from(expanded);
-            let bytes = change.raw_bytes().to_vec();
-            let refused = self.apply(&[&bytes]).first().map(|poison| poison.reason);
-            match ChangeChunk::parse(&bytes).ok().filter(|_| refused.is_none()) {
-                Some(chunk) => merges.push(LocalChange { chunk, bytes }),
-                None => {
-                    self.roll_back(&hashes(&merges));
-                    let is_full = refused == Some(PoisonReason::NoRoom);
-                    return Err(if is_full { EditError::Exhausted } else { EditError::Crash });
-                }
-            }
+            let merge =
+                self.add_empty(&Change::from(expanded)).inspect_err(|_| self.roll_back(&hashes(&merges)))?;
+            merges.push(merge);
         }
         Ok(merges)
+    }
+
+    /// Adds a local change without operations.
+    pub(super) fn add_empty(&mut self, change: &Change) -> Result<LocalChange, EditError> {
+        let bytes = change.raw_bytes().to_vec();
+        match self.apply(&[&bytes]).first().map(|poison| poison.reason) {
+            None => {
+                Ok(LocalChange { chunk: ChangeChunk::parse(&bytes).map_err(|_| EditError::Crash)?, bytes })
+            }
+            Some(PoisonReason::NoRoom) => Err(EditError::Exhausted),
+            Some(_) => Err(EditError::Crash),
+        }
     }
 
     /// Number of operation counters left, including the next change's first.
@@ -236,6 +243,14 @@ impl Document {
             _ => self.damaged = true,
         }
     }
+}
+
+/// Builds the empty change that carries a deletion's annotation. A full document is deleted without one.
+pub(in crate::document) fn carrier(commit: Commit<'_>, index: &Index, capacity: Capacity) -> Option<Change> {
+    let message = carrier_message(commit.message)?;
+    let commit = Commit { message: Some(&message), ..commit };
+    (index.heads_count() > 0 && capacity.ops_available(index, false) > 0)
+        .then(|| made::build_change(Vec::new(), commit, index.heads(), index))
 }
 
 pub(super) fn hashes(changes: &[LocalChange]) -> Vec<ChangeHash> {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::document::Edit;
+use crate::document::{Annotation, Edit};
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::event::Event;
 use crate::replica::input::{Condition, Input, LocalRequest, RequestTicket, Write};
@@ -18,12 +18,13 @@ use crate::replica::input::{Condition, Input, LocalRequest, RequestTicket, Write
 pub(crate) enum Work {
     /// A single event.
     One(Event),
-    /// Increments of one counter, all with the same sign.
+    /// Increments of one counter, all with the same sign and annotation.
     Increments {
         /// The ticket and amount of each request.
         requests: Vec<(RequestTicket, i64)>,
         /// The first write, with its amount replaced by the sum.
         write: Box<Write>,
+        annotation: Annotation,
     },
 }
 
@@ -35,29 +36,31 @@ pub(crate) fn coalesce(inputs: Vec<Event>) -> Vec<Work> {
     let mut works: Vec<Work> = Vec::with_capacity(inputs.len());
     let mut open: BTreeMap<(SpaceId, DocumentName), usize> = BTreeMap::new();
     for input in inputs {
-        match input {
+        let (ticket, write, annotation) = match input {
             Event::Input(Input::Local { ticket, request: LocalRequest::Write(write) }) => {
-                let Some(by) = increment(&write) else {
-                    if !open.is_empty() {
-                        open.remove(&(write.space, write.document.clone()));
-                    }
-                    let request = LocalRequest::Write(write);
-                    works.push(Work::One(Event::Input(Input::Local { ticket, request })));
-                    continue;
-                };
-                let key = (write.space, write.document.clone());
-                let joined = open.get(&key).and_then(|at| works.get_mut(*at));
-                if joined.is_none_or(|work| !try_merge(work, ticket, &write)) {
-                    open.insert(key, works.len());
-                    works.push(Work::Increments { requests: vec![(ticket, by)], write });
-                }
+                (ticket, write, Annotation::default())
             }
+            Event::Write { ticket, write, annotation } => (ticket, write, annotation),
             other => {
                 if matches!(other, Event::Input(Input::Local { .. }) | Event::Command { .. }) {
                     open.clear();
                 }
                 works.push(Work::One(other));
+                continue;
             }
+        };
+        let Some(by) = increment(&write) else {
+            if !open.is_empty() {
+                open.remove(&(write.space, write.document.clone()));
+            }
+            works.push(Work::One(Event::Write { ticket, write, annotation }));
+            continue;
+        };
+        let key = (write.space, write.document.clone());
+        let joined = open.get(&key).and_then(|at| works.get_mut(*at));
+        if joined.is_none_or(|work| !try_merge(work, ticket, &write, &annotation)) {
+            open.insert(key, works.len());
+            works.push(Work::Increments { requests: vec![(ticket, by)], write, annotation });
         }
     }
     works
@@ -75,10 +78,13 @@ fn increment(write: &Write) -> Option<i64> {
     }
 }
 
-/// Adds an increment to a group if it has the same counter and sign and the sum does not overflow. Returns true if it
-/// was added.
-fn try_merge(work: &mut Work, ticket: RequestTicket, more: &Write) -> bool {
-    let Work::Increments { requests, write } = work else { return false };
+/// Adds an increment to a group if it has the same counter, sign and annotation and the sum does not overflow. Returns
+/// true if it was added.
+fn try_merge(work: &mut Work, ticket: RequestTicket, more: &Write, its_annotation: &Annotation) -> bool {
+    let (requests, write) = match work {
+        Work::Increments { requests, write, annotation } if annotation == its_annotation => (requests, write),
+        _ => return false,
+    };
     let (Edit::Increment { pointer, by: sum }, Edit::Increment { pointer: other, by }) =
         (&mut write.edit, &more.edit)
     else {

@@ -69,8 +69,8 @@ impl Core {
             space.review.queue.insert(name.clone());
         }
         // After a failed load, the step loads the document inline, which reports the cause.
-        for (ticket, write) in self.loads.finish(&load.key, is_installed) {
-            self.write(step, ticket, &write);
+        for (ticket, write, annotation) in self.loads.finish(&load.key, is_installed) {
+            self.write(step, ticket, &write, &annotation);
         }
         self.loads.forget_if_done(&load.key);
     }

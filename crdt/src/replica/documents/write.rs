@@ -3,7 +3,9 @@
 use super::loads::WriteError;
 use super::request_ids::RequestId;
 use super::stale_base::{Made, SpareActors, stale_put};
-use crate::document::{Commit, Deletion, Edit, EditError, LocalChange, fits, has_capacity, percent_used};
+use crate::document::{
+    Annotation, Commit, Deletion, Edit, EditError, LocalChange, fits, has_capacity, percent_used,
+};
 use crate::feature::Feature;
 use crate::history::Source;
 use crate::id::{Actor, DocumentName, SpaceId};
@@ -22,12 +24,18 @@ use crate::view::Size;
 
 impl Core {
     /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
-    pub(crate) fn write(&mut self, step: &mut Step<'_>, ticket: RequestTicket, write: &Write) {
-        let reply = self.try_write(step, write);
+    pub(crate) fn write(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        write: &Write,
+        annotation: &Annotation,
+    ) {
+        let reply = self.try_write(step, write, annotation);
         let is_queued = matches!(reply, Err(WriteError::Loading))
             && self
                 .document_key(write.space, &write.document)
-                .is_ok_and(|key| self.loads.queue_write(&key, ticket, write));
+                .is_ok_and(|key| self.loads.queue_write(&key, ticket, write, annotation));
         if !is_queued {
             step.reply(ticket, reply.map(Reply::Written).map_err(WriteError::into_refusal));
         }
@@ -39,10 +47,11 @@ impl Core {
         step: &mut Step<'_>,
         requests: &[(RequestTicket, i64)],
         mut write: Write,
+        annotation: &Annotation,
     ) {
         if let [(first, _), rest @ ..] = requests
             && !rest.is_empty()
-            && let Ok(written) = self.try_write(step, &write)
+            && let Ok(written) = self.try_write(step, &write, annotation)
         {
             let mut later = written.clone();
             later.created = false;
@@ -58,11 +67,16 @@ impl Core {
             if let Edit::Increment { by, .. } = &mut write.edit {
                 *by = *one;
             }
-            self.write(step, *ticket, &write);
+            self.write(step, *ticket, &write, annotation);
         }
     }
 
-    pub(crate) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, WriteError> {
+    pub(crate) fn try_write(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> Result<Written, WriteError> {
         self.check_write_permission(write.space, &write.document)?;
         let request = RequestId::of(write, self.space(write.space)?.index)?;
         if let Some(id) = &request
@@ -81,7 +95,7 @@ impl Core {
         self.check_size_limit(step, write)?;
         self.load(step, write.space, &write.document)?;
         self.check_condition(write)?;
-        let written = self.apply_edit(step, write)?;
+        let written = self.apply_edit(step, write, annotation)?;
         if let Some(id) = request {
             self.request_ids.remember(step, id, &written);
         }
@@ -151,12 +165,20 @@ impl Core {
         Ok(())
     }
 
-    fn apply_edit(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, WriteError> {
+    fn apply_edit(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> Result<Written, WriteError> {
         let existed = {
             let history = self.loaded_history(write.space, &write.document)?;
             !history.view_heads().is_empty() && !history.deleted()
         };
-        let made = self.edit(step, write)?.map_err(|error| self.edit_failed(step, write, error))?;
+        let message = annotation.commit_message();
+        let made = self
+            .edit(step, write, message.as_deref())?
+            .map_err(|error| self.edit_failed(step, write, error))?;
         let objects = self.loaded_view(write.space, &write.document)?.objects();
         let (Made::Regular(_, edited) | Made::Concurrent(_, edited)) = &made;
         let (changed, created) = (!edited.changes.is_empty(), edited.created);
@@ -186,7 +208,12 @@ impl Core {
     ///
     /// Rebuilds the view and retries in three cases: the edit's base is older than the snapshot, a newer snapshot may
     /// free capacity, or the fast path cannot handle the edit.
-    fn edit(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Result<Made, EditError>, WriteError> {
+    fn edit(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        message: Option<&str>,
+    ) -> Result<Result<Made, EditError>, WriteError> {
         let may_mark_deleted = matches!(write.edit, Edit::Remove)
             && self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()
             && !is_planted("delete-by-clearing");
@@ -197,7 +224,7 @@ impl Core {
         loop {
             // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
-            let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
+            let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message };
             let view = self.loaded_view(write.space, &write.document)?;
             view.limit_live_size(live_size_only);
             let snapshot_changes = view.extent().changes;
@@ -373,7 +400,7 @@ mod tests {
             request_id: None,
         };
         let put = write(Edit::Put { value: Json::parse("{}").expect("JSON"), base: None });
-        assert_eq!(core.try_write(&mut step, &put), Err(EditError::Exhausted.into()));
+        assert_eq!(core.try_write(&mut step, &put, &Annotation::default()), Err(EditError::Exhausted.into()));
         assert!(core.documents.view(&key).is_none());
         assert_eq!(core.check_size_limit(&step, &write(Edit::Remove)), Ok(()));
         core.documents.insert_history(key, full(100_000), Vec::new());

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::document::{Commit, Deed, Document, Edit, Json, Pointer, Telling, Told};
+use crate::document::{Annotation, Commit, Deed, Document, Edit, Json, Pointer, Telling, Told};
 use crate::history::{DocumentHistory, StoredChange, reissue_message};
 use crate::id::ChangeHash;
+use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 
 /// Maximum length, in characters, of the values described in a quarantine row.
 const VALUES_CHARS_MAX: usize = 64 * 1024;
@@ -21,6 +22,7 @@ pub(super) struct LostChange {
     message: String,
     /// Its merge tag, such as `~set`.
     tag: String,
+    annotation: Annotation,
     /// The operations that no honest change has overwritten, or `None` if some could not be read. A deletion is a
     /// removal of the root.
     operations: Option<Vec<Told>>,
@@ -61,7 +63,10 @@ pub(super) fn lost_edits(
             values: describe(&described),
             message: reissue_message(earlier.chain([hash])),
             tag: tag.filter(|tag| tag.starts_with('~')).unwrap_or("~op").to_owned(),
-            operations: (described.omitted == 0 && !described.told.is_empty()).then_some(described.told),
+            annotation: Annotation::of(&change.chunk),
+            operations: (described.omitted == 0
+                && (!described.told.is_empty() || Annotation::is_carrier(&change.chunk)))
+            .then_some(described.told),
         });
     }
     // Drop each lost operation at or below a path that a causally later change set or removed.
@@ -111,7 +116,10 @@ impl LostChange {
         operations.iter().try_for_each(|operation| self.edits(base, operation).map(drop))?;
         for operation in operations {
             for (edit, tag) in self.edits(base, operation)? {
-                let message = format!("{}\n{tag}", self.message);
+                // Keep the annotation if it fits, so that the re-issue is undone with its unit.
+                let annotated = format!("{}\n{}", self.message, self.annotation.tagged(tag));
+                let fits = annotated.len() <= CHANGE_MESSAGE_BYTES_MAX;
+                let message = if fits { annotated } else { format!("{}\n{tag}", self.message) };
                 let edited = base.edit(Commit { message: Some(&message), ..commit }, &edit).ok()?;
                 new_changes.extend(edited.changes.into_iter().map(|change| change.bytes));
             }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::job::Load;
+use crate::document::Annotation;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use crate::replica::input::{RequestTicket, Write};
 use crate::view::{DocumentKey, Effort};
@@ -22,7 +23,7 @@ struct Tracked {
     /// The oldest waiting write. `rounds` counts the loads it has waited for.
     first: Option<RequestTicket>,
     rounds: u32,
-    writes: Vec<(RequestTicket, Write)>,
+    writes: Vec<(RequestTicket, Write, Annotation)>,
     bytes: usize,
 }
 
@@ -66,7 +67,13 @@ impl Loads {
     }
 
     /// Queues a write behind its document's load. Returns false if there is no load or the queue is full.
-    pub(crate) fn queue_write(&mut self, key: &DocumentKey, ticket: RequestTicket, write: &Write) -> bool {
+    pub(crate) fn queue_write(
+        &mut self,
+        key: &DocumentKey,
+        ticket: RequestTicket,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> bool {
         let (writes, bytes) = self
             .documents
             .values()
@@ -77,17 +84,21 @@ impl Loads {
             return false;
         };
         tracked.bytes += write.edit.weight();
-        tracked.writes.push((ticket, write.clone()));
+        tracked.writes.push((ticket, write.clone(), annotation.clone()));
         true
     }
 
     /// Ends a load, and returns the writes that waited.
-    pub(crate) fn finish(&mut self, key: &DocumentKey, has_succeeded: bool) -> Vec<(RequestTicket, Write)> {
+    pub(crate) fn finish(
+        &mut self,
+        key: &DocumentKey,
+        has_succeeded: bool,
+    ) -> Vec<(RequestTicket, Write, Annotation)> {
         let Some(tracked) = self.documents.get_mut(key).filter(|tracked| tracked.is_loading) else {
             return Vec::new();
         };
         self.running = self.running.saturating_sub(1);
-        let first = tracked.writes.first().map(|(ticket, _)| *ticket);
+        let first = tracked.writes.first().map(|(ticket, ..)| *ticket);
         let rounds = if first == tracked.first { tracked.rounds + 1 } else { 1 };
         let next = Tracked { has_failed: !has_succeeded, first, rounds, ..Tracked::default() };
         std::mem::replace(tracked, next).writes

@@ -1,0 +1,242 @@
+//! Annotations in change messages: the user's message, the unit of a bulk write, the API token, and the changes that an
+//! undo reverses.
+//!
+//! ```text
+//! > spring prices
+//! ~set u5f0c9a1b22d7 ttill-4 z0a1b2c3d4e5f:3-5
+//! ```
+//!
+//! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
+//! releases ignore. A deletion's message must be exactly `delete`, so its annotation is in a *carrier*: an empty change
+//! directly before it, with the word `rm`. See `docs/decisions/0076-undo.md`.
+
+use std::fmt::Write as _;
+use std::ops::RangeInclusive;
+
+use crate::chunk::ChangeChunk;
+use crate::id::Actor;
+
+/// These limits leave 80 bytes of a change's message for other words.
+const MESSAGE_BYTES_MAX: usize = 400;
+const TOKEN_BYTES_MAX: usize = 64;
+const UNIT_DIGITS: RangeInclusive<usize> = 12..=32;
+pub(super) const UNDONE_RANGES_MAX: usize = 12;
+
+const MESSAGE_PREFIX: &str = "> ";
+/// Stands for the intent in a commit message, until the edit has been made.
+const PENDING_INTENT: &str = "~pending";
+const CARRIER_TAG: &str = "~op rm";
+
+/// Why and by whom a change was made. Its author states this; only the author's key is verified.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Annotation {
+    message: Option<String>,
+    unit: Option<String>,
+    token: Option<String>,
+    pub(crate) undone: Vec<SeqRange>,
+}
+
+/// An invalid part of an annotation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AnnotationError {
+    /// The message is empty, too long or not one line.
+    #[error("a message must be one line of 1 to {MESSAGE_BYTES_MAX} bytes, without control characters")]
+    Message,
+    /// The unit ID is malformed.
+    #[error("a unit ID is `u` followed by 12 to 32 lower-case hex digits")]
+    Unit,
+    /// The token name is malformed.
+    #[error("a token name must be 1 to {TOKEN_BYTES_MAX} ASCII characters, without spaces")]
+    Token,
+}
+
+/// Consecutive changes of one actor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SeqRange {
+    /// From [`SeqRange::short`].
+    pub(crate) actor: u64,
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+}
+
+impl SeqRange {
+    /// The first six bytes of an actor.
+    pub(crate) fn short(actor: Actor) -> u64 {
+        let [a, b, c, d, e, f, ..] = actor.0;
+        u64::from_be_bytes([0, 0, a, b, c, d, e, f])
+    }
+
+    fn parse(word: &str) -> Option<Self> {
+        let (actor, seqs) = word.strip_prefix('z')?.split_once(':')?;
+        let (first, last) = seqs.split_once('-')?;
+        Some(Self {
+            actor: u64::from_str_radix(actor, 16).ok()?,
+            first: first.parse().ok()?,
+            last: last.parse().ok()?,
+        })
+    }
+}
+
+impl Annotation {
+    /// Sets the user's message.
+    ///
+    /// # Errors
+    /// [`AnnotationError::Message`].
+    pub fn with_message(self, message: &str) -> Result<Self, AnnotationError> {
+        if !(1..=MESSAGE_BYTES_MAX).contains(&message.len()) || message.contains(char::is_control) {
+            return Err(AnnotationError::Message);
+        }
+        Ok(Self { message: Some(message.to_owned()), ..self })
+    }
+
+    /// Sets the ID that all changes of one bulk write share.
+    ///
+    /// # Errors
+    /// [`AnnotationError::Unit`].
+    pub fn with_unit(self, unit: &str) -> Result<Self, AnnotationError> {
+        if !is_unit(unit) {
+            return Err(AnnotationError::Unit);
+        }
+        Ok(Self { unit: Some(unit.to_owned()), ..self })
+    }
+
+    /// Sets the name of the API token that made the write.
+    ///
+    /// # Errors
+    /// [`AnnotationError::Token`].
+    pub fn with_token(self, name: &str) -> Result<Self, AnnotationError> {
+        if !(1..=TOKEN_BYTES_MAX).contains(&name.len()) || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(AnnotationError::Token);
+        }
+        Ok(Self { token: Some(name.to_owned()), ..self })
+    }
+
+    /// The user's message.
+    pub fn message(&self) -> Option<&str> {
+        self.message.as_deref()
+    }
+
+    /// The ID of the bulk write.
+    pub fn unit(&self) -> Option<&str> {
+        self.unit.as_deref()
+    }
+
+    /// The name of the API token.
+    pub fn token(&self) -> Option<&str> {
+        self.token.as_deref()
+    }
+
+    /// Reads the annotation in a change's own message. That of a deletion is in its carrier.
+    pub fn of(change: &ChangeChunk) -> Self {
+        let mut lines = change.message.as_deref().unwrap_or_default().lines();
+        let Some(tag) = lines.next_back().filter(|tag| tag.starts_with('~')) else { return Self::default() };
+        let words = || tag.split(' ').skip(1);
+        Self {
+            message: lines.find_map(|line| line.strip_prefix(MESSAGE_PREFIX)).map(str::to_owned),
+            unit: words().find(|word| is_unit(word)).map(str::to_owned),
+            token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
+            undone: words().filter_map(SeqRange::parse).collect(),
+        }
+    }
+
+    /// Returns true if the change only carries the annotation of its actor's next change, a deletion.
+    pub fn is_carrier(change: &ChangeChunk) -> bool {
+        let tag = change.message.as_deref().and_then(|message| message.lines().next_back());
+        change.ops == 0 && tag.is_some_and(|tag| tag.split(' ').take(2).eq(CARRIER_TAG.split(' ')))
+    }
+
+    /// The commit message that gives an edit this annotation; `None` if it is empty.
+    pub(crate) fn commit_message(&self) -> Option<String> {
+        (*self != Self::default()).then(|| self.tagged(PENDING_INTENT))
+    }
+
+    /// The annotation as a change's message, with a tag that starts with `intent`.
+    pub(crate) fn tagged(&self, intent: &str) -> String {
+        let mut text =
+            self.message.as_ref().map_or_else(String::new, |message| format!("{MESSAGE_PREFIX}{message}\n"));
+        text += intent;
+        text.extend(self.unit.iter().map(|unit| format!(" {unit}")));
+        text.extend(self.token.iter().map(|token| format!(" t{token}")));
+        for SeqRange { actor, first, last } in &self.undone {
+            let _ = write!(text, " z{actor:012x}:{first}-{last}");
+        }
+        text
+    }
+}
+
+fn is_unit(text: &str) -> bool {
+    text.strip_prefix('u').is_some_and(|digits| {
+        UNIT_DIGITS.contains(&digits.len())
+            && digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+    })
+}
+
+/// Fills in the intent of a message from [`Annotation::commit_message`]. Returns `None` for any other message.
+pub(super) fn with_intent(message: Option<&str>, intent: &str) -> Option<String> {
+    let (text, tag) =
+        message.map(|message| message.split_at(message.rfind('\n').map_or(0, |end| end + 1)))?;
+    Some(format!("{text}{intent}{}", tag.strip_prefix(PENDING_INTENT)?))
+}
+
+/// The message of the carrier for a deletion with this commit message, if it has an annotation.
+pub(super) fn carrier_message(message: Option<&str>) -> Option<String> {
+    with_intent(message, CARRIER_TAG)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::tag::{Intent, Tag};
+    use crate::document::{Commit, Deletion, Document, Edit, Json, PlainDocument};
+    use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
+
+    fn annotation(message: &str, unit: &str, token: &str) -> Annotation {
+        let built = Annotation::default().with_message(message).and_then(|built| built.with_unit(unit));
+        built.and_then(|built| built.with_token(token)).expect("valid parts")
+    }
+
+    #[test]
+    fn the_stored_spelling_is_fixed_and_the_merge_tag_survives() {
+        let mut wanted = annotation("~op k", "u5f0c9a1b22d7", "k1@2");
+        wanted.undone.push(SeqRange { actor: SeqRange::short(Actor([10; 16])), first: 3, last: 5 });
+        let message = wanted.commit_message();
+        let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: message.as_deref() };
+        let (mut document, mut plain, mut chunks) = (Document::new(), PlainDocument::new(), Vec::new());
+        for edit in [Edit::Put { value: Json::parse(r#"{"a":1}"#).expect("JSON"), base: None }, Edit::Remove]
+        {
+            let edited = document.edit_with(commit, &edit, Deletion::Mark).expect("it fits");
+            assert_eq!(plain.edit_with(commit, &edit, Deletion::Mark), Ok(Some(edited.clone())));
+            chunks.extend(edited.changes.into_iter().map(|change| change.chunk));
+        }
+        let words = "u5f0c9a1b22d7 tk1@2 z0a0a0a0a0a0a:3-5";
+        assert_eq!(
+            Vec::from_iter(chunks.iter().filter_map(|chunk| chunk.message.clone())),
+            [format!("> ~op k\n~set {words}"), format!("> ~op k\n~op rm {words}"), "delete".to_owned()]
+        );
+        assert_eq!(Tag::parse(chunks[0].message.as_deref()), Tag { intent: Intent::Set, ..Tag::default() });
+        assert_eq!([Annotation::of(&chunks[0]), Annotation::of(&chunks[1])], [wanted.clone(), wanted]);
+        assert_eq!(Vec::from_iter(chunks.iter().map(Annotation::is_carrier)), [false, true, false]);
+        assert!(document.is_deleted(None));
+    }
+
+    #[test]
+    fn the_largest_annotation_leaves_space_for_other_words() {
+        let unit = format!("u{}", "0".repeat(*UNIT_DIGITS.end()));
+        let mut largest = annotation(&"m".repeat(MESSAGE_BYTES_MAX), &unit, &"t".repeat(TOKEN_BYTES_MAX));
+        let seq = u64::from(u32::MAX);
+        largest.undone = vec![SeqRange { actor: 0, first: seq, last: seq }; UNDONE_RANGES_MAX];
+        assert!(largest.tagged(PENDING_INTENT).len() + 80 <= CHANGE_MESSAGE_BYTES_MAX);
+    }
+
+    #[test]
+    fn parts_that_could_change_the_tag_are_refused() {
+        for message in ["", "a\n~set k", "a\r", &"m".repeat(MESSAGE_BYTES_MAX + 1)] {
+            assert_eq!(Annotation::default().with_message(message), Err(AnnotationError::Message));
+        }
+        for unit in ["", "u", "5f0c9a1b22d7", "u5F0C9A1B22D7", "u5f0c9a1b22d7 k"] {
+            assert_eq!(Annotation::default().with_unit(unit), Err(AnnotationError::Unit));
+        }
+        assert_eq!(Annotation::default().with_token("a k"), Err(AnnotationError::Token));
+    }
+}
