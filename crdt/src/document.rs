@@ -53,7 +53,9 @@ mod record;
 mod snapshot;
 mod stale;
 mod tag;
+mod three_way;
 mod timeline;
+mod undo;
 mod validate;
 mod write;
 
@@ -64,6 +66,7 @@ use crate::history::{Frontier, HistoryTotals};
 use crate::id::ChangeHash;
 use crate::store::tables::FrontierRecord;
 
+pub(crate) use annotation::SeqRange;
 pub use annotation::{Annotation, AnnotationError};
 pub use apply::{Poison, PoisonReason, RULES};
 pub use blame::{BlamePage, BlameRange, Blamed, TextPart};
@@ -84,6 +87,8 @@ pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
 pub(crate) use snapshot::{Compactor, Extent, Snapshot};
 pub use timeline::{HeadsFault, PastChange};
+pub(crate) use undo::Run;
+pub use undo::{Undo, Undoable};
 
 use capacity::Capacity;
 use index::Index;

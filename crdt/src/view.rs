@@ -29,7 +29,7 @@ pub use cache::{Built, ViewCache};
 pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;
-pub use reader::{ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
+pub use reader::{ChangeFilter, ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
 pub use snapshots::SnapshotOffer;
 pub use witness::{SignedChange, Witness};
 pub use writer::WriterView;

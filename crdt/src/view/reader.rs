@@ -4,10 +4,12 @@
 //! them incrementally.
 
 mod long;
+mod selection;
 mod versions;
 mod views;
 
 pub use long::{ExportedHistory, LongDocument};
+pub use selection::ChangeFilter;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

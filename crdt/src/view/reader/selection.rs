@@ -1,0 +1,166 @@
+//! Selects changes by unit, hash, author or time. It reads their headers, and builds no document.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ReadFault, Reader};
+use crate::chunk::ChangeChunk;
+use crate::document::{Annotation, Run, SeqRange, Undoable};
+use crate::history::{Frontier, Source, Stream};
+use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::store::StoreError;
+use crate::view::Witness;
+
+/// Conditions on changes, all of which must hold.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ChangeFilter {
+    /// The unit ID in its annotation.
+    pub unit: Option<String>,
+    /// Lower-case hex digits, one set of which begins its hash. Empty for any hash.
+    pub hashes: Vec<String>,
+    /// The keys of its author.
+    pub authors: Option<BTreeSet<AuthorKey>>,
+    /// Its earliest timestamp, in seconds since 1970.
+    pub since: Option<i64>,
+}
+
+impl ChangeFilter {
+    fn matches(
+        &self,
+        change: &ChangeChunk,
+        annotation: &Annotation,
+        witness: &mut Witness<'_>,
+    ) -> Result<bool, StoreError> {
+        let has_hash = |hash: String| self.hashes.iter().any(|digits| hash.starts_with(digits));
+        Ok(self.unit.as_deref().is_none_or(|unit| annotation.unit() == Some(unit))
+            && self.since.is_none_or(|since| change.time >= since)
+            && (self.hashes.is_empty() || has_hash(change.hash.to_string()))
+            && (self.authors.is_none() || self.is_author(witness.author(change.actor)?)))
+    }
+
+    fn is_author(&self, key: AuthorKey) -> bool {
+        self.authors.as_ref().is_some_and(|keys| keys.contains(&key))
+    }
+}
+
+impl Reader {
+    /// The hashes of a document's shown changes that match a filter.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn matching_changes(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        filter: &ChangeFilter,
+        witness: &mut Witness<'_>,
+    ) -> Result<BTreeSet<ChangeHash>, ReadFault> {
+        let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        let mut found = BTreeSet::new();
+        each_change(source, &source.shown_frontier()?, |change, annotation| {
+            found.extend(filter.matches(change, annotation, witness)?.then_some(change.hash));
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// The matching changes that no undo has reversed; `None` if no change matches. `own` is this node's key.
+    ///
+    /// If the filter selects another member, that member's records of undos are ignored, since a stolen host could
+    /// forge them. If it selects this node, the node's undos are left out, or a second run would reverse the first.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn undoable(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        (filter, own): (&ChangeFilter, AuthorKey),
+        witness: &mut Witness<'_>,
+    ) -> Result<Option<Undoable>, ReadFault> {
+        let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        let (tips, selects_own) = (source.shown_frontier()?, filter.is_author(own));
+        let (mut undos, mut has_match) = (Vec::new(), false);
+        each_change(source, &tips, |change, annotation| {
+            has_match = has_match || filter.matches(change, annotation, witness)?;
+            if !annotation.undone.is_empty()
+                && (selects_own || !filter.is_author(witness.author(change.actor)?))
+            {
+                undos.push((change.actor, change.seq, annotation.undone.clone()));
+            }
+            Ok(())
+        })?;
+        if !has_match {
+            return Ok(None);
+        }
+        // An undo that was itself undone does not count.
+        let mut undone = UndoneChanges::default();
+        for (actor, seq, ranges) in undos.into_iter().rev() {
+            if !undone.contains(actor, seq) {
+                ranges.into_iter().for_each(|range| undone.0.entry(range.actor).or_default().push(range));
+            }
+        }
+        let (mut runs, mut open) = (Vec::<Run>::new(), BTreeMap::<Actor, usize>::new());
+        each_change(source, &tips, |change, annotation| {
+            if undone.contains(change.actor, change.seq)
+                || (selects_own && !annotation.undone.is_empty())
+                || !filter.matches(change, annotation, witness)?
+            {
+                return Ok(());
+            }
+            match open
+                .get(&change.actor)
+                .map(|run| &mut runs[*run])
+                .filter(|run| change.dependencies == [run.last])
+            {
+                Some(run) => (run.last, run.seqs.last) = (change.hash, change.seq),
+                None => {
+                    open.insert(change.actor, runs.len());
+                    let seqs = SeqRange {
+                        actor: SeqRange::short(change.actor),
+                        first: change.seq,
+                        last: change.seq,
+                    };
+                    runs.push(Run { first: change.hash, last: change.hash, seqs });
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Some(Undoable { runs }))
+    }
+}
+
+/// The changes that undos have reversed, by short actor.
+#[derive(Default)]
+struct UndoneChanges(BTreeMap<u64, Vec<SeqRange>>);
+
+impl UndoneChanges {
+    fn contains(&self, actor: Actor, seq: u64) -> bool {
+        let ranges = self.0.get(&SeqRange::short(actor));
+        ranges.is_some_and(|ranges| ranges.iter().any(|range| (range.first..=range.last).contains(&seq)))
+    }
+}
+
+/// Visits the changes up to `tips` in causal order, each with its annotation. A carrier's record of an undo belongs to
+/// its deletion only.
+fn each_change(
+    source: Source<'_>,
+    tips: &Frontier,
+    mut visit: impl FnMut(&ChangeChunk, &Annotation) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let (mut stream, mut carried) = (Stream::new(source, &Frontier::new(), tips)?, BTreeMap::new());
+    while let Some(group) = stream.next_group()? {
+        for change in group.into_iter().map(|change| change.chunk) {
+            let mut annotation = carried
+                .remove(&change.actor)
+                .filter(|_| change.deletes())
+                .unwrap_or_else(|| Annotation::of(&change));
+            if Annotation::is_carrier(&change) {
+                carried.insert(change.actor, annotation.clone());
+                annotation.undone.clear();
+            }
+            visit(&change, &annotation)?;
+        }
+    }
+    Ok(())
+}
