@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use starling_crdt::document::Annotation;
 use starling_crdt::id::{AuthorKey, SpaceId};
 use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
 use starling_crdt::view::Reader;
@@ -114,8 +115,13 @@ impl NodeHandle {
         &self,
         request: LocalRequest,
     ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
+        self.submit_annotated(request, Annotation::default())
+    }
+
+    /// Like [`NodeHandle::submit`], with an annotation if the request is a write.
+    pub(crate) fn submit_annotated(&self, request: LocalRequest, annotation: Annotation) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
         let (reply, replied) = oneshot::channel();
-        self.inbox.push_request(request, reply)?;
+        self.inbox.push_annotated(request, annotation, reply)?;
         Ok(replied)
     }
 

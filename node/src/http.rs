@@ -22,6 +22,7 @@ mod serve;
 mod spaces;
 mod status;
 mod tokens;
+mod undo;
 mod watch;
 mod writes;
 

@@ -15,6 +15,7 @@ mod evidence;
 mod history;
 mod moment;
 mod people;
+mod undo;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,6 +29,9 @@ use starling_crdt::{
 };
 
 pub(crate) use census::Census;
+pub use differences::document_diff;
+pub(crate) use moment::time_or_now;
+pub(crate) use undo::Plan;
 
 /// Default and maximum number of changes or values in a page.
 const PAGE_ITEMS_MAX: usize = 1_000;

@@ -32,6 +32,7 @@ mod roster;
 mod spaces;
 mod token_store;
 mod tokens;
+mod undo;
 mod verify;
 mod watch;
 mod write;

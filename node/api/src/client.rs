@@ -15,6 +15,7 @@ mod past;
 #[cfg(feature = "tls")]
 mod tls;
 mod tokens;
+mod undo;
 mod watch;
 
 use std::time::Duration;
@@ -30,7 +31,8 @@ pub use watch::Watch;
 
 use crate::{
     NodeAddress,
-    compare::{Compare, ComparedList},
+ changes::AnnotationQuery,
+ compare::{Compare, ComparedList},
     document::{BatchLine, BatchResult, IDEMPOTENCY_HEADER, NDJSON_MEDIA_TYPE, WatchQuery},
     feed::FeedQuery,
     keep::{Compacted, Verification, Verify},
@@ -61,6 +63,7 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 /// A client for one node. It is cheap to create and connects on its first request. A clone has its own connections.
 #[derive(Clone)]
 pub struct Client {
+    annotation: AnnotationQuery,
     authorization: Option<header::HeaderValue>,
     connections: Connections,
     request_time_max: Duration,
@@ -71,7 +74,8 @@ impl Client {
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
         Self {
-            authorization: None,
+ annotation: AnnotationQuery { message: None, unit: None },
+ authorization: None,
             connections: Connections::new(address),
             request_time_max: REQUEST_TIME_MAX,
         }
@@ -362,7 +366,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn batch(&self, space: &str) -> Result<(BatchLines, BatchResults), ClientError> {
-        self.start_batch(self.request(Method::POST, &route::batch(space))?).await
+        self.start_batch(self.request(Method::POST, &self.annotate(&route::batch(space)))?).await
     }
 
     /// Starts a batch whose lines are safe to send again.
@@ -375,7 +379,7 @@ impl Client {
         name: &BatchName,
     ) -> Result<(BatchLines, BatchResults), ClientError> {
         let first = name.first.to_string();
-        let path = route::with_query(&route::batch(space), &[("first", Some(&first))]);
+        let path = self.annotate(&route::with_query(&route::batch(space), &[("first", Some(&first))]));
         let mut request = self.request(Method::POST, &path)?;
         request.headers_mut().insert(IDEMPOTENCY_HEADER, exchange::header_value(&name.id)?);
         self.start_batch(request).await

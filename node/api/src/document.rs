@@ -165,6 +165,34 @@ pub struct Written {
     pub confirmed: Option<Confirmed>,
 }
 
+impl Written {
+    /// Returns true if this was a put from a stale base that conflicts with a change made since.
+    #[must_use]
+    pub fn opened_conflict(&self) -> bool {
+        // Any other change depends on all heads.
+        self.changed && self.heads.hashes().len() > 1
+    }
+}
+
+/// The JSON response to a write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Written"))]
+#[non_exhaustive]
+pub struct WriteResponse {
+    /// The result.
+    #[serde(flatten)]
+    pub written: Written,
+    /// True if the write was a put with a base, and conflicts with a change made since.
+    #[serde(skip_serializing_if = "is_false", default)]
+    pub conflict: bool,
+}
+
+impl From<Written> for WriteResponse {
+    fn from(written: Written) -> Self {
+        Self { conflict: written.opened_conflict(), written }
+    }
+}
+
 /// Confirmation of a write by other nodes. The write is durable on the local node in any case.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

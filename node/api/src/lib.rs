@@ -25,6 +25,7 @@
 //! - `offline_notes`: notes written without a network, with a report of the nodes that have them.
 
 pub mod address;
+pub mod changes;
 pub mod charter;
 pub mod client;
 pub mod compare;
@@ -50,6 +51,7 @@ pub mod space;
 pub mod status;
 pub mod text;
 pub mod token;
+pub mod undo;
 pub mod warning;
 
 pub use address::{AddressError, NodeAddress};

@@ -32,6 +32,8 @@ pub struct ListingQuery {
     /// Only values that match this RFC 9535 filter expression, such as `@.port == 80`.
     #[serde(rename = "where")]
     pub filter: Option<String>,
+    /// List the documents as they were at this time (RFC 3339). Only their heads and values are of that time.
+    pub at: Option<String>,
 }
 
 impl From<ListQuery> for ListingQuery {

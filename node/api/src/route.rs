@@ -29,6 +29,12 @@ pub const SPACE_HISTORY: &str = "/v1/spaces/{space}/history";
 pub const BLAME: &str = "/v1/spaces/{space}/blame/{*name}";
 /// Pattern of the diff between two versions of one document.
 pub const DIFF: &str = "/v1/spaces/{space}/diff/{*name}";
+/// Pattern of the diff of a space between two times.
+pub const SPACE_DIFF: &str = "/v1/spaces/{space}/diff";
+/// Pattern of the route that undoes changes.
+pub const UNDO: &str = "/v1/spaces/{space}/undo";
+/// Pattern of the route that reverts many documents.
+pub const REVERT: &str = "/v1/spaces/{space}/revert";
 /// Pattern of the batch route.
 pub const BATCH: &str = "/v1/spaces/{space}/batch";
 /// Pattern of the watch route.
@@ -98,6 +104,9 @@ pub const ALL: &[&str] = &[
     SPACE_HISTORY,
     BLAME,
     DIFF,
+    SPACE_DIFF,
+    UNDO,
+    REVERT,
     BATCH,
     WATCH,
     MEMBERS,
@@ -257,7 +266,7 @@ pub fn token(name: &str) -> String {
 #[must_use]
 pub fn with_query(path: &str, members: &[(&str, Option<&str>)]) -> String {
     let mut out = path.to_owned();
-    let mut separator = '?';
+    let mut separator = if path.contains('?') { '&' } else { '?' };
     for (name, value) in members {
         if let Some(value) = value {
             out.push(separator);

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use starling_crdt::document::Annotation;
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::STEP_BYTES_MAX;
 use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
@@ -58,14 +59,15 @@ impl State {
 
     fn push(
         &mut self,
-        request: LocalRequest,
-        bytes: usize,
-        reply: ReplySender,
-        now: Instant,
+        (request, annotation): (LocalRequest, Annotation), bytes: usize, reply: ReplySender, now: Instant,
     ) -> RequestTicket {
         let ticket = self.register(reply);
         let (space, writes) = (request.space(), matches!(request, LocalRequest::Write(_)));
-        self.local.push(space, Input::Local { ticket, request }, bytes, now);
+        let event = match request {
+            LocalRequest::Write(write) => Event::Write { ticket, write, annotation },
+            request => Input::Local { ticket, request }.into(),
+        };
+        self.local.push(space, event, bytes, now);
         match space {
             Some(space) if self.local.is_flooded(space) => {
                 self.occasional_writes.retain(|_, other| *other != space);
@@ -121,9 +123,12 @@ impl Inbox {
     /// Queues a local request.
     pub(crate) fn push_request(
         &self,
-        request: LocalRequest,
-        reply: ReplySender,
-    ) -> Result<RequestTicket, AskError> {
+        request: LocalRequest, reply: ReplySender) -> Result<RequestTicket, AskError> {
+        self.push_annotated(request, Annotation::default(), reply)
+    }
+
+    /// Queues a local request. The annotation applies if it is a write.
+    pub(crate) fn push_annotated(&self, request: LocalRequest, annotation: Annotation, reply: ReplySender) -> Result<RequestTicket, AskError> {
         let mut state = self.state();
         if state.closed {
             return Err(AskError::Stopped);
@@ -132,7 +137,7 @@ impl Inbox {
         if !state.local.has_capacity(request.space(), bytes) {
             return Err(AskError::Busy);
         }
-        let ticket = state.push(request, bytes, reply, Instant::now());
+        let ticket = state.push((request, annotation), bytes, reply, Instant::now());
         self.wake(state);
         Ok(ticket)
     }
@@ -305,7 +310,7 @@ mod tests {
     fn submit(state: &mut State, space: SpaceId, now: Instant) -> RequestTicket {
         let (document, condition) = ("d".parse().unwrap(), Condition::default());
         let write = Write { space, document, edit: Edit::Remove, condition, request_id: None };
-        state.push(LocalRequest::Write(Box::new(write)), 0, oneshot::channel().0, now)
+        state.push((LocalRequest::Write(Box::new(write)), Annotation::default()), 0, oneshot::channel().0, now)
     }
 
     fn gossip(state: &mut State, space: SpaceId, now: Instant) {

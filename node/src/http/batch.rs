@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures::{StreamExt as _, stream};
-use starling_api::document::{BatchQuery, BatchResult, NDJSON_MEDIA_TYPE};
+use starling_api::document::{BatchResult, NDJSON_MEDIA_TYPE};
 use starling_crdt::document::body;
 
 use self::lines::Lines;
@@ -21,14 +21,24 @@ use super::{
 };
 use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
 
+/// The fields of `BatchQuery` and `AnnotationQuery`.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Query {
+    first: Option<u64>,
+    message: Option<String>,
+    unit: Option<String>,
+}
+
 pub(super) async fn run(
     service: Service,
     PathParams(space): PathParams<String>,
-    QueryParams(query): QueryParams<BatchQuery>,
+    QueryParams(query): QueryParams<Query>,
     request: Request,
 ) -> Result<Response, ServiceError> {
     let (parts, body) = request.into_parts();
-    let options = BatchOptions { request_id: input::request_id(&parts)?, first: query.first };
+    let annotation = input::annotation(query.message, query.unit)?;
+ let options = BatchOptions { request_id: input::request_id(&parts)?, first: query.first, annotation };
     let lines = Lines::new(body.into_data_stream(), service.stopping()).into_stream();
     let batch = service.batch(&space, options, lines.map(decode))?;
     let results = stream::unfold(batch, |mut batch| async move {

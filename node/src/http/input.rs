@@ -6,7 +6,7 @@ use starling_api::{
     document::{IDEMPOTENCY_HEADER, WriteQuery},
 };
 use starling_crdt::{
-    document::{JsonErrorKind, PatchError, body::BodyError},
+    document::{Annotation, JsonErrorKind, PatchError, body::BodyError},
     id::ChangeHash,
     limits::REQUEST_ID_BYTES_MAX,
     replica::{Condition, EntityTag},
@@ -131,6 +131,13 @@ pub(super) fn request_id(parts: &Parts) -> Result<Option<String>, ServiceError> 
         }
         id => Ok(id),
     }
+}
+
+/// Parses the `message` and `unit` of a write.
+pub(super) fn annotation(message: Option<String>, unit: Option<String>) -> Result<Annotation, ServiceError> {
+    let with_message = message.iter().try_fold(Annotation::default(), |built, text| built.with_message(text));
+    let built = with_message.and_then(|built| unit.iter().try_fold(built, |built, id| built.with_unit(id)));
+    built.map_err(|error| refused(Code::BadRequest, error.to_string()))
 }
 
 #[cfg(test)]

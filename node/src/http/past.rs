@@ -1,11 +1,11 @@
 //! Routes for history, blame, diffs, conflicts, quarantine and forks.
 
 use starling_api::{
-    document::ConflictList,
+ changes::{ChangesPage, ChangesQuery},
+ document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
-    },
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery },
 };
 
 use super::answer::{JsonResult, PathParams, QueryParams, ok};
@@ -14,9 +14,9 @@ use crate::service::Service;
 pub(super) async fn history(
     service: Service,
     PathParams((space, name)): PathParams<(String, String)>,
-    QueryParams(query): QueryParams<HistoryQuery>,
-) -> JsonResult<HistoryPage> {
-    service.history(&space, &name, query).await.map(ok)
+    QueryParams(query): QueryParams<ChangesQuery>,
+) -> JsonResult<ChangesPage> {
+    service.changes(&space, Some(&name), query).await.map(ok)
 }
 
 pub(super) async fn blame(
@@ -45,9 +45,9 @@ pub(super) async fn conflicts(
 pub(super) async fn space_history(
     service: Service,
     PathParams(space): PathParams<String>,
-    QueryParams(query): QueryParams<HistoryQuery>,
-) -> JsonResult<HistoryPage> {
-    service.space_history(&space, query).await.map(ok)
+    QueryParams(query): QueryParams<ChangesQuery>,
+) -> JsonResult<ChangesPage> {
+    service.changes(&space, None, query).await.map(ok)
 }
 
 pub(super) async fn space_conflicts(

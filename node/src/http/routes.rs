@@ -7,7 +7,7 @@ use axum::{
 use starling_api::route;
 
 use super::{
-    batch, charter, documents, maintenance, openapi, past, peers, spaces, status, tokens, watch, writes,
+    batch, charter, documents, maintenance, openapi, past, peers, spaces, status, tokens, undo, watch, writes,
 };
 
 /// Every route of the API. Handlers expect a `Service` among the request's extensions.
@@ -38,6 +38,9 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::SPACE_HISTORY, get(past::space_history)),
         (route::BLAME, get(past::blame)),
         (route::DIFF, get(past::diff)),
+(route::SPACE_DIFF, get(undo::diff)),
+(route::UNDO, post(undo::undo)),
+(route::REVERT, post(undo::revert)),
         (route::QUARANTINE, get(past::quarantine)),
         (route::FORKS, get(past::forks)),
         (route::BATCH, post(batch::run)),

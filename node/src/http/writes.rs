@@ -6,13 +6,11 @@ use axum::{
 };
 use starling_api::{
     Code,
-    document::{JSON_PATCH_MEDIA_TYPE, MERGE_PATCH_MEDIA_TYPE, WriteQuery, Written},
+    document::{JSON_PATCH_MEDIA_TYPE, MERGE_PATCH_MEDIA_TYPE, WriteQuery, WriteResponse, Written},
     duration,
 };
 use starling_crdt::{
-    document::{
-        Edit,
-        body::{self, Operation},
+    document::{Annotation, Edit, body::{self, Operation},
     },
     replica::Condition,
 };
@@ -24,26 +22,40 @@ use super::{
 };
 use crate::service::{Confirm, Service, ServiceError, WriteOptions, WriteOutcome, refused, report};
 
-/// The fields of [`WriteQuery`], and the TTL of an expiring entry.
+/// The fields of [`WriteQuery`] and `AnnotationQuery`, and the TTL of an expiring entry.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct PutQuery {
+pub(super) struct Query {
     base: Option<String>,
     if_heads: Option<String>,
     confirm: Option<String>,
     timeout: Option<String>,
     ttl: Option<String>,
+    message: Option<String>,
+    unit: Option<String>,
+}
+
+impl Query {
+    /// Separates the annotation. A put must take its `ttl` first.
+    fn split(self) -> Result<(WriteQuery, Annotation), ServiceError> {
+        let Self { base, if_heads, confirm, timeout, ttl, message, unit } = self;
+        if ttl.is_some() {
+            return Err(refused(Code::BadRequest, "ttl is only valid with PUT"));
+        }
+        Ok((WriteQuery { base, if_heads, confirm, timeout }, input::annotation(message, unit)?))
+    }
 }
 
 pub(super) async fn put(
     service: Service,
     PathParams(place): PathParams<(String, String)>,
-    QueryParams(PutQuery { base, if_heads, confirm, timeout, ttl }): QueryParams<PutQuery>,
+    QueryParams(mut query): QueryParams<Query>,
     parts: Parts,
     BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
-    let query = WriteQuery { base, if_heads, confirm, timeout };
+    let ttl = query.ttl.take();
+ let (query, annotation) = query.split()?;
     if let Some(ttl) = ttl {
         if !can_apply_to_entry(&query, &parts)? {
             return Err(refused(
@@ -57,67 +69,68 @@ pub(super) async fn put(
         return Ok(JsonResponse(status, written).into_response());
     }
     let base = input::heads(query.base.as_deref())?;
-    write(&service, place, &query, &parts, Edit::Put { value, base }).await
+    write(&service, place, (&query, annotation), &parts, Edit::Put { value, base }).await
 }
 
 pub(super) async fn patch(
     service: Service,
     PathParams(place): PathParams<(String, String)>,
-    QueryParams(query): QueryParams<WriteQuery>,
+    QueryParams(query): QueryParams<Query>,
     parts: Parts,
     BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
-    input::without_base(&query)?;
+    let (query, annotation) = query.split()?;
+ input::without_base(&query)?;
     let edit = match PatchKind::of(&parts)? {
         PatchKind::Merge => body::merge_patch(&sent),
         PatchKind::Json => body::json_patch(&sent),
     };
     let edit = edit.map_err(input::wrong_body)?;
-    write(&service, place, &query, &parts, edit).await
+    write(&service, place, (&query, annotation), &parts, edit).await
 }
 
 pub(super) async fn delete(
     service: Service,
     PathParams(place): PathParams<(String, String)>,
-    QueryParams(query): QueryParams<WriteQuery>,
+    QueryParams(query): QueryParams<Query>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
-    input::without_base(&query)?;
+    let (query, annotation) = query.split()?;
+ input::without_base(&query)?;
     if can_apply_to_entry(&query, &parts)?
         && let Some(written) = service.remove_entry(&place.0, &place.1).await?
     {
         return Ok(JsonResponse(StatusCode::OK, written).into_response());
     }
-    write(&service, place, &query, &parts, Edit::Remove).await
+    write(&service, place, (&query, annotation), &parts, Edit::Remove).await
 }
 
 pub(super) async fn operate(
     service: Service,
     PathParams(place): PathParams<(String, String)>,
-    QueryParams(query): QueryParams<WriteQuery>,
+    QueryParams(query): QueryParams<Query>,
     parts: Parts,
     BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
-    input::without_base(&query)?;
+    let (query, annotation) = query.split()?;
+ input::without_base(&query)?;
     let edit = match body::operation(&sent).map_err(input::wrong_body)? {
         Operation::Edit(edit) => edit,
-        Operation::Revert { to } => Edit::Revert { to: service.heads_at(&place.0, &place.1, to).await? },
+        Operation::Revert { to } => Edit::Revert { to: service.revert_target(&place.0, &place.1, to).await? },
     };
-    write(&service, place, &query, &parts, edit).await
+    write(&service, place, (&query, annotation), &parts, edit).await
 }
 
 async fn write(
     service: &Service,
-    (space, name): (String, String),
-    query: &WriteQuery,
+    (space, name): (String, String), (query, annotation): (&WriteQuery, Annotation),
     parts: &Parts,
     edit: Edit,
 ) -> Result<Response, ServiceError> {
     let options = WriteOptions {
         confirm: Confirm::from_query(query)?,
         condition: input::condition(parts, query)?,
-        request_id: input::request_id(parts)?,
-    };
+        request_id: input::request_id(parts)?, annotation };
     let unseen = may_include_unseen_changes(&edit, &options.condition);
     let WriteOutcome { written, confirmed } = service.write(&space, &name, edit, options).await?;
     let status = match &confirmed {
@@ -125,7 +138,7 @@ async fn write(
         _ if written.created => StatusCode::CREATED,
         _ => StatusCode::OK,
     };
-    let answer = Written { confirmed, ..report::written(&written) };
+    let answer = WriteResponse::from(Written { confirmed, ..report::written(&written) });
     let mut headers = heads_headers(&written.heads);
     if unseen {
         headers.remove(header::ETAG);

@@ -1,6 +1,6 @@
 //! Conflicts: locations where concurrent writes left more than one value, in one document or a whole space.
 
-use std::time::Instant;
+use std::{collections::BTreeSet, time::Instant};
 
 use starling_api::{
     document::{Conflict, ConflictValue},
@@ -69,11 +69,14 @@ impl Inspector<'_> {
     }
 
     fn conflict(&self, conflict: &document::Conflict, witness: &mut Witness<'_>) -> Inspected<Conflict> {
-        let mut values = Vec::with_capacity(conflict.values.len());
+        let (mut values, mut hidden) = (Vec::with_capacity(conflict.values.len()), BTreeSet::new());
         for (rank, value) in conflict.values.iter().enumerate() {
             let author = witness.author(value.actor).map_err(|error| store_problem(&error))?;
-            values.push(ConflictValue {
-                value: value.value.as_ref().map(to_api_value).transpose()?,
+            // An author has several actors, which may have written the same version.
+            if rank > 0 && !hidden.insert((author, value.value.as_ref().map(document::Json::to_text))) {
+                continue;
+            }
+            values.push(ConflictValue { value: value.value.as_ref().map(to_api_value).transpose()?,
                 actor: value.actor.to_string(),
                 author: author.to_string(),
                 author_name: self.names.get(&author).cloned(),

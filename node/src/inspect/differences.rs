@@ -1,8 +1,8 @@
 //! Diffs between two versions of a document.
 
-use starling_api::past::{Diff, DiffQuery, Difference, PatchOp};
+use starling_api::{past::{Diff, DiffQuery, Difference, PatchOp}, undo::{DocumentDiff, Effect}};
 use starling_crdt::{
-    document::{self, compare},
+    document::{self, Json, compare},
     id::DocumentName,
 };
 
@@ -21,6 +21,30 @@ impl Inspector<'_> {
         let patch = compare(&before, &after).iter().map(difference).collect::<Inspected<_>>()?;
         Ok(Diff { from: heads_of(&from), to: heads_of(&to), patch })
     }
+}
+
+/// Describes how a document differs between two values. `None` stands for an absent document.
+///
+/// # Errors
+/// A problem if a value has no JSON form.
+pub fn document_diff(name: &str, before: Option<&Json>, after: Option<&Json>) -> Inspected<DocumentDiff> {
+    let (mut diff, empty) = (summary(name, before, after), Json::Map(Default::default()));
+    let differences = compare(before.unwrap_or(&empty), after.unwrap_or(&empty));
+    diff.patch = differences.iter().map(difference).collect::<Inspected<_>>()?;
+    Ok(diff)
+}
+
+/// Like `document_diff`, without the patch.
+pub(super) fn summary(name: &str, before: Option<&Json>, after: Option<&Json>) -> DocumentDiff {
+    let mut diff = DocumentDiff::default();
+    diff.doc = name.to_owned();
+    diff.effect = match (before, after) {
+        _ if before == after => Effect::Unchanged,
+        (None, _) => Effect::Created,
+        (_, None) => Effect::Deleted,
+        _ => Effect::Changed,
+    };
+    diff
 }
 
 fn difference(found: &document::Difference) -> Inspected<Difference> {

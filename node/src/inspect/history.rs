@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use starling_api::{
-    Code, Problem,
-    past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, SignedBy},
+    Code,
+ changes::{AnnotatedChange, ChangesPage, ChangesQuery},
+ past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, SignedBy},
 };
 use starling_crdt::{
-    document::{self, Document, PastChange, Telling, Told},
-    id::{Actor, AuthorKey, ChangeHash, DocumentName, Hex},
-    view::{SignedChange, Witness},
+    document::{self, Annotation, Document, PastChange, Telling, Told},
+    id::{Actor, ChangeHash, DocumentName, Hex},
+    view::{ChangeFilter, SignedChange, Witness},
 };
 
 use super::{
@@ -25,16 +26,24 @@ const CHANGES_PER_READ: usize = 128;
 
 /// The filter and page size of a history query.
 struct HistoryFilter {
-    author: Option<BTreeSet<AuthorKey>>,
-    since: Option<i64>,
-    limit: usize,
+    changes: ChangeFilter,
+ limit: usize,
+}
+
+/// The changes of one document that a page may list.
+struct ChangeRange {
+    /// The last change of the previous page.
+    after: Option<ChangeHash>,
+    /// The changes that match a filter by unit or hash.
+    selected: Option<BTreeSet<ChangeHash>>,
 }
 
 /// The changes of one document that belong to a page.
+#[derive(Default)]
 struct PagePart {
     /// True if the part ends at the snapshot that the document was built from, and older changes may match too.
     ends_at_snapshot: bool,
-    items: Vec<ChangeItem>,
+    items: Vec<AnnotatedChange>,
     /// The last change of the page, if more follow.
     resume_after: Option<ChangeHash>,
     bytes: usize,
@@ -46,10 +55,7 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document, the author or the cursor is unknown.
     pub fn history(&mut self, name: &DocumentName, query: &HistoryQuery) -> Inspected<HistoryPage> {
-        let history_filter = self.history_filter(query)?;
-        let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
-        let part = self.part(name, &history_filter, after, PAGE_BYTES_MAX)?;
-        Ok(HistoryPage { items: part.items, next: part.resume_after.map(|hash| hash.to_string()) })
+        self.changes(Some(name), &query.clone().into()).map(HistoryPage::from)
     }
 
     /// Returns one page of a space's changes. Documents are ordered by their last change on this node, and both
@@ -58,9 +64,30 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the author or the cursor is unknown.
     pub fn space_history(&mut self, query: &HistoryQuery) -> Inspected<HistoryPage> {
-        let mut history_filter = self.history_filter(query)?;
+        self.changes(None, &query.clone().into()).map(HistoryPage::from)
+    }
+
+    /// Returns one page of the changes to a document, or in the space, with their annotations.
+    ///
+    /// # Errors
+    /// A problem if the document, the author or the cursor is unknown, or a filter is malformed.
+    pub fn changes(&mut self, name: Option<&DocumentName>, query: &ChangesQuery) -> Inspected<ChangesPage> {
+        let mut changes = self.change_filter(query.author.as_deref(), query.since.as_deref(), query.unit.as_deref())?;
+        changes.hashes = query.changes.as_deref().map(moment::hash_prefixes).transpose()?.unwrap_or_default();
+        let history_filter = HistoryFilter { changes, limit: page_items(query.limit) };
+        let Some(name) = name else { return self.space_changes(history_filter, query) };
+        if query.prefix.is_some() {
+            return Err(problem(Code::BadRequest, "prefix applies only to the history of a space"));
+        }
+        let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
+        let (part, mut page) = (self.part(name, &history_filter, after, PAGE_BYTES_MAX)?, ChangesPage::default());
+        (page.items, page.next) = (part.items, part.resume_after.map(|hash| hash.to_string()));
+        Ok(page)
+    }
+
+    fn space_changes(&mut self, mut history_filter: HistoryFilter, query: &ChangesQuery) -> Inspected<ChangesPage> {
         let mut cursor = query.after.as_deref().map(parse_space_cursor).transpose()?.unwrap_or_default();
-        let (mut page, mut bytes, began) = (HistoryPage::default(), 0, Instant::now());
+        let (mut page, mut bytes, began) = (ChangesPage::default(), 0, Instant::now());
         for _ in 0..PAGE_DOCUMENTS_MAX {
             let here = match cursor.inside.take() {
                 Some(after) => Some((after.0, after.1, Some(after.2))),
@@ -74,7 +101,10 @@ impl Inspector<'_> {
                 page.next = None;
                 return Ok(page);
             };
-            let part = self.part(&name, &history_filter, after, PAGE_BYTES_MAX - bytes)?;
+            let part = match name.as_str().starts_with(query.prefix.as_deref().unwrap_or_default()) {
+                true => self.part(&name, &history_filter, after, PAGE_BYTES_MAX - bytes)?,
+                false => PagePart::default(),
+            };
             history_filter.limit -= part.items.len();
             bytes += part.bytes;
             page.items.extend(part.items);
@@ -91,16 +121,14 @@ impl Inspector<'_> {
         Ok(page)
     }
 
-    fn history_filter(&self, query: &HistoryQuery) -> Inspected<HistoryFilter> {
-        let author = query.author.as_deref().map(|text| self.author(text)).transpose()?;
-        let since = query.since.as_deref().map(|text| {
-            let seconds = moment::seconds(text);
-            seconds.ok_or_else(|| {
-                let problem = Problem::new(Code::BadTime, format!("invalid time {text:?}"));
-                Box::new(problem.with_hint("use the form 2026-01-31 or 2026-01-31T12:00:00Z"))
-            })
-        });
-        Ok(HistoryFilter { author, since: since.transpose()?, limit: page_items(query.limit) })
+    pub(super) fn change_filter(&self, author: Option<&str>, since: Option<&str>, unit: Option<&str>) -> Inspected<ChangeFilter> {
+        if let Some(Err(error)) = unit.map(|unit| Annotation::default().with_unit(unit)) {
+            return Err(problem(Code::BadRequest, error.to_string()));
+        }
+        let mut filter = ChangeFilter::default();
+        filter.authors = author.map(|text| self.author(text)).transpose()?;
+        (filter.since, filter.unit) = (since.map(moment::time).transpose()?, unit.map(str::to_owned));
+        Ok(filter)
     }
 
     fn part(
@@ -111,13 +139,23 @@ impl Inspector<'_> {
         bytes_max: usize,
     ) -> Inspected<PagePart> {
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
+        // These filters usually match few documents, and need no build to rule out the others.
+        let mut selected = None;
+        if history_filter.changes.unit.is_some() || !history_filter.changes.hashes.is_empty() {
+            self.reader.document(self.space, name).map_err(|fault| load_problem(&fault))?;
+            let found = self.reader.matching_changes(self.space, name, &history_filter.changes, &mut witness);
+            if selected.insert(found.map_err(|fault| load_problem(&fault))?).is_empty() {
+                return Ok(PagePart::default());
+            }
+        }
+        let range = ChangeRange { after, selected };
         let poison;
         let part = {
             let reader = self.reader;
             let outcome = reader.recent(
                 self.space,
                 name,
-                |view, _| self.part_of(view.document(), name, history_filter, after, bytes_max, &mut witness),
+                |view, _| self.part_of(view.document(), name, history_filter, &range, bytes_max, &mut witness),
                 |part| super::is_final(part) && !part.as_ref().is_ok_and(|part| part.ends_at_snapshot),
             );
             let (part, found) = outcome.map_err(|fault| load_problem(&fault))?;
@@ -134,17 +172,16 @@ impl Inspector<'_> {
         &self,
         document: &Document,
         name: &DocumentName,
-        history_filter: &HistoryFilter,
-        after: Option<ChangeHash>,
-        bytes_max: usize,
-        witness: &mut Witness<'_>,
+        history_filter: &HistoryFilter, range: &ChangeRange, bytes_max: usize, witness: &mut Witness<'_>,
     ) -> Inspected<PagePart> {
-        let mut matching_changes = matching_changes(document, history_filter, after, witness)?;
+        let mut matching_changes = matching_changes(document, name, history_filter, range, witness)?;
         let more = matching_changes.len() > history_filter.limit;
-        let ends_at_snapshot = !more
-            && document
+        let has_oldest = range.selected.as_ref().is_some_and(|selected| {
+            document.timeline(None).is_ok_and(|listed| listed.iter().filter(|change| selected.contains(&change.hash)).count() == selected.len())
+        });
+        let ends_at_snapshot = !more && !has_oldest && document
                 .trimmed_until()
-                .is_some_and(|until| history_filter.since.is_none_or(|since| since <= until));
+                .is_some_and(|until| history_filter.changes.since.is_none_or(|since| since <= until));
         if ends_at_snapshot && matching_changes.is_empty() {
             return Err(moment::too_old());
         }
@@ -165,9 +202,15 @@ impl Inspector<'_> {
             for (change, description) in next.iter().zip(descriptions) {
                 let signed =
                     signed.get(&change.hash).ok_or_else(|| problem(Code::Internal, "a change was lost"))?;
-                let item = self.item(name, change, signed, description)?;
+                let mut item = AnnotatedChange::from(self.item(name, change, signed, description)?);
+                let annotation = match carrier_of(document, name, signed, witness)? {
+                    Some(carrier) => Annotation::of(&carrier.chunk),
+                    None => Annotation::of(&signed.chunk),
+                };
+                [item.message, item.unit, item.token] =
+                    [annotation.message(), annotation.unit(), annotation.token()].map(|text| text.map(str::to_owned));
                 part.bytes +=
-                    signed.bytes.len() + item.did.iter().map(|deed| deed.pointer.len()).sum::<usize>();
+                    signed.bytes.len() + item.item.did.iter().map(|deed| deed.pointer.len()).sum::<usize>();
                 part.items.push(item);
                 if part.bytes >= bytes_max {
                     break;
@@ -208,13 +251,10 @@ impl Inspector<'_> {
 
 /// Selects the matching changes, up to one more than the limit so that the caller can detect a next page.
 fn matching_changes(
-    document: &Document,
-    history_filter: &HistoryFilter,
-    after: Option<ChangeHash>,
-    witness: &mut Witness<'_>,
+    document: &Document, name: &DocumentName, history_filter: &HistoryFilter, range: &ChangeRange, witness: &mut Witness<'_>,
 ) -> Inspected<Vec<PastChange>> {
     let timeline = document.timeline(None).map_err(|error| read_problem(&error))?;
-    let actors = match &history_filter.author {
+    let actors = match &history_filter.changes.authors {
         None => None,
         Some(keys) => {
             let mut author_actors = BTreeSet::<Actor>::new();
@@ -226,7 +266,7 @@ fn matching_changes(
             Some(author_actors)
         }
     };
-    let start = match after {
+    let start = match range.after {
         None => None,
         Some(hash) => {
             let unknown = || problem(Code::UnknownHeads, format!("the document has no change {hash}"));
@@ -239,10 +279,40 @@ fn matching_changes(
     };
     let matches_filter = |change: &PastChange| {
         actors.as_ref().is_none_or(|actors| actors.contains(&change.actor))
-            && history_filter.since.is_none_or(|since| change.time_seconds >= since)
+            && history_filter.changes.since.is_none_or(|since| change.time_seconds >= since)
+ && range.selected.as_ref().is_none_or(|selected| selected.contains(&change.hash))
     };
-    let kept = timeline.into_iter().filter(|change| past(change) && matches_filter(change));
-    Ok(kept.take(history_filter.limit.saturating_add(1)).collect())
+    let before_deletions: BTreeSet<_> =
+        timeline.iter().filter(|change| change.deletes).map(|change| (change.actor, change.seq - 1)).collect();
+    let mut kept = Vec::new();
+    for change in timeline.into_iter().filter(|change| past(change) && matches_filter(change)) {
+        if kept.len() > history_filter.limit {
+            break;
+        }
+        // A carrier is shown as part of its deletion.
+        if !before_deletions.contains(&(change.actor, change.seq)) || as_carrier(name, change, witness)?.is_none() {
+            kept.push(change);
+        }
+    }
+    Ok(kept)
+}
+
+/// Reads the change that carries the annotation of a deletion, if there is one.
+fn carrier_of(
+    document: &Document,
+    name: &DocumentName,
+    signed: &SignedChange,
+    witness: &mut Witness<'_>,
+) -> Inspected<Option<SignedChange>> {
+    let dependencies = signed.chunk.dependencies.iter().filter(|_| signed.chunk.deletes());
+    let previous = dependencies.filter_map(|hash| document.change(hash)).find(|change| change.actor == signed.chunk.actor);
+    previous.map_or(Ok(None), |previous| as_carrier(name, previous, witness))
+}
+
+/// Reads a change if it is a carrier.
+fn as_carrier(name: &DocumentName, change: PastChange, witness: &mut Witness<'_>) -> Inspected<Option<SignedChange>> {
+    let signed = witness.signed(name, [change]).map_err(|error| store_problem(&error))?;
+    Ok(signed.into_values().find(|signed| Annotation::is_carrier(&signed.chunk)))
 }
 
 fn deed(operation: &Told) -> Inspected<Deed> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::{Timestamp, civil, tz::TimeZone};
 use starling_api::{Code, Problem, heads::HEADS_MAX};
 use starling_crdt::{
-    document::{Document, HeadsFault},
+    document::{Document, HeadsFault, Json},
     id::{ChangeHash, DocumentName},
 };
 
@@ -72,6 +72,20 @@ impl super::Inspector<'_> {
         Ok(reader.version(space, name, &heads).map_err(failed)?.map(|document| (document, heads)))
     }
 
+    /// A document's value and heads at a time, or now. The value is `None` if it was absent or deleted.
+    pub(crate) fn value_at(&mut self, name: &DocumentName, seconds: Option<i64>) -> Inspected<(Option<Json>, Vec<ChangeHash>)> {
+        let read = |document: &Document, heads: Vec<ChangeHash>| {
+            Ok((document.existing_value(Some(&heads)).map_err(|error| super::read_problem(&error))?, heads))
+        };
+        let Some(seconds) = seconds else {
+            return self.with_document(name, |document, _| read(document, document.heads()))?;
+        };
+        match self.reader.version_at(self.space, name, seconds).map_err(|fault| super::load_problem(&fault))? {
+            Some(version) => read(&version, version.heads()),
+            None => self.with_document(name, |document, _| read(document, heads_up_to(document, seconds)?))?,
+        }
+    }
+
     /// Loads the version at revoked or forked changes. Returns `None` unless `text` names only such changes.
     pub(super) fn quarantined_version(&self, name: &DocumentName, text: &str) -> Inspected<Option<Document>> {
         let prefixes = Vec::from_iter(parts(text).into_iter().map(str::to_ascii_lowercase));
@@ -83,6 +97,15 @@ impl super::Inspector<'_> {
 
 fn parts(text: &str) -> Vec<&str> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect()
+}
+
+/// Parses comma-separated hashes or hash prefixes, and returns them in lower case.
+pub(super) fn hash_prefixes(text: &str) -> Inspected<Vec<String>> {
+    check(text)?;
+    if text.trim() == NOW || seconds(text).is_some() {
+        return Err(problem(Code::BadHeads, "expected change hashes or their prefixes"));
+    }
+    Ok(parts(text).into_iter().map(str::to_ascii_lowercase).collect())
 }
 
 /// Resolves a version to heads.
@@ -112,13 +135,35 @@ pub(super) fn seconds(text: &str) -> Option<i64> {
     Some(format!("{time}+{offset}").parse::<Timestamp>().ok()?.as_second())
 }
 
-fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<ChangeHash>> {
+/// Parses a time to Unix seconds.
+pub(super) fn time(text: &str) -> Inspected<i64> {
+    seconds(text).ok_or_else(|| {
+        let problem = Problem::new(Code::BadTime, format!("invalid time {text:?}"));
+        Box::new(problem.with_hint("use the form 2026-01-31 or 2026-01-31T12:00:00Z"))
+    })
+}
+
+/// Parses a time, or `now` as `None`.
+pub(crate) fn time_or_now(text: &str) -> Inspected<Option<i64>> {
+    (text.trim() != NOW).then(|| time(text)).transpose()
+}
+
+/// Returns true if a time lies inside a second rather than at its start.
+pub(super) fn has_fraction(text: &str) -> bool {
+    let fraction = text.split_once(['.', ',']).map_or("", |(_, rest)| rest);
+    seconds(text).is_some() && fraction.chars().take_while(char::is_ascii_digit).any(|digit| digit != '0')
+}
+
+/// The heads at a time; none if the document did not exist yet.
+pub(super) fn heads_up_to(document: &Document, seconds: i64) -> Inspected<Vec<ChangeHash>> {
     let heads = document.heads_up_to(seconds);
+    if heads.is_empty() && document.trimmed_until().is_some() { Err(too_old()) } else { Ok(heads) }
+}
+
+fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<ChangeHash>> {
+    let heads = heads_up_to(document, seconds)?;
     if !heads.is_empty() {
         return Ok(heads);
-    }
-    if document.trimmed_until().is_some() {
-        return Err(too_old());
     }
     // Report the time of the first change (depth 1), not the minimum: a later change may carry an earlier time.
     let timeline = document.timeline(None).unwrap_or_default();

@@ -17,6 +17,7 @@ use starling_api::{Code, Problem};
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
+ document::Annotation,
     id::{AuthorKey, DocumentName, SpaceId},
     replica::{
         Command, Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply,
@@ -177,23 +178,22 @@ impl Backend {
     /// Queues a write, retrying until the timeout while the queue is full.
     pub(super) async fn submit(
         &self,
-        write: Write,
-        submit_timeout: Duration,
+        write: Write, annotation: &Annotation, submit_timeout: Duration,
     ) -> Result<PendingWrite, ServiceError> {
         dot_segments::check(self.reader(), &write)?;
-        self.submit_with_retry(submit_timeout, || LocalRequest::Write(Box::new(write.clone())))
-            .await
-            .map(PendingWrite)
+        let request = || (LocalRequest::Write(Box::new(write.clone())), annotation.clone());
+ self.submit_with_retry(submit_timeout, request).await.map(PendingWrite)
     }
 
     async fn submit_with_retry(
         &self,
         submit_timeout: Duration,
-        request: impl Fn() -> LocalRequest,
+        request: impl Fn() -> (LocalRequest, Annotation),
     ) -> Result<PendingReply, ServiceError> {
         let give_up = tokio::time::Instant::now() + submit_timeout;
         loop {
-            match self.handle.submit(request()) {
+            let (request, annotation) = request();
+ match self.handle.submit_annotated(request, annotation) {
                 Ok(answer) => return Ok(answer),
                 Err(AskError::Busy) if tokio::time::Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
@@ -208,14 +208,12 @@ impl Backend {
         }
     }
 
-    pub(super) async fn write(&self, write: Write) -> Result<Written, ServiceError> {
+    pub(super) async fn write(&self, write: Write, annotation: Annotation) -> Result<Written, ServiceError> {
         dot_segments::check(self.reader(), &write)?;
         let space = write.space;
-        let reply = self.ask(LocalRequest::Write(Box::new(write))).await;
-        match reply.map_err(|error| self.host.readiness.note_unfinished_join(space, error))? {
-            Reply::Written(written) => Ok(written),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.handle.submit_annotated(LocalRequest::Write(Box::new(write)), annotation);
+        let written = PendingWrite(reply.map_err(to_service_error)?).written().await;
+        written.map_err(|error| self.host.readiness.note_unfinished_join(space, error))
     }
 
     pub(super) async fn status(&self) -> Result<Status, ServiceError> {
@@ -274,7 +272,7 @@ impl Backend {
         damage: Damage,
         kept: BTreeSet<AsideDigest>,
     ) -> Result<Mended, RepairError> {
-        let request = || LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() };
+        let request = || (LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() }, Annotation::default());
         let answer = self.submit_with_retry(SUBMIT_TIME_MAX, request).await.map_err(RepairError::Refused)?;
         match answer.await {
             Ok(Ok(Reply::Mended(repaired))) => Ok(*repaired),

@@ -21,7 +21,7 @@ use futures::{
 };
 use starling_api::{Code, document::BatchResult, space::Role};
 use starling_crdt::{
-    document::Edit,
+    document::{Annotation, Edit},
     id::{DocumentName, SpaceId},
     limits::REQUEST_ID_BYTES_MAX,
     replica::{Condition, Write, Written},
@@ -72,7 +72,7 @@ pub enum BatchItem {
     },
 }
 
-/// Makes a batch safe to send again.
+/// Options of a batch.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct BatchOptions {
@@ -80,6 +80,8 @@ pub struct BatchOptions {
     pub request_id: Option<String>,
     /// The number of the first line, when resuming. Default: 1.
     pub first: Option<u64>,
+    /// The message and unit of every change. The service adds the name of the caller's token.
+    pub annotation: Annotation,
 }
 
 impl BatchOptions {
@@ -108,9 +110,7 @@ impl Service {
         }
         Ok(Batch {
             service: self.clone(),
-            space,
-            options,
-            lines: lines.boxed().fuse(),
+            space, options: BatchOptions { annotation: self.with_token_name(options.annotation), ..options }, lines: lines.boxed().fuse(),
             read: 0,
             waiting: RoundRobinQueue::default(),
             in_flight: FuturesUnordered::new(),
@@ -224,7 +224,7 @@ impl Batch {
                 yield_to_ready_tasks().await;
             }
             let doc = Some(write.document.as_str().to_owned());
-            match submit(&self.service, write, self.submit_timeout).await {
+            match submit(&self.service, write, &self.options.annotation, self.submit_timeout).await {
                 Ok(pending) => {
                     self.in_flight.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
                 }
@@ -279,15 +279,13 @@ async fn yield_to_ready_tasks() {
 }
 
 /// Queues a write, and returns its outcome to wait for.
-async fn submit(
-    service: &Service,
-    write: Write,
+pub(super) async fn submit( service: &Service, write: Write, annotation: &Annotation,
     timeout: Duration,
 ) -> Result<impl Future<Output = Result<Written, ServiceError>> + use<>, ServiceError> {
     let space = write.space;
     let node =
         service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
-    let pending = node.submit(write, timeout).await?;
+    let pending = node.submit(write, annotation, timeout).await?;
     Ok(pending.written().map_err(move |error| node.host.readiness.note_unfinished_join(space, error)))
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use starling_api::{
-    document::ConflictList,
+ changes::{ChangesPage, ChangesQuery},
+ document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
         BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
@@ -13,33 +14,27 @@ use starling_api::{
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 
 use super::{
-    Service, ServiceError, access::Part, backend::Backend, backend::turns::ReadTarget, report, roster::Roster,
+    Service, ServiceError, access::Part, backend::Backend, backend::turns::ReadTarget, read::document_name, report, roster::Roster,
 };
 
 impl Service {
     /// One page of a document's changes.
-    pub async fn history(
-        &self,
-        space: &str,
-        name: &str,
-        query: HistoryQuery,
-    ) -> Result<HistoryPage, ServiceError> {
-        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let target = ReadTarget::Historical(space, Some(name.clone()));
-        let roster = Roster::load(node, space).await?;
-        let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
-        node.inspect(target, roster.names(), move |inspector| inspector.history(&name, &query)).await
+    pub async fn history(&self, space: &str, name: &str, query: HistoryQuery) -> Result<HistoryPage, ServiceError> {
+        self.changes(space, Some(name), query.into()).await.map(HistoryPage::from)
     }
 
     /// One page of the changes in a space.
     pub async fn space_history(&self, space: &str, query: HistoryQuery) -> Result<HistoryPage, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
-        let roster = Roster::load(node, space).await?;
-        let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
-        node.inspect(ReadTarget::Historical(space, None), roster.names(), move |inspector| {
-            inspector.space_history(&query)
-        })
-        .await
+        self.changes(space, None, query.into()).await.map(HistoryPage::from)
+    }
+
+    /// One page of the changes to a document, or in the space, with their annotations.
+    pub async fn changes(&self, space: &str, name: Option<&str>, mut query: ChangesQuery) -> Result<ChangesPage, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(name.or(query.prefix.as_deref())))?;
+        let name = name.map(document_name).transpose()?;
+        let (target, roster) = (ReadTarget::Historical(space, name.clone()), Roster::load(node, space).await?);
+        query.author = query.author.map(|text| roster.prefer_live(text));
+        node.inspect(target, roster.names(), move |inspector| inspector.changes(name.as_ref(), &query)).await
     }
 
     /// The author of each value of a document.

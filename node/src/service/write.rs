@@ -2,7 +2,7 @@
 
 use starling_api::{document::Confirmed, space::Role};
 use starling_crdt::{
-    document::Edit,
+    document::{Annotation, Edit},
     replica::{Condition, Write, Written},
 };
 
@@ -18,6 +18,8 @@ pub struct WriteOptions {
     pub request_id: Option<String>,
     /// The confirmation required from other members.
     pub confirm: Option<Confirm>,
+    /// The message and unit of the change. The service adds the name of the caller's token.
+    pub annotation: Annotation,
 }
 
 /// A write that is durable on this node.
@@ -40,9 +42,9 @@ impl Service {
         options: WriteOptions,
     ) -> Result<WriteOutcome, ServiceError> {
         let (node, space, document) = self.authorize_document(Role::Writer, space, name)?;
-        let WriteOptions { condition, request_id, confirm } = options;
-        let written =
-            node.write(Write { space, document: document.clone(), edit, condition, request_id }).await?;
+        let WriteOptions { condition, request_id, confirm, annotation } = options;
+        let write = Write { space, document: document.clone(), edit, condition, request_id };
+        let written = node.write(write, self.with_token_name(annotation)).await?;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, space, document, confirm).await),
             None => None,

@@ -93,7 +93,7 @@ impl Client {
             ("confirm", confirm.as_deref()),
             ("timeout", timeout.as_deref()),
         ];
-        let path = route::with_query(path, &parameters);
+        let path = self.annotate(&route::with_query(path, &parameters));
         let mut request = self.request(method, &path)?;
         if let Some(body) = body {
             set_json(&mut request, body);

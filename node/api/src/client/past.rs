@@ -2,7 +2,8 @@
 
 use super::{Client, ClientError};
 use crate::{
-    evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
+ changes::{ChangesPage, ChangesQuery},
+ evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
         BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
     },
@@ -20,6 +21,14 @@ impl Client {
         name: Option<&str>,
         query: &HistoryQuery,
     ) -> Result<HistoryPage, ClientError> {
+        self.changes(space, name, &query.clone().into()).await.map(HistoryPage::from)
+    }
+
+    /// Like [`Client::history`], with annotations and more filters.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn changes(&self, space: &str, name: Option<&str>, query: &ChangesQuery) -> Result<ChangesPage, ClientError> {
         let limit = query.limit.map(|limit| limit.to_string());
         let path = match name {
             Some(name) => route::history(space, name),
@@ -28,6 +37,9 @@ impl Client {
         let parameters = [
             ("author", query.author.as_deref()),
             ("since", query.since.as_deref()),
+("prefix", query.prefix.as_deref()),
+("unit", query.unit.as_deref()),
+("changes", query.changes.as_deref()),
             ("after", query.after.as_deref()),
             ("limit", limit.as_deref()),
         ];

@@ -5,10 +5,11 @@ mod charter;
 use serde_json::json;
 use starling_api::{
     Code,
-    compare::{Compare, ComparedList},
+ changes::{AnnotationQuery, ChangesPage, ChangesQuery},
+ compare::{Compare, ComparedList},
     document::{
         AUTOMERGE_MEDIA_TYPE, BatchLine, BatchQuery, BatchResult, ConflictList, JSON_PATCH_MEDIA_TYPE,
-        MERGE_PATCH_MEDIA_TYPE, Operation as DocumentOperation, ReadQuery, WriteQuery, Written,
+        MERGE_PATCH_MEDIA_TYPE, Operation as DocumentOperation, ReadQuery, WriteQuery, WriteResponse,
     },
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     feed::{Change, FeedQuery},
@@ -16,13 +17,13 @@ use starling_api::{
     listing::{Listing, ListingQuery},
     member::{MemberList, Wait, Waited},
     past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
-    },
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery },
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
     status::{FullStatus, Health, LogLevel},
     token::{CreateToken, Token, TokenList},
+ undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
 };
 
 use super::{Media, Operation, Writer, any, json_patch, object};
@@ -82,7 +83,8 @@ pub(super) fn write(to: &mut Writer) {
     documents(to);
     past(to);
     writes(to);
-    streams(to);
+ undo(to);
+ streams(to);
     peers(to);
     tokens(to);
 }
@@ -231,8 +233,7 @@ fn documents(to: &mut Writer) {
     let (query, list) = (to.query::<ListingQuery>(), to.schema::<Listing>());
     let operation = Operation::new("list_documents", "List documents, sorted by name.")
         .parameters(query)
-        .answers(200, "A page; pass `next` as `after`.", list)
-        .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy]]);
+        .answers(200, "A page; pass `next` as `after`.", list) .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy, Code::BadTime, Code::UnknownHeads]]);
     to.operation(route::DOCUMENTS, "get", operation);
     let query = to.query::<ReadQuery>();
     let operation = Operation::new("read_document", "Get a document or a value in it.")
@@ -253,12 +254,12 @@ fn documents(to: &mut Writer) {
 }
 
 fn past(to: &mut Writer) {
-    let (query, page) = (to.query::<HistoryQuery>(), to.schema::<HistoryPage>());
+    let (query, page) = (to.query::<ChangesQuery>(), to.schema::<ChangesPage>());
     let history = |id, summary| {
         Operation::new(id, summary)
             .parameters(query.clone())
             .answers(200, "Newest first; pass `next` as `after`.", page.clone())
-            .refuses(&[SPACE, INBOX, &[Code::BadTime, Code::UnknownPeer, Code::AmbiguousPeer]])
+            .refuses(&[SPACE, INBOX, &[Code::BadTime, Code::BadHeads, Code::UnknownPeer, Code::AmbiguousPeer]])
     };
     let operation = history("document_history", "List the changes to a document.").refuses(&[READ]);
     to.operation(route::HISTORY, "get", operation);
@@ -305,7 +306,8 @@ fn evidence(to: &mut Writer) {
 
 /// Builds the parameters, responses and errors that all single-document writes share.
 fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operation {
-    let (mut query, written) = (to.query::<WriteQuery>(), to.schema::<Written>());
+    let (mut query, written) = (to.query::<WriteQuery>(), to.schema::<WriteResponse>());
+ query.extend(to.query::<AnnotationQuery>());
     // Only a put accepts a base.
     query.retain(|parameter| id == PUT || parameter["name"] != "base");
     Operation::new(id, summary)
@@ -347,9 +349,31 @@ fn writes(to: &mut Writer) {
     to.operation(route::OPERATIONS, "post", operate);
 }
 
+fn undo(to: &mut Writer) {
+    let (annotation, page) = (to.query::<AnnotationQuery>(), to.schema::<DiffPage>());
+    let paged = |id, summary| {
+        Operation::new(id, summary)
+            .answers(200, "Sorted by document name; pass `next` as `after`.", page.clone())
+            .refuses(&[SPACE, INBOX, READ, STATE])
+    };
+    let operation = paged("undo", "Undo changes, and keep later and concurrent ones.")
+        .parameters(annotation.clone())
+        .body(to.schema::<Undo>())
+        .refuses(&[BODY, &[Code::UnknownPeer, Code::AmbiguousPeer]]);
+    to.operation(route::UNDO, "post", operation);
+    let operation = paged("revert", "Restore documents to an earlier time.")
+        .parameters(annotation)
+        .body(to.schema::<Revert>())
+        .refuses(&[BODY]);
+    to.operation(route::REVERT, "post", operation);
+    let operation =
+        paged("space_diff", "Compare many documents between two times.").parameters(to.query::<SpaceDiffQuery>());
+    to.operation(route::SPACE_DIFF, "get", operation);
+}
+
 fn streams(to: &mut Writer) {
     let (line, result) = (to.schema::<BatchLine>(), to.schema::<BatchResult>());
-    let query = to.query::<BatchQuery>();
+    let query = [to.query::<BatchQuery>(), to.query::<AnnotationQuery>()].concat();
     let operation = Operation::new("batch", "Apply many independent writes, one per line.")
         .parameters(query)
         .header(

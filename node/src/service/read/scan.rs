@@ -23,7 +23,7 @@ use starling_crdt::{
 use super::{ValueCache, filter::Filter, position};
 use crate::{
     entries::LiveEntries,
-    inspect::Inspector,
+    inspect::{self, Inspector},
     service::{ServiceError, limits::PAGE_ITEMS_MAX, refused, report},
 };
 
@@ -55,6 +55,10 @@ impl Scan<'_> {
     ) -> Result<Listing, ServiceError> {
         let filter = query.filter.as_deref().map(Filter::parse).transpose()?;
         let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| limit as usize).clamp(1, PAGE_ITEMS_MAX);
+        let at = query.at.as_deref().map(inspect::time_or_now).transpose().map_err(ServiceError)?.flatten();
+        if at.is_some() && query.entries {
+            return Err(refused(Code::BadRequest, "at cannot be combined with entries, which have no history"));
+        }
         let mut page = Listing::default();
         page.position = Some(report::position(position(self.reader)?));
         let (mut rows, next) = self.rows(query, if filter.is_some() { SCANNED_MAX } else { limit })?;
@@ -62,6 +66,11 @@ impl Scan<'_> {
         let (index, began, mut bytes) = (self.reader.space(self.space)?.index, Instant::now(), 0);
         while let Some((name, mut row)) = rows.pop_first() {
             let text = match &mut row {
+                Row::Document(name, record) if at.is_some() => {
+                    let (value, heads) = inspector.value_at(name, at).map_err(ServiceError)?;
+                    (record.deleted, record.heads) = (value.is_none(), heads);
+                    value.map(|value| value.to_text().into())
+                }
                 _ if !query.values && filter.is_none() => None,
                 Row::Document(name, record) => self.text(inspector, index, name, record)?,
                 Row::Entry(entry, _) => Some(entry.value.as_str().into()),
@@ -97,7 +106,7 @@ impl Scan<'_> {
         rows_max: usize,
     ) -> Result<(BTreeMap<String, Row>, Option<String>), ServiceError> {
         let (prefix, after) = (query.prefix.as_deref().unwrap_or_default(), query.after.as_deref());
-        let stored = self.reader.list(self.space, prefix, after, rows_max, query.deleted)?;
+        let stored = self.reader.list(self.space, prefix, after, rows_max, query.deleted || query.at.is_some())?;
         let documents = stored.documents.into_iter();
         let mut rows: BTreeMap<_, _> =
             documents.map(|(name, record)| (name.to_string(), Row::Document(name, record))).collect();

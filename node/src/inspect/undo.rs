@@ -1,0 +1,241 @@
+//! Plans the writes that undo changes or revert documents, and compares many documents, one page at a time.
+
+use std::time::Instant;
+
+use starling_api::{
+    Code, Problem,
+    undo::{DiffPage, DocumentDiff, Effect, Revert, SpaceDiffQuery, Undo},
+};
+use starling_crdt::{
+    document::{Annotation, Document, Edit, Json},
+    id::{AuthorKey, ChangeHash, DocumentName},
+    replica::{Condition, Write},
+};
+
+use super::{
+    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX,
+    differences::{document_diff, summary},
+    heads_of, load_problem, moment, problem, read_problem, store_problem,
+};
+
+/// Maximum writes of one page, which are all in flight at once.
+const PAGE_WRITES_MAX: usize = 256;
+/// Maximum changes that a revert names for one document.
+const NAMED_CHANGES_MAX: usize = 10;
+
+/// One page of results, and the writes that bring them about.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) page: DiffPage,
+    pub(crate) writes: Vec<PlannedWrite>,
+}
+
+pub(crate) struct PlannedWrite {
+    /// Position of the document in the page.
+    pub(crate) item: usize,
+    pub(crate) write: Write,
+    pub(crate) annotation: Annotation,
+    /// Set if the document needs another write after this one: the cursor that visits it again.
+    pub(crate) repeat_after: Option<String>,
+}
+
+/// The documents that a request selects.
+struct Documents<'a> {
+    doc: Option<&'a str>,
+    prefix: Option<&'a str>,
+    after: Option<&'a str>,
+    dry_run: bool,
+}
+
+/// What should become of one document.
+#[derive(Default)]
+struct Target {
+    /// The heads that `current` was read at.
+    heads: Vec<ChangeHash>,
+    current: Option<Json>,
+    wanted: Option<Json>,
+    /// The remarks for the document's item.
+    remarks: DocumentDiff,
+    annotation: Annotation,
+    is_partial: bool,
+}
+
+impl Inspector<'_> {
+    /// Plans an undo. `own` is this node's key.
+    pub(crate) fn plan_undo(&mut self, request: &Undo, own: AuthorKey, annotation: &Annotation) -> Inspected<Plan> {
+        let Undo { unit, changes, author, since, doc, prefix, after, dry_run, .. } = request;
+        if unit.is_none() && changes.is_empty() && (author.is_none() || since.is_none()) {
+            return Err(problem(Code::BadRequest, "select changes with unit, changes, or both author and since"));
+        }
+        let mut filter = self.change_filter(author.as_deref(), since.as_deref(), unit.as_deref())?;
+        if !changes.is_empty() {
+            let name = doc.as_deref().ok_or_else(|| problem(Code::BadRequest, "changes needs doc"))?;
+            let hashes = moment::hash_prefixes(&changes.join(","))?.join(",");
+            filter.hashes = self.heads(&document_name(name)?, &hashes)?.iter().map(ToString::to_string).collect();
+        }
+        let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
+        let documents =
+            Documents { doc: doc.as_deref(), prefix: prefix.as_deref(), after: after.as_deref(), dry_run: *dry_run };
+        self.plan(&documents, |inspector, name| {
+            let selected = inspector.reader.undoable(inspector.space, name, (&filter, own), &mut witness);
+            let Some(selected) = selected.map_err(|fault| load_problem(&fault))? else { return Ok(None) };
+            let mut target = Target::default();
+            if selected.is_empty() {
+                target.remarks.effect = Effect::AlreadyUndone;
+                return Ok(Some(target));
+            }
+            let (undo, current, heads) = inspector.with_document(name, |document, _| {
+                let undo = document.undo(&selected, Some(annotation).filter(|_| !dry_run));
+                let read = undo.and_then(|undo| Ok((undo, document.existing_value(None)?, document.heads())));
+                read.map_err(|error| read_problem(&error))
+            })??;
+            target.remarks.skipped = undo.skipped.iter().map(ToString::to_string).collect();
+            let (wanted, annotation, is_partial) = (undo.value, undo.annotation, undo.is_partial);
+            Ok(Some(Target { heads, current, wanted, annotation, is_partial, ..target }))
+        })
+    }
+
+    /// Plans a revert. `own` is this node's key.
+    pub(crate) fn plan_revert(&mut self, request: &Revert, own: AuthorKey, annotation: &Annotation) -> Inspected<Plan> {
+        let Revert { to, doc, prefix, after, dry_run, .. } = request;
+        if doc.is_some() { moment::check(to) } else { moment::time(to).map(drop) }?;
+        let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
+        let documents =
+            Documents { doc: doc.as_deref(), prefix: prefix.as_deref(), after: after.as_deref(), dry_run: *dry_run };
+        self.plan(&documents, |inspector, name| {
+            let (mut target, later) = inspector.with_document(name, |document, _| {
+                let (version, keeps_same_second) = version_to_restore(document, to)?;
+                let read = |at| document.existing_value(at).map_err(|error| read_problem(&error));
+                let (current, wanted) = (read(None)?, read(Some(&version))?);
+                let mut target = Target { heads: document.heads(), current, wanted, ..Target::default() };
+                target.remarks.keeps_same_second = keeps_same_second;
+                Ok((target, document.changes_since(&version).map_err(|error| read_problem(&error))?))
+            })??;
+            if target.current == target.wanted {
+                return Ok(target.remarks.keeps_same_second.then_some(target));
+            }
+            for (change, is_concurrent) in later {
+                let author = witness.author(change.actor).map_err(|error| store_problem(&error))?;
+                if (author != own || is_concurrent) && target.remarks.also_undoes.len() < NAMED_CHANGES_MAX {
+                    target.remarks.also_undoes.push(inspector.writer(&change, author));
+                }
+            }
+            Ok(Some(Target { annotation: annotation.clone(), ..target }))
+        })
+    }
+
+    /// Returns one page of the documents that differ between two times.
+    pub(crate) fn space_diff(&mut self, query: &SpaceDiffQuery) -> Inspected<DiffPage> {
+        let from = moment::time_or_now(&query.from)?;
+        let to = moment::time_or_now(query.to.as_deref().unwrap_or(moment::NOW))?;
+        let documents =
+            Documents { doc: None, prefix: query.prefix.as_deref(), after: query.after.as_deref(), dry_run: true };
+        let plan = self.plan(&documents, |inspector, name| {
+            let (current, wanted) = (inspector.value_at(name, from)?.0, inspector.value_at(name, to)?.0);
+            Ok((current != wanted).then(|| Target { current, wanted, ..Target::default() }))
+        })?;
+        Ok(plan.page)
+    }
+
+    /// Resolves the version that a revert restores.
+    pub(crate) fn revert_target(&mut self, name: &DocumentName, to: &str) -> Inspected<Vec<ChangeHash>> {
+        if moment::has_fraction(to) {
+            self.with_document(name, |document, _| version_to_restore(document, to))??;
+        }
+        self.heads(name, to)
+    }
+
+    /// Calls `target` on each document of a page, deleted ones included. A failure affects only that document, unless
+    /// the request names it.
+    fn plan(
+        &mut self,
+        documents: &Documents<'_>,
+        mut target: impl FnMut(&mut Self, &DocumentName) -> Inspected<Option<Target>>,
+    ) -> Inspected<Plan> {
+        let (mut plan, mut bytes, began) = (Plan::default(), 0, Instant::now());
+        let names = match documents.doc {
+            Some(doc) => vec![document_name(doc)?],
+            None => {
+                let prefix = documents.prefix.unwrap_or_default();
+                let listed = self.reader.list(self.space, prefix, documents.after, PAGE_DOCUMENTS_MAX, true);
+                let listed = listed.map_err(|fault| load_problem(&fault))?;
+                plan.page.next = listed.next;
+                listed.documents.into_iter().map(|(name, _)| name).collect()
+            }
+        };
+        let mut previous = documents.after.unwrap_or_default();
+        for name in &names {
+            let is_full = plan.writes.len() >= PAGE_WRITES_MAX || bytes >= PAGE_BYTES_MAX;
+            let is_repeated = plan.writes.last().is_some_and(|planned| planned.repeat_after.is_some());
+            if is_full || is_repeated || (plan.page.examined > 0 && began.elapsed() >= self.page_time_max) {
+                plan.page.next = Some(previous.to_owned());
+                break;
+            }
+            plan.page.examined += 1;
+            match target(self, name) {
+                Ok(None) => {}
+                Ok(Some(target)) => {
+                    bytes += target.current.iter().chain(&target.wanted).map(Json::weight).sum::<usize>();
+                    self.add(&mut plan, name, target, documents.dry_run, previous)?;
+                }
+                Err(problem) if documents.doc.is_some() => return Err(problem),
+                Err(problem) => {
+                    let mut item = summary(name.as_str(), None, None);
+                    item.error = Some(*problem);
+                    plan.page.items.push(item);
+                }
+            }
+            previous = name.as_str();
+        }
+        Ok(plan)
+    }
+
+    /// Adds a document's item and its write to the plan. `previous` is the cursor before the document.
+    fn add(&self, plan: &mut Plan, name: &DocumentName, target: Target, dry_run: bool, previous: &str) -> Inspected<()> {
+        let Target { heads, current, wanted, remarks: mut item, annotation, is_partial } = target;
+        let (doc, before, after) = (name.as_str(), current.as_ref(), wanted.as_ref());
+        let diff = if dry_run { document_diff(doc, before, after)? } else { summary(doc, before, after) };
+        (item.doc, item.patch) = (diff.doc, diff.patch);
+        if current != wanted {
+            item.effect = diff.effect;
+        }
+        if current != wanted && !dry_run {
+            let (edit, condition) = match wanted {
+                Some(value) => (Edit::Put { value, base: Some(heads) }, Condition::default()),
+                None => (Edit::Remove, Condition { heads: Some(heads), ..Condition::default() }),
+            };
+            plan.writes.push(PlannedWrite {
+                item: plan.page.items.len(),
+                write: Write { space: self.space, document: name.clone(), edit, condition, request_id: None },
+                annotation,
+                repeat_after: is_partial.then(|| previous.to_owned()),
+            });
+        }
+        plan.page.items.push(item);
+        Ok(())
+    }
+}
+
+fn document_name(text: &str) -> Inspected<DocumentName> {
+    DocumentName::new(text).map_err(|error| problem(Code::BadDocumentName, error.to_string()))
+}
+
+/// Resolves the target of a revert. The flag is true if `to` is a time, and the version includes a change of that very
+/// second.
+///
+/// Changes are dated in whole seconds, so such a change may have been made before or after a time inside the second.
+fn version_to_restore(document: &Document, to: &str) -> Inspected<(Vec<ChangeHash>, bool)> {
+    let Some(seconds) = moment::seconds(to) else { return Ok((moment::heads(document, to)?, false)) };
+    let (with, without) = (moment::heads_up_to(document, seconds)?, moment::heads_up_to(document, seconds - 1)?);
+    if with == without || !moment::has_fraction(to) {
+        let is_same_second = with != without;
+        return Ok((with, is_same_second));
+    }
+    let [before, end] = [seconds - 1, seconds].map(|seconds| moment::rfc3339(seconds).unwrap_or_default());
+    let detail = format!("a change is dated {end}, and may have been made before or after {}", to.trim());
+    let versions = [without, with].into_iter().filter(|heads| !heads.is_empty());
+    let problem = Problem::new(Code::AmbiguousHeads, detail)
+        .with_hint(format!("revert to {before} to undo the changes of that second, or to {end} to keep them"))
+        .with_candidates(versions.map(|heads| heads_of(&heads).to_string()).collect());
+    Err(Box::new(problem))
+}
