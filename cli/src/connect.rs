@@ -10,10 +10,11 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use starling_api::address::{SOCKET_FILE, User, default_addresses, default_data_dir};
+use starling_api::changes::AnnotationQuery;
 use starling_api::space::JoinState;
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
 
-use crate::args::Global;
+use crate::args::{Global, MessageArg};
 use crate::failure::Failure;
 use crate::output::note;
 
@@ -37,6 +38,13 @@ impl Session {
             None => Client::new(NodeAddress::Unix(find_socket(&candidates(global)?)?)),
         };
         Ok(Self { address: client.address().clone(), client, space: global.space.clone() })
+    }
+
+    /// Finds the node, for writes that carry a message.
+    pub(crate) fn open_to_write(global: &Global, message: &MessageArg) -> Result<Self, Failure> {
+        let (session, mut annotation) = (Self::open(global)?, AnnotationQuery::default());
+        annotation.message.clone_from(&message.message);
+        Ok(Self { client: session.client.with_annotation(annotation), ..session })
     }
 
     /// Returns the space given by `--space`, or the node's only space.

@@ -119,7 +119,11 @@ impl NodeHandle {
     }
 
     /// Like [`NodeHandle::submit`], with an annotation if the request is a write.
-    pub(crate) fn submit_annotated(&self, request: LocalRequest, annotation: Annotation) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
+    pub(crate) fn submit_annotated(
+        &self,
+        request: LocalRequest,
+        annotation: Annotation,
+    ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
         let (reply, replied) = oneshot::channel();
         self.inbox.push_annotated(request, annotation, reply)?;
         Ok(replied)

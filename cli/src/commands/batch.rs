@@ -11,8 +11,9 @@ use starling_api::client::{BatchLines, BatchName, BatchResults};
 use starling_api::document::{BatchLine, BatchResult};
 use tokio::sync::mpsc;
 
-use crate::args::{ConfirmArgs, Global};
+use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::import::{LargePut, describe_problem};
+use crate::commands::unit::Unit;
 use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -38,6 +39,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
 ///
 /// A batch is not a transaction. A bad line is reported with its number, and the rest are applied. A put that is too
 /// large for one write is made in several. The output of `starling export --format ndjson` is a valid batch.
+///
+/// The command prints a unit ID, with which `starling undo` takes back all its writes.
 #[derive(Debug, Args)]
 pub(crate) struct BatchArgs {
     /// The file, or `-` for standard input (the default).
@@ -52,6 +55,8 @@ pub(crate) struct BatchArgs {
     request_id: Option<String>,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    message: MessageArg,
 }
 
 pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> Outcome {
@@ -67,8 +72,9 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         }
         return tally.end();
     }
-    let session = Session::open(global)?;
+    let mut session = Session::open_to_write(global, &args.message)?;
     let space = session.space().await?;
+    tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref(), out).await?;
     let to = Target { session: &session, space: &space, id: args.request_id };
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
         let mut next = Some(line);
@@ -270,6 +276,7 @@ const COMPLAINTS_MAX: usize = 50;
 /// Totals of the lines' results.
 #[derive(Default)]
 struct Tally {
+    unit: Unit,
     written: u64,
     refused: u64,
     exit: Option<Exit>,
@@ -295,7 +302,8 @@ impl Tally {
             }
         }
         if out.is_json() {
-            self.printed.print(|| out.json_line(result));
+            let unit = if result.outcome.is_ok() { &self.unit } else { &Unit::default() };
+            self.printed.print(|| out.json_line(&unit.add_to(result)));
         }
     }
 

@@ -14,7 +14,7 @@ use starling_api::{Code, ExitCode as Exit};
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{ConfirmArgs, Global};
+use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::write;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -23,17 +23,20 @@ use crate::output::{Output, note};
 /// Edit a document in your editor.
 ///
 /// Opens the document as JSON in $VISUAL or $EDITOR, and creates it if needed. Only your changes are written,
-/// so concurrent edits are kept. If the write fails, your edit is saved in a file and its path is printed.
+/// so concurrent edits are kept, or listed by `conflicts` if they clash with yours. If the write fails, your edit
+/// is saved in a file and its path is printed.
 #[derive(Debug, Args)]
 pub(crate) struct EditArgs {
     /// The document's name.
     doc: String,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    message: MessageArg,
 }
 
 pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Outcome {
-    let session = Session::open(global)?;
+    let session = Session::open_to_write(global, &args.message)?;
     let space = session.space().await?;
     let found = match session.client.document(&space, &args.doc).await {
         Ok(found) => Some(found),

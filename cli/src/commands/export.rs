@@ -14,6 +14,7 @@ use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Code};
 
 use crate::args::Global;
+use crate::commands::moment;
 use crate::commands::offline::read::StoppedSpace;
 use crate::commands::pages::Pages;
 use crate::commands::reader::Reader;
@@ -38,6 +39,9 @@ pub(crate) struct ExportArgs {
     /// Only documents that match this RFC 9535 filter, such as '@.port == 80'.
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
+    /// Export the documents as they were at this time, or an age such as 24h ago. Not with --format automerge.
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
     /// The output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     format: ExportFormat,
@@ -58,8 +62,9 @@ enum ExportFormat {
     Automerge,
 }
 
-pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> Outcome {
+pub(crate) async fn run(global: &Global, mut args: ExportArgs, out: &mut Output) -> Outcome {
     args.check()?;
+    args.at = args.at.as_deref().map(moment::time);
     let (client, space) = match Reader::open(global).await? {
         Reader::Running { client, space } => (client, space),
         Reader::Stopped(store) => return from_store(&store, &args, out),
@@ -103,9 +108,10 @@ fn from_store(store: &StoppedSpace, args: &ExportArgs, out: &mut Output) -> Outc
     store.list(args.query(), None, |items| {
         for item in items {
             let name = &item.document.name;
-            let content = match sink.wanted() {
-                Wanted::Value => Content::Value(store.export_value(name)?),
-                Wanted::Automerge => Content::Automerge(store.export_file(name)?),
+            let content = match (sink.wanted(), item.value) {
+                (Wanted::Value, Some(value)) => Content::Value(value),
+                (Wanted::Value, None) => Content::Value(store.export_value(name)?),
+                (Wanted::Automerge, _) => Content::Automerge(store.export_file(name)?),
             };
             sink.document(name, content)?;
         }
@@ -132,6 +138,7 @@ impl ExportArgs {
     fn query(&self) -> ListingQuery {
         let mut query = ListingQuery::default();
         (query.prefix, query.filter) = (self.prefix.clone(), self.filter.clone());
+        (query.at, query.values) = (self.at.clone(), self.at.is_some());
         query
     }
 
@@ -140,6 +147,9 @@ impl ExportArgs {
             (ExportFormat::Ndjson, Some(_)) => {
                 Err(Failure::usage("--format ndjson cannot be written to a directory")
                     .next("remove --dir and redirect the output with `> FILE`"))
+            }
+            (ExportFormat::Automerge, _) if self.at.is_some() => {
+                Err(Failure::usage("--format automerge exports the whole history").next("remove --at"))
             }
             (ExportFormat::Automerge, None) => {
                 Err(Failure::usage("--format automerge needs a directory").next("add --dir DIR"))

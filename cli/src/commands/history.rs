@@ -4,8 +4,9 @@ use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
+use starling_api::changes::{AnnotatedChange, ChangesPage, ChangesQuery};
 use starling_api::charter::{KeptRun, LateChanges, LateQuery};
-use starling_api::past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, Writer};
+use starling_api::past::{ChangeItem, Deed, DeedKind, Writer};
 
 use crate::args::Global;
 use crate::commands::moment;
@@ -21,7 +22,8 @@ const PAGE_ITEMS: u64 = 1_000;
 /// The order is causal: a change is listed before the changes it depends on. Times are by each author's
 /// clock. The signature of each listed change is verified.
 ///
-/// Piped columns: document, change, time, author, sequence number, description.
+/// Piped columns: document, change, time, author, sequence number, description. A change with a unit, token or
+/// message has these as three more columns.
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
     /// Document name. Default: all documents, most recently changed first.
@@ -32,6 +34,12 @@ pub(crate) struct HistoryArgs {
     /// Only changes dated at or after this time: 2026-01-31, 2026-01-31T12:00:00Z, or an age such as 24h.
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
+    /// Only documents whose name starts with this.
+    #[arg(long, value_name = "PREFIX", conflicts_with = "doc")]
+    pub(crate) prefix: Option<String>,
+    /// Only the changes of this unit.
+    #[arg(long, value_name = "ID")]
+    pub(crate) unit: Option<String>,
     /// Maximum number of changes.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
@@ -39,12 +47,11 @@ pub(crate) struct HistoryArgs {
 
 impl HistoryArgs {
     /// Returns the query for the first page.
-    pub(crate) fn query(&self) -> HistoryQuery {
-        HistoryQuery {
-            author: self.author.clone(),
-            since: self.since.as_deref().map(moment::time),
-            ..HistoryQuery::default()
-        }
+    pub(crate) fn query(&self) -> ChangesQuery {
+        let mut query = ChangesQuery::default();
+        (query.author, query.since) = (self.author.clone(), self.since.as_deref().map(moment::time));
+        (query.prefix, query.unit) = (self.prefix.clone(), self.unit.clone());
+        query
     }
 
     pub(crate) fn late_query(&self) -> LateQuery {
@@ -91,20 +98,21 @@ impl Printer {
     }
 
     /// Sets the page size in `query`. Returns true if another page is needed.
-    pub(crate) fn wants_page(&self, query: &mut HistoryQuery) -> bool {
+    pub(crate) fn wants_page(&self, query: &mut ChangesQuery) -> bool {
         query.limit = u32::try_from(self.left.min(PAGE_ITEMS)).ok();
         !self.ended && self.left > 0
     }
 
     pub(crate) fn page(
         &mut self,
-        page: HistoryPage,
-        query: &mut HistoryQuery,
+        page: ChangesPage,
+        query: &mut ChangesQuery,
         out: &mut Output,
     ) -> io::Result<()> {
-        for item in page.items.into_iter().take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
+        for change in page.items.into_iter().take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
             self.left -= 1;
-            self.item(&item, out)?;
+            self.item(&change, out)?;
+            let item = change.item;
             let covers = |run: &KeptRun| {
                 run.doc == item.doc && run.actor == item.writer.actor && run.first_seq <= item.seq
             };
@@ -122,22 +130,32 @@ impl Printer {
         out.flush()
     }
 
-    fn item(&self, item: &ChangeItem, out: &mut Output) -> io::Result<()> {
+    fn item(&self, change: &AnnotatedChange, out: &mut Output) -> io::Result<()> {
+        let AnnotatedChange { item, message, unit, token, .. } = change;
         if out.is_json() {
             out.raw(if self.seen == 0 { "{\"items\":[" } else { "," })?;
-            return out.raw(&serde_json::to_string(item)?);
+            return out.raw(&serde_json::to_string(change)?);
         }
         if !out.is_terminal() {
             let did: Vec<_> = words(item).collect();
             let time = item.writer.claimed_time.clone().unwrap_or_default();
             let row = [item.doc.clone(), item.writer.change.clone(), time, name(&item.writer, out)];
-            return out.rows(&[], [[row.to_vec(), vec![item.seq.to_string(), did.join("; ")]].concat()]);
+            let mut row = [row.to_vec(), vec![item.seq.to_string(), did.join("; ")]].concat();
+            let annotation = [unit, token, message];
+            if annotation.iter().any(|part| part.is_some()) {
+                row.extend(annotation.map(|part| part.clone().unwrap_or_default()));
+            }
+            return out.rows(&[], [row]);
         }
         let doc = if self.several { format!("  {}", item.doc) } else { String::new() };
         let time = item.writer.claimed_time.as_deref().unwrap_or("invalid time");
         let change = out.id(&item.writer.change);
         let by = format!("  {}  dated {time}", name(&item.writer, out));
         out.pieces(&[(Some(Colour::Yellow), &change), (None, &doc), (Some(Colour::Dim), &by)])?;
+        let labelled = [("unit", unit), ("token", token), ("message", message)];
+        for (label, text) in labelled.iter().filter_map(|(label, text)| Some((label, text.as_deref()?))) {
+            out.prose((Some(Colour::Dim), &format!("    {label}: ")), (Some(Colour::Dim), text))?;
+        }
         words(item).try_for_each(|line| out.pieces(&[(None, "    "), (None, &line)]))
     }
 

@@ -1,6 +1,7 @@
 //! `starling import`: sends the records that `crate::import` reads to a node.
 
 mod large;
+mod preview;
 
 use std::collections::HashMap;
 use std::io;
@@ -14,7 +15,8 @@ use starling_api::client::ClientError;
 use starling_api::document::{BatchLine, BatchResult};
 use starling_api::{Code, ExitCode as Exit, Problem};
 
-use crate::args::{ConfirmArgs, Global};
+use crate::args::{ConfirmArgs, Global, MessageArg};
+use crate::commands::unit::Unit;
 use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -46,7 +48,7 @@ const SKIPPED_NAMED_MAX: usize = 5;
 ///
 /// A bad record is reported, and the rest are imported. If a name repeats within a file, the last record is used,
 /// with a warning. If it repeats in a later file, that record is refused. Importing the same files again writes
-/// nothing.
+/// nothing. The command prints a unit ID, with which `starling undo` takes back all its writes.
 ///
 /// In YAML, `yes`, `no`, `on`, `off` and `0644` are read as strings, with a warning. With --format kubernetes they
 /// are booleans and an octal number. CSV cells are always strings.
@@ -71,8 +73,13 @@ pub(crate) struct ImportArgs {
     /// Check the input and print the document names, without writing. Needs no node.
     #[arg(long)]
     dry_run: bool,
+    /// With --dry-run: ask the node, and print what would change instead of the names.
+    #[arg(long, requires = "dry_run")]
+    diff: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    message: MessageArg,
 }
 
 pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> Outcome {
@@ -89,13 +96,16 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
     let reader = Reader { naming, prefix: args.prefix };
     let items = unmarked.map(Item::Warning).into_iter().chain(reader.read(&sources.found));
     let mut tally = Tally::default();
-    if args.dry_run {
+    if args.diff {
+        preview::print(global, items, &mut tally, out).await?;
+    } else if args.dry_run {
         for item in items {
             tally.dry(item, out)?;
         }
     } else {
-        let session = Session::open(global)?;
+        let mut session = Session::open_to_write(global, &args.message)?;
         let space = session.space().await?;
+        tally.unit = Unit::start(&mut session, &space, &args.message, None, out).await?;
         Sender { session: &session, space: &space, bar: progress(None, "imported") }
             .send(items, &mut tally, out)
             .await?;
@@ -242,6 +252,7 @@ impl Sender<'_> {
 /// Totals of the records' results.
 #[derive(Default)]
 struct Tally {
+    unit: Unit,
     written: u64,
     refused: u64,
     complaints: usize,
@@ -305,9 +316,12 @@ impl Tally {
                 self.refuse(problem.exit_code(), &format!("{origin}: {name}: {}", describe_problem(problem)))
             }
         }
+        let unit = self.unit.clone();
         for from in self.superseded.remove(name).iter().flatten().chain([origin]) {
             self.print_json(out, || match &result.outcome {
-                Ok(heads) => json!({ "ok": true, "doc": name, "from": from.to_string(), "heads": heads }),
+                Ok(heads) => {
+                    unit.add_to(&json!({ "ok": true, "doc": name, "from": from.to_string(), "heads": heads }))
+                }
                 Err(problem) => {
                     json!({ "ok": false, "doc": name, "from": from.to_string(), "error": problem })
                 }

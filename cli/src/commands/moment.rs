@@ -40,7 +40,8 @@ pub(crate) fn state(text: &str) -> Result<String, String> {
 
 fn ago(span: std::time::Duration) -> Option<String> {
     let span = SignedDuration::try_from(span).ok()?;
-    Some(Timestamp::now().checked_sub(span).ok()?.to_string())
+    // Changes are dated in whole seconds.
+    Some(Timestamp::from_second(Timestamp::now().checked_sub(span).ok()?.as_second()).ok()?.to_string())
 }
 
 #[cfg(test)]

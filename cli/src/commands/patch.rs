@@ -46,7 +46,7 @@ pub(crate) async fn run(global: &Global, args: PatchArgs, out: &mut Output) -> O
         Some(PatchType::Json) => PatchKind::Json,
         None => kind_of(&patch)?,
     };
-    let session = Session::open(global)?;
+    let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
     let written = session.client.patch(&space, &args.doc, patch, kind, &args.write.into()).await?;
     write::end(out, &args.doc, &written)

@@ -17,8 +17,9 @@ use crate::output::Output;
 /// Only the fields that differ are written, so concurrent changes to other fields are kept. A file may contain
 /// comments and trailing commas. In a pipe, the command prints the document's new heads (its version).
 ///
-/// With --base, the new heads may include changes by others. Read the document again before you use them as the next
-/// base, or the next put will undo those changes.
+/// With --base, the result is the same as on a second node that held that version: an edit that clashes with a later
+/// change becomes a conflict. The new heads may include changes by others. Read the document again before you use them
+/// as the next base, or the next put will undo those changes.
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
     /// The document's name, such as config/web/prod.
@@ -32,7 +33,7 @@ pub(crate) struct PutArgs {
     /// Write an expiring entry, which has no history and disappears after this time (1s to 24h) unless it is put
     /// again.
     #[arg(long, value_name = "TIME", value_parser = duration)]
-    #[arg(conflicts_with_all = ["base", "if_heads", "if_absent", "request_id", "confirm"])]
+    #[arg(conflicts_with_all = ["base", "if_heads", "if_absent", "request_id", "confirm", "message"])]
     ttl: Option<Duration>,
     #[command(flatten)]
     write: WriteArgs,
@@ -40,7 +41,7 @@ pub(crate) struct PutArgs {
 
 pub(crate) async fn run(global: &Global, args: PutArgs, out: &mut Output) -> Outcome {
     let json = input::argument(args.json.as_deref())?;
-    let session = Session::open(global)?;
+    let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
     let options = WriteOptions { base: args.base, ..args.write.into() };
     let written = match args.ttl {

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use starling_api::Client;
+use starling_api::changes::{ChangesPage, ChangesQuery};
 use starling_api::charter::{LateChanges, LateQuery};
 use starling_api::evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery};
-use starling_api::past::{BlamePage, BlameQuery, HistoryPage, HistoryQuery};
+use starling_api::past::{BlamePage, BlameQuery};
 
 use super::offline;
 use super::offline::read::{StoppedSpace, document_name};
@@ -51,15 +52,14 @@ impl Reader {
     pub(super) async fn history(
         &self,
         document: Option<&str>,
-        query: &HistoryQuery,
-    ) -> Result<HistoryPage, Failure> {
+        query: &ChangesQuery,
+    ) -> Result<ChangesPage, Failure> {
         match self {
-            Self::Running { client, space } => Ok(client.history(space, document, query).await?),
-            Self::Stopped(store) => match document {
-                Some(name) => store.inspector().history(&document_name(name)?, query),
-                None => store.inspector().space_history(query),
+            Self::Running { client, space } => Ok(client.changes(space, document, query).await?),
+            Self::Stopped(store) => {
+                let name = document.map(document_name).transpose()?;
+                store.inspector().changes(name.as_ref(), query).map_err(|problem| (*problem).into())
             }
-            .map_err(|problem| (*problem).into()),
         }
     }
 

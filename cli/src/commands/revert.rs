@@ -1,46 +1,96 @@
-//! `starling revert`: restores an earlier version of a document.
+//! `starling revert`: restores an earlier version of one or many documents.
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::document::Operation;
 use starling_api::past::DiffQuery;
+use starling_api::undo::Revert;
 
 use crate::args::{Global, WriteArgs};
+use crate::commands::bulk::{self, Report};
+use crate::commands::unit::Unit;
 use crate::commands::{diff, moment, write};
 use crate::connect::Session;
 use crate::failure::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
 
-/// Restore an earlier version of a document.
+/// Restore an earlier version of one or many documents.
 ///
-/// Writes one new change, so later versions stay in the history. Also undoes a deletion. Concurrent edits on
-/// other nodes are kept.
+/// Writes one new change, so later versions stay in the history. Also undoes a deletion. Every later change that
+/// this node has is taken back, with a warning if another member made it. To take back only some, use `undo`.
+///
+/// With --prefix, a document that did not exist at that time is deleted. Piped columns: document, effect.
 #[derive(Debug, Args)]
 pub(crate) struct RevertArgs {
     /// The document's name.
-    doc: String,
+    #[arg(required_unless_present = "prefix")]
+    doc: Option<String>,
+    /// Revert every document whose name starts with this. --to must be a time or an age.
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["doc", "if_heads", "if_absent", "request_id"])]
+    prefix: Option<String>,
     /// Version to restore: heads, unique prefixes of heads, a time, or an age such as 24h.
     #[arg(long, value_name = "HEADS|TIME", value_parser = moment::state)]
     to: String,
     /// Only print what would change.
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask on a terminal before reverting with --prefix.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     write: WriteArgs,
 }
 
 pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> Outcome {
-    let session = Session::open(global)?;
+    bulk::check_prefix(args.prefix.as_deref())?;
+    let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
-    let to = args.to;
+    let mut request = Revert::default();
+    (request.doc, request.prefix, request.to) = (args.doc.clone(), args.prefix.clone(), args.to.clone());
+    let Some(doc) = &args.doc else { return revert_many(session, &space, request, &args, out).await };
+    // The preview only supplies warnings. An older node lacks its route, and the revert reports any other error.
+    request.dry_run = true;
+    let preview = session.client.revert(&space, &request).await.unwrap_or_default();
+    let warn = || preview.items.iter().flat_map(bulk::warnings).for_each(|warning| note(&warning));
     if args.dry_run {
         // Diff backwards, from the current version to the target.
-        let query = DiffQuery { from: "now".to_owned(), to: Some(to) };
-        let found = session.client.diff(&space, &args.doc, &query).await?;
+        let query = DiffQuery { from: "now".to_owned(), to: Some(args.to) };
+        let found = session.client.diff(&space, doc, &query).await?;
+        warn();
         diff::print_all(&found, out)?;
         return Ok(Exit::Done);
     }
-    let options = args.write.into();
-    let written = session.client.operate(&space, &args.doc, &Operation::Revert { to }, &options).await?;
-    write::end(out, &args.doc, &written)
+    let (operation, options) = (Operation::Revert { to: args.to }, args.write.into());
+    let written = session.client.operate(&space, doc, &operation, &options).await?;
+    warn();
+    write::end(out, doc, &written)
+}
+
+async fn revert_many(
+    mut session: Session,
+    space: &str,
+    mut request: Revert,
+    args: &RevertArgs,
+    out: &mut Output,
+) -> Outcome {
+    if !args.dry_run && !args.yes {
+        let prefix = args.prefix.as_deref().unwrap_or_default();
+        bulk::confirm(&format!("revert every document under {prefix} to {}", args.to))?;
+    }
+    let unit = match args.dry_run {
+        true => None,
+        false => Some(Unit::start(&mut session, space, &args.write.message, None, out).await?),
+    };
+    request.dry_run = args.dry_run;
+    let mut report = Report::new(unit);
+    let page = async |after| {
+        request.after = after;
+        session.client.revert(space, &request).await
+    };
+    report.pages(out, page).await?;
+    report.end()?;
+    if !args.dry_run {
+        write::confirm_all(&session, space, args.write.confirm).await?;
+    }
+    Ok(Exit::Done)
 }

@@ -1,16 +1,15 @@
 //! `starling rm`: deletes one or more documents.
 
-use std::io::{BufRead, IsTerminal, Write};
-
 use clap::Args;
 use serde_json::json;
 use starling_api::client::WriteOptions;
 use starling_api::document::BatchLine;
 use starling_api::{Code, ExitCode as Exit, Heads};
 
-use crate::args::{ConfirmArgs, Global};
+use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::pages::Pages;
-use crate::commands::{counted, write};
+use crate::commands::unit::Unit;
+use crate::commands::{bulk, counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, Printed, note, progress};
@@ -18,6 +17,8 @@ use crate::output::{Output, Printed, note, progress};
 /// Delete one or more documents.
 ///
 /// A deleted document can be written again. A concurrent edit on another node brings it back.
+///
+/// With --prefix or --all, the command prints a unit ID, with which `starling undo` restores the documents.
 #[derive(Debug, Args)]
 pub(crate) struct RmArgs {
     /// The document's name.
@@ -46,6 +47,8 @@ pub(crate) struct RmArgs {
     request_id: Option<String>,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    message: MessageArg,
 }
 
 pub(crate) async fn run(global: &Global, args: RmArgs, out: &mut Output) -> Outcome {
@@ -55,10 +58,10 @@ pub(crate) async fn run(global: &Global, args: RmArgs, out: &mut Output) -> Outc
             .because("this often means that a shell variable is unset")
             .next("give a prefix, or use --all to delete every document"));
     }
-    let session = Session::open(global)?;
+    let mut session = Session::open_to_write(global, &args.message)?;
     let space = session.space().await?;
     match (below, &args.doc) {
-        (Some(prefix), _) => remove_below(&session, &space, prefix, &args, out).await,
+        (Some(prefix), _) => remove_below(&mut session, &space, prefix, &args, out).await,
         (None, Some(doc)) => remove_one(&session, &space, doc, &args, out).await,
         (None, None) => Err(Failure::usage("specify a document, --prefix or --all")),
     }
@@ -69,7 +72,7 @@ async fn remove_one(session: &Session, space: &str, doc: &str, args: &RmArgs, ou
     if args.dry_run {
         return match session.client.document(space, doc).await {
             Ok(_) => {
-                print_name(doc, out)?;
+                print_name(doc, &Unit::default(), out)?;
                 Ok(Exit::Done)
             }
             Err(error) if absent(error.problem().map(|problem| problem.code)) => Ok(Exit::Done),
@@ -90,7 +93,7 @@ async fn remove_one(session: &Session, space: &str, doc: &str, args: &RmArgs, ou
 }
 
 async fn remove_below(
-    session: &Session,
+    session: &mut Session,
     space: &str,
     prefix: &str,
     args: &RmArgs,
@@ -102,13 +105,17 @@ async fn remove_below(
             count => confirm(prefix, count)?,
         }
     }
+    let unit = match args.dry_run {
+        true => Unit::default(),
+        false => Unit::start(session, space, &args.message, None, out).await?,
+    };
     let mut pages = Pages::new(&session.client, space, Some(prefix), false, None);
     let bar = progress(None, "deleted");
     let (mut first_refusal, mut printed) = (None, Printed::default());
     // Deleting changes what is listed, but a page continues after a name, so nothing is skipped.
     while let Some(items) = pages.next().await? {
         if args.dry_run {
-            items.iter().try_for_each(|item| print_name(&item.name, out))?;
+            items.iter().try_for_each(|item| print_name(&item.name, &unit, out))?;
             continue;
         }
         let lines = items.into_iter().map(|item| BatchLine::Delete { doc: item.name });
@@ -117,7 +124,7 @@ async fn remove_below(
         for result in results {
             bar.inc(1);
             match result.outcome {
-                Ok(_) => printed.print(|| print_name(result.doc.as_deref().unwrap_or_default(), out)),
+                Ok(_) => printed.print(|| print_name(result.doc.as_deref().unwrap_or_default(), &unit, out)),
                 Err(problem) => {
                     note(&format!("{}: {problem}", result.doc.as_deref().unwrap_or("?")));
                     first_refusal.get_or_insert(problem);
@@ -141,8 +148,8 @@ async fn remove_below(
     Ok(Exit::Done)
 }
 
-fn print_name(doc: &str, out: &mut Output) -> std::io::Result<()> {
-    if out.is_json() { out.json_line(&json!({ "doc": doc })) } else { out.line(doc) }
+fn print_name(doc: &str, unit: &Unit, out: &mut Output) -> std::io::Result<()> {
+    if out.is_json() { out.json_line(&unit.add_to(&json!({ "doc": doc }))) } else { out.line(doc) }
 }
 
 async fn count_below(session: &Session, space: &str, prefix: &str) -> Result<u64, Failure> {
@@ -156,18 +163,14 @@ async fn count_below(session: &Session, space: &str, prefix: &str) -> Result<u64
 
 fn confirm(prefix: &str, count: u64) -> Result<(), Failure> {
     let refused = |what: &str| Err(Failure::usage(what).next("pass --yes, or preview with --dry-run"));
-    let stdin = std::io::stdin();
-    if !stdin.is_terminal() {
-        return refused("deleting multiple documents without a terminal requires --yes");
-    }
-    let mut err = std::io::stderr();
     let count = counted(count, "document");
-    match prefix {
-        "" => write!(err, "delete everything in the space ({count})? [y/N] ")?,
-        prefix => write!(err, "delete {count} under {}? [y/N] ", crate::escape::one_line(prefix))?,
+    let question = match prefix {
+        "" => format!("delete everything in the space ({count})"),
+        prefix => format!("delete {count} under {prefix}"),
+    };
+    match bulk::ask(&question)? {
+        Some(true) => Ok(()),
+        Some(false) => refused("nothing was deleted"),
+        None => refused("deleting multiple documents without a terminal requires --yes"),
     }
-    err.flush()?;
-    let mut answer = String::new();
-    stdin.lock().read_line(&mut answer)?;
-    if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { refused("nothing was deleted") }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_api::ExitCode as Exit;
 use starling_api::client::{Confirm, WriteOptions};
-use starling_api::document::{Confirmed, Operation, Written};
+use starling_api::document::{Confirmed, Operation, WriteResponse, Written};
 use starling_api::member::{Holder, Nodes, Wait};
 
 use crate::args::{ConfirmArgs, Global, WriteArgs};
@@ -41,7 +41,7 @@ pub(crate) async fn operate(
     operation: &Operation,
     args: WriteArgs,
 ) -> Result<Written, Failure> {
-    let session = Session::open(global)?;
+    let session = Session::open_to_write(global, &args.message)?;
     let space = session.space().await?;
     Ok(session.client.operate(&space, document, operation, &args.into()).await?)
 }
@@ -49,6 +49,12 @@ pub(crate) async fn operate(
 /// Prints a write's new heads, with a status on a terminal. Fails if the requested confirmation was not reached.
 pub(crate) fn end(out: &mut Output, document: &str, written: &Written) -> Outcome {
     print(out, document, written)?;
+    if written.opened_conflict() {
+        out.flush()?;
+        note(&format!(
+            "warning: this write conflicts with a change made since its base; see `starling conflicts {document}`"
+        ));
+    }
     match &written.confirmed {
         Some(confirmed) if !confirmed.satisfied => Err(too_few(confirmed)),
         Some(confirmed) => {
@@ -61,7 +67,7 @@ pub(crate) fn end(out: &mut Output, document: &str, written: &Written) -> Outcom
 
 fn print(out: &mut Output, document: &str, written: &Written) -> std::io::Result<()> {
     if out.is_json() {
-        return out.json(written);
+        return out.json(&WriteResponse::from(written.clone()));
     }
     if !out.is_terminal() {
         return out.line(&written.heads.to_string());

@@ -51,6 +51,7 @@ mod storage_full;
 mod supervised;
 mod terminal;
 mod top;
+mod undoing;
 mod usage;
 mod views;
 mod watched;

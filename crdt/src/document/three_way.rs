@@ -117,8 +117,8 @@ impl Merger<'_> {
             (0..onto.len()).filter_map(|now| Some((record::name(result[now].as_ref()?)?, now))).collect();
         let wanted_names: BTreeSet<u64> =
             in_to.positions.iter().flatten().filter_map(|new| record::name(&to[*new])).collect();
-        let mut added: BTreeSet<usize> = (0..onto.len()).collect();
-        in_onto.positions.iter().flatten().for_each(|now| drop(added.take(now)));
+        let mut added =
+            &BTreeSet::from_iter(0..onto.len()) - &in_onto.positions.iter().flatten().copied().collect();
         let mut insertions: BTreeMap<usize, Vec<Json>> = BTreeMap::new();
         for (mut position, gap, new) in additions {
             for (wanted, key) in to[new.clone()].iter().zip(&to_keys[new]) {

@@ -4,9 +4,12 @@ mod cases;
 mod manual;
 mod oracle;
 mod random;
+mod stale;
+mod tokens;
 
 use starling_crdt::document::{Commit, Conflict, Deletion, Document, Edit, Json, Pointer};
-use starling_crdt::id::Actor;
+use starling_crdt::id::{Actor, SpaceId};
+use starling_testkit::mesh::Mesh;
 
 fn json(text: &str) -> Json {
     Json::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -35,6 +38,14 @@ fn command(text: &str) -> Edit {
         }
         _ => panic!("unknown command {text}"),
     }
+}
+
+/// A copy of a document as a node of the mesh shows it.
+fn shown_document(mesh: &Mesh, node: usize, space: SpaceId, name: &str) -> Document {
+    let view = mesh.nodes[node]
+        .reader
+        .view(space, &name.parse().expect("a name"), |view, _| view.document().clone());
+    view.expect("the document exists").0
 }
 
 #[derive(Clone)]

@@ -31,8 +31,8 @@ pub use watch::Watch;
 
 use crate::{
     NodeAddress,
- changes::AnnotationQuery,
- compare::{Compare, ComparedList},
+    changes::AnnotationQuery,
+    compare::{Compare, ComparedList},
     document::{BatchLine, BatchResult, IDEMPOTENCY_HEADER, NDJSON_MEDIA_TYPE, WatchQuery},
     feed::FeedQuery,
     keep::{Compacted, Verification, Verify},
@@ -74,8 +74,8 @@ impl Client {
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
         Self {
- annotation: AnnotationQuery { message: None, unit: None },
- authorization: None,
+            annotation: AnnotationQuery { message: None, unit: None },
+            authorization: None,
             connections: Connections::new(address),
             request_time_max: REQUEST_TIME_MAX,
         }

@@ -59,7 +59,10 @@ impl State {
 
     fn push(
         &mut self,
-        (request, annotation): (LocalRequest, Annotation), bytes: usize, reply: ReplySender, now: Instant,
+        (request, annotation): (LocalRequest, Annotation),
+        bytes: usize,
+        reply: ReplySender,
+        now: Instant,
     ) -> RequestTicket {
         let ticket = self.register(reply);
         let (space, writes) = (request.space(), matches!(request, LocalRequest::Write(_)));
@@ -123,12 +126,19 @@ impl Inbox {
     /// Queues a local request.
     pub(crate) fn push_request(
         &self,
-        request: LocalRequest, reply: ReplySender) -> Result<RequestTicket, AskError> {
+        request: LocalRequest,
+        reply: ReplySender,
+    ) -> Result<RequestTicket, AskError> {
         self.push_annotated(request, Annotation::default(), reply)
     }
 
     /// Queues a local request. The annotation applies if it is a write.
-    pub(crate) fn push_annotated(&self, request: LocalRequest, annotation: Annotation, reply: ReplySender) -> Result<RequestTicket, AskError> {
+    pub(crate) fn push_annotated(
+        &self,
+        request: LocalRequest,
+        annotation: Annotation,
+        reply: ReplySender,
+    ) -> Result<RequestTicket, AskError> {
         let mut state = self.state();
         if state.closed {
             return Err(AskError::Stopped);
@@ -310,7 +320,12 @@ mod tests {
     fn submit(state: &mut State, space: SpaceId, now: Instant) -> RequestTicket {
         let (document, condition) = ("d".parse().unwrap(), Condition::default());
         let write = Write { space, document, edit: Edit::Remove, condition, request_id: None };
-        state.push((LocalRequest::Write(Box::new(write)), Annotation::default()), 0, oneshot::channel().0, now)
+        state.push(
+            (LocalRequest::Write(Box::new(write)), Annotation::default()),
+            0,
+            oneshot::channel().0,
+            now,
+        )
     }
 
     fn gossip(state: &mut State, space: SpaceId, now: Instant) {

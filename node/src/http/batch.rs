@@ -38,7 +38,7 @@ pub(super) async fn run(
 ) -> Result<Response, ServiceError> {
     let (parts, body) = request.into_parts();
     let annotation = input::annotation(query.message, query.unit)?;
- let options = BatchOptions { request_id: input::request_id(&parts)?, first: query.first, annotation };
+    let options = BatchOptions { request_id: input::request_id(&parts)?, first: query.first, annotation };
     let lines = Lines::new(body.into_data_stream(), service.stopping()).into_stream();
     let batch = service.batch(&space, options, lines.map(decode))?;
     let results = stream::unfold(batch, |mut batch| async move {

@@ -1,11 +1,10 @@
 //! Routes for history, blame, diffs, conflicts, quarantine and forks.
 
 use starling_api::{
- changes::{ChangesPage, ChangesQuery},
- document::ConflictList,
+    changes::{ChangesPage, ChangesQuery},
+    document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
-    past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery },
+    past::{BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery},
 };
 
 use super::answer::{JsonResult, PathParams, QueryParams, ok};

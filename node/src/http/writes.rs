@@ -10,7 +10,9 @@ use starling_api::{
     duration,
 };
 use starling_crdt::{
-    document::{Annotation, Edit, body::{self, Operation},
+    document::{
+        Annotation, Edit,
+        body::{self, Operation},
     },
     replica::Condition,
 };
@@ -55,7 +57,7 @@ pub(super) async fn put(
 ) -> Result<Response, ServiceError> {
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
     let ttl = query.ttl.take();
- let (query, annotation) = query.split()?;
+    let (query, annotation) = query.split()?;
     if let Some(ttl) = ttl {
         if !can_apply_to_entry(&query, &parts)? {
             return Err(refused(
@@ -80,7 +82,7 @@ pub(super) async fn patch(
     BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
     let (query, annotation) = query.split()?;
- input::without_base(&query)?;
+    input::without_base(&query)?;
     let edit = match PatchKind::of(&parts)? {
         PatchKind::Merge => body::merge_patch(&sent),
         PatchKind::Json => body::json_patch(&sent),
@@ -96,7 +98,7 @@ pub(super) async fn delete(
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     let (query, annotation) = query.split()?;
- input::without_base(&query)?;
+    input::without_base(&query)?;
     if can_apply_to_entry(&query, &parts)?
         && let Some(written) = service.remove_entry(&place.0, &place.1).await?
     {
@@ -113,7 +115,7 @@ pub(super) async fn operate(
     BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
     let (query, annotation) = query.split()?;
- input::without_base(&query)?;
+    input::without_base(&query)?;
     let edit = match body::operation(&sent).map_err(input::wrong_body)? {
         Operation::Edit(edit) => edit,
         Operation::Revert { to } => Edit::Revert { to: service.revert_target(&place.0, &place.1, to).await? },
@@ -123,14 +125,17 @@ pub(super) async fn operate(
 
 async fn write(
     service: &Service,
-    (space, name): (String, String), (query, annotation): (&WriteQuery, Annotation),
+    (space, name): (String, String),
+    (query, annotation): (&WriteQuery, Annotation),
     parts: &Parts,
     edit: Edit,
 ) -> Result<Response, ServiceError> {
     let options = WriteOptions {
         confirm: Confirm::from_query(query)?,
         condition: input::condition(parts, query)?,
-        request_id: input::request_id(parts)?, annotation };
+        request_id: input::request_id(parts)?,
+        annotation,
+    };
     let unseen = may_include_unseen_changes(&edit, &options.condition);
     let WriteOutcome { written, confirmed } = service.write(&space, &name, edit, options).await?;
     let status = match &confirmed {

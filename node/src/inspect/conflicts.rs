@@ -76,7 +76,8 @@ impl Inspector<'_> {
             if rank > 0 && !hidden.insert((author, value.value.as_ref().map(document::Json::to_text))) {
                 continue;
             }
-            values.push(ConflictValue { value: value.value.as_ref().map(to_api_value).transpose()?,
+            values.push(ConflictValue {
+                value: value.value.as_ref().map(to_api_value).transpose()?,
                 actor: value.actor.to_string(),
                 author: author.to_string(),
                 author_name: self.names.get(&author).cloned(),

@@ -1,6 +1,9 @@
 //! Diffs between two versions of a document.
 
-use starling_api::{past::{Diff, DiffQuery, Difference, PatchOp}, undo::{DocumentDiff, Effect}};
+use starling_api::{
+    past::{Diff, DiffQuery, Difference, PatchOp},
+    undo::{DocumentDiff, Effect},
+};
 use starling_crdt::{
     document::{self, Json, compare},
     id::DocumentName,

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, time::Instant};
 
 use starling_api::{
     Code,
- changes::{AnnotatedChange, ChangesPage, ChangesQuery},
- past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, SignedBy},
+    changes::{AnnotatedChange, ChangesPage, ChangesQuery},
+    past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, SignedBy},
 };
 use starling_crdt::{
     document::{self, Annotation, Document, PastChange, Telling, Told},
@@ -27,7 +27,7 @@ const CHANGES_PER_READ: usize = 128;
 /// The filter and page size of a history query.
 struct HistoryFilter {
     changes: ChangeFilter,
- limit: usize,
+    limit: usize,
 }
 
 /// The changes of one document that a page may list.
@@ -72,7 +72,8 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document, the author or the cursor is unknown, or a filter is malformed.
     pub fn changes(&mut self, name: Option<&DocumentName>, query: &ChangesQuery) -> Inspected<ChangesPage> {
-        let mut changes = self.change_filter(query.author.as_deref(), query.since.as_deref(), query.unit.as_deref())?;
+        let mut changes =
+            self.change_filter(query.author.as_deref(), query.since.as_deref(), query.unit.as_deref())?;
         changes.hashes = query.changes.as_deref().map(moment::hash_prefixes).transpose()?.unwrap_or_default();
         let history_filter = HistoryFilter { changes, limit: page_items(query.limit) };
         let Some(name) = name else { return self.space_changes(history_filter, query) };
@@ -80,12 +81,17 @@ impl Inspector<'_> {
             return Err(problem(Code::BadRequest, "prefix applies only to the history of a space"));
         }
         let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
-        let (part, mut page) = (self.part(name, &history_filter, after, PAGE_BYTES_MAX)?, ChangesPage::default());
+        let (part, mut page) =
+            (self.part(name, &history_filter, after, PAGE_BYTES_MAX)?, ChangesPage::default());
         (page.items, page.next) = (part.items, part.resume_after.map(|hash| hash.to_string()));
         Ok(page)
     }
 
-    fn space_changes(&mut self, mut history_filter: HistoryFilter, query: &ChangesQuery) -> Inspected<ChangesPage> {
+    fn space_changes(
+        &mut self,
+        mut history_filter: HistoryFilter,
+        query: &ChangesQuery,
+    ) -> Inspected<ChangesPage> {
         let mut cursor = query.after.as_deref().map(parse_space_cursor).transpose()?.unwrap_or_default();
         let (mut page, mut bytes, began) = (ChangesPage::default(), 0, Instant::now());
         for _ in 0..PAGE_DOCUMENTS_MAX {
@@ -121,7 +127,12 @@ impl Inspector<'_> {
         Ok(page)
     }
 
-    pub(super) fn change_filter(&self, author: Option<&str>, since: Option<&str>, unit: Option<&str>) -> Inspected<ChangeFilter> {
+    pub(super) fn change_filter(
+        &self,
+        author: Option<&str>,
+        since: Option<&str>,
+        unit: Option<&str>,
+    ) -> Inspected<ChangeFilter> {
         if let Some(Err(error)) = unit.map(|unit| Annotation::default().with_unit(unit)) {
             return Err(problem(Code::BadRequest, error.to_string()));
         }
@@ -155,7 +166,9 @@ impl Inspector<'_> {
             let outcome = reader.recent(
                 self.space,
                 name,
-                |view, _| self.part_of(view.document(), name, history_filter, &range, bytes_max, &mut witness),
+                |view, _| {
+                    self.part_of(view.document(), name, history_filter, &range, bytes_max, &mut witness)
+                },
                 |part| super::is_final(part) && !part.as_ref().is_ok_and(|part| part.ends_at_snapshot),
             );
             let (part, found) = outcome.map_err(|fault| load_problem(&fault))?;
@@ -172,14 +185,21 @@ impl Inspector<'_> {
         &self,
         document: &Document,
         name: &DocumentName,
-        history_filter: &HistoryFilter, range: &ChangeRange, bytes_max: usize, witness: &mut Witness<'_>,
+        history_filter: &HistoryFilter,
+        range: &ChangeRange,
+        bytes_max: usize,
+        witness: &mut Witness<'_>,
     ) -> Inspected<PagePart> {
         let mut matching_changes = matching_changes(document, name, history_filter, range, witness)?;
         let more = matching_changes.len() > history_filter.limit;
         let has_oldest = range.selected.as_ref().is_some_and(|selected| {
-            document.timeline(None).is_ok_and(|listed| listed.iter().filter(|change| selected.contains(&change.hash)).count() == selected.len())
+            document.timeline(None).is_ok_and(|listed| {
+                listed.iter().filter(|change| selected.contains(&change.hash)).count() == selected.len()
+            })
         });
-        let ends_at_snapshot = !more && !has_oldest && document
+        let ends_at_snapshot = !more
+            && !has_oldest
+            && document
                 .trimmed_until()
                 .is_some_and(|until| history_filter.changes.since.is_none_or(|since| since <= until));
         if ends_at_snapshot && matching_changes.is_empty() {
@@ -208,7 +228,8 @@ impl Inspector<'_> {
                     None => Annotation::of(&signed.chunk),
                 };
                 [item.message, item.unit, item.token] =
-                    [annotation.message(), annotation.unit(), annotation.token()].map(|text| text.map(str::to_owned));
+                    [annotation.message(), annotation.unit(), annotation.token()]
+                        .map(|text| text.map(str::to_owned));
                 part.bytes +=
                     signed.bytes.len() + item.item.did.iter().map(|deed| deed.pointer.len()).sum::<usize>();
                 part.items.push(item);
@@ -251,7 +272,11 @@ impl Inspector<'_> {
 
 /// Selects the matching changes, up to one more than the limit so that the caller can detect a next page.
 fn matching_changes(
-    document: &Document, name: &DocumentName, history_filter: &HistoryFilter, range: &ChangeRange, witness: &mut Witness<'_>,
+    document: &Document,
+    name: &DocumentName,
+    history_filter: &HistoryFilter,
+    range: &ChangeRange,
+    witness: &mut Witness<'_>,
 ) -> Inspected<Vec<PastChange>> {
     let timeline = document.timeline(None).map_err(|error| read_problem(&error))?;
     let actors = match &history_filter.changes.authors {
@@ -280,17 +305,22 @@ fn matching_changes(
     let matches_filter = |change: &PastChange| {
         actors.as_ref().is_none_or(|actors| actors.contains(&change.actor))
             && history_filter.changes.since.is_none_or(|since| change.time_seconds >= since)
- && range.selected.as_ref().is_none_or(|selected| selected.contains(&change.hash))
+            && range.selected.as_ref().is_none_or(|selected| selected.contains(&change.hash))
     };
-    let before_deletions: BTreeSet<_> =
-        timeline.iter().filter(|change| change.deletes).map(|change| (change.actor, change.seq - 1)).collect();
+    let before_deletions: BTreeSet<_> = timeline
+        .iter()
+        .filter(|change| change.deletes)
+        .map(|change| (change.actor, change.seq - 1))
+        .collect();
     let mut kept = Vec::new();
     for change in timeline.into_iter().filter(|change| past(change) && matches_filter(change)) {
         if kept.len() > history_filter.limit {
             break;
         }
         // A carrier is shown as part of its deletion.
-        if !before_deletions.contains(&(change.actor, change.seq)) || as_carrier(name, change, witness)?.is_none() {
+        if !before_deletions.contains(&(change.actor, change.seq))
+            || as_carrier(name, change, witness)?.is_none()
+        {
             kept.push(change);
         }
     }
@@ -305,12 +335,18 @@ fn carrier_of(
     witness: &mut Witness<'_>,
 ) -> Inspected<Option<SignedChange>> {
     let dependencies = signed.chunk.dependencies.iter().filter(|_| signed.chunk.deletes());
-    let previous = dependencies.filter_map(|hash| document.change(hash)).find(|change| change.actor == signed.chunk.actor);
+    let previous = dependencies
+        .filter_map(|hash| document.change(hash))
+        .find(|change| change.actor == signed.chunk.actor);
     previous.map_or(Ok(None), |previous| as_carrier(name, previous, witness))
 }
 
 /// Reads a change if it is a carrier.
-fn as_carrier(name: &DocumentName, change: PastChange, witness: &mut Witness<'_>) -> Inspected<Option<SignedChange>> {
+fn as_carrier(
+    name: &DocumentName,
+    change: PastChange,
+    witness: &mut Witness<'_>,
+) -> Inspected<Option<SignedChange>> {
     let signed = witness.signed(name, [change]).map_err(|error| store_problem(&error))?;
     Ok(signed.into_values().find(|signed| Annotation::is_carrier(&signed.chunk)))
 }

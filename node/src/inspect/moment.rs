@@ -73,16 +73,26 @@ impl super::Inspector<'_> {
     }
 
     /// A document's value and heads at a time, or now. The value is `None` if it was absent or deleted.
-    pub(crate) fn value_at(&mut self, name: &DocumentName, seconds: Option<i64>) -> Inspected<(Option<Json>, Vec<ChangeHash>)> {
+    pub(crate) fn value_at(
+        &mut self,
+        name: &DocumentName,
+        seconds: Option<i64>,
+    ) -> Inspected<(Option<Json>, Vec<ChangeHash>)> {
         let read = |document: &Document, heads: Vec<ChangeHash>| {
             Ok((document.existing_value(Some(&heads)).map_err(|error| super::read_problem(&error))?, heads))
         };
         let Some(seconds) = seconds else {
             return self.with_document(name, |document, _| read(document, document.heads()))?;
         };
-        match self.reader.version_at(self.space, name, seconds).map_err(|fault| super::load_problem(&fault))? {
+        match self
+            .reader
+            .version_at(self.space, name, seconds)
+            .map_err(|fault| super::load_problem(&fault))?
+        {
             Some(version) => read(&version, version.heads()),
-            None => self.with_document(name, |document, _| read(document, heads_up_to(document, seconds)?))?,
+            None => {
+                self.with_document(name, |document, _| read(document, heads_up_to(document, seconds)?))?
+            }
         }
     }
 

@@ -62,20 +62,33 @@ struct Target {
 
 impl Inspector<'_> {
     /// Plans an undo. `own` is this node's key.
-    pub(crate) fn plan_undo(&mut self, request: &Undo, own: AuthorKey, annotation: &Annotation) -> Inspected<Plan> {
+    pub(crate) fn plan_undo(
+        &mut self,
+        request: &Undo,
+        own: AuthorKey,
+        annotation: &Annotation,
+    ) -> Inspected<Plan> {
         let Undo { unit, changes, author, since, doc, prefix, after, dry_run, .. } = request;
         if unit.is_none() && changes.is_empty() && (author.is_none() || since.is_none()) {
-            return Err(problem(Code::BadRequest, "select changes with unit, changes, or both author and since"));
+            return Err(problem(
+                Code::BadRequest,
+                "select changes with unit, changes, or both author and since",
+            ));
         }
         let mut filter = self.change_filter(author.as_deref(), since.as_deref(), unit.as_deref())?;
         if !changes.is_empty() {
             let name = doc.as_deref().ok_or_else(|| problem(Code::BadRequest, "changes needs doc"))?;
             let hashes = moment::hash_prefixes(&changes.join(","))?.join(",");
-            filter.hashes = self.heads(&document_name(name)?, &hashes)?.iter().map(ToString::to_string).collect();
+            filter.hashes =
+                self.heads(&document_name(name)?, &hashes)?.iter().map(ToString::to_string).collect();
         }
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
-        let documents =
-            Documents { doc: doc.as_deref(), prefix: prefix.as_deref(), after: after.as_deref(), dry_run: *dry_run };
+        let documents = Documents {
+            doc: doc.as_deref(),
+            prefix: prefix.as_deref(),
+            after: after.as_deref(),
+            dry_run: *dry_run,
+        };
         self.plan(&documents, |inspector, name| {
             let selected = inspector.reader.undoable(inspector.space, name, (&filter, own), &mut witness);
             let Some(selected) = selected.map_err(|fault| load_problem(&fault))? else { return Ok(None) };
@@ -96,12 +109,21 @@ impl Inspector<'_> {
     }
 
     /// Plans a revert. `own` is this node's key.
-    pub(crate) fn plan_revert(&mut self, request: &Revert, own: AuthorKey, annotation: &Annotation) -> Inspected<Plan> {
+    pub(crate) fn plan_revert(
+        &mut self,
+        request: &Revert,
+        own: AuthorKey,
+        annotation: &Annotation,
+    ) -> Inspected<Plan> {
         let Revert { to, doc, prefix, after, dry_run, .. } = request;
         if doc.is_some() { moment::check(to) } else { moment::time(to).map(drop) }?;
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
-        let documents =
-            Documents { doc: doc.as_deref(), prefix: prefix.as_deref(), after: after.as_deref(), dry_run: *dry_run };
+        let documents = Documents {
+            doc: doc.as_deref(),
+            prefix: prefix.as_deref(),
+            after: after.as_deref(),
+            dry_run: *dry_run,
+        };
         self.plan(&documents, |inspector, name| {
             let (mut target, later) = inspector.with_document(name, |document, _| {
                 let (version, keeps_same_second) = version_to_restore(document, to)?;
@@ -128,8 +150,12 @@ impl Inspector<'_> {
     pub(crate) fn space_diff(&mut self, query: &SpaceDiffQuery) -> Inspected<DiffPage> {
         let from = moment::time_or_now(&query.from)?;
         let to = moment::time_or_now(query.to.as_deref().unwrap_or(moment::NOW))?;
-        let documents =
-            Documents { doc: None, prefix: query.prefix.as_deref(), after: query.after.as_deref(), dry_run: true };
+        let documents = Documents {
+            doc: None,
+            prefix: query.prefix.as_deref(),
+            after: query.after.as_deref(),
+            dry_run: true,
+        };
         let plan = self.plan(&documents, |inspector, name| {
             let (current, wanted) = (inspector.value_at(name, from)?.0, inspector.value_at(name, to)?.0);
             Ok((current != wanted).then(|| Target { current, wanted, ..Target::default() }))
@@ -191,7 +217,14 @@ impl Inspector<'_> {
     }
 
     /// Adds a document's item and its write to the plan. `previous` is the cursor before the document.
-    fn add(&self, plan: &mut Plan, name: &DocumentName, target: Target, dry_run: bool, previous: &str) -> Inspected<()> {
+    fn add(
+        &self,
+        plan: &mut Plan,
+        name: &DocumentName,
+        target: Target,
+        dry_run: bool,
+        previous: &str,
+    ) -> Inspected<()> {
         let Target { heads, current, wanted, remarks: mut item, annotation, is_partial } = target;
         let (doc, before, after) = (name.as_str(), current.as_ref(), wanted.as_ref());
         let diff = if dry_run { document_diff(doc, before, after)? } else { summary(doc, before, after) };
@@ -226,7 +259,8 @@ fn document_name(text: &str) -> Inspected<DocumentName> {
 /// Changes are dated in whole seconds, so such a change may have been made before or after a time inside the second.
 fn version_to_restore(document: &Document, to: &str) -> Inspected<(Vec<ChangeHash>, bool)> {
     let Some(seconds) = moment::seconds(to) else { return Ok((moment::heads(document, to)?, false)) };
-    let (with, without) = (moment::heads_up_to(document, seconds)?, moment::heads_up_to(document, seconds - 1)?);
+    let (with, without) =
+        (moment::heads_up_to(document, seconds)?, moment::heads_up_to(document, seconds - 1)?);
     if with == without || !moment::has_fraction(to) {
         let is_same_second = with != without;
         return Ok((with, is_same_second));

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use starling_api::{Code, Problem, space::Role};
 use starling_crdt::{
- document::Annotation,
- id::{DocumentName, SpaceId},
+    document::Annotation,
+    id::{DocumentName, SpaceId},
     replica::Refusal,
 };
 
@@ -150,7 +150,8 @@ impl Service {
 
     /// Adds the name of the caller's token, if it has one.
     pub(super) fn with_token_name(&self, annotation: Annotation) -> Annotation {
-        let named = self.credential.as_ref().map(|credential| annotation.clone().with_token(&credential.token.name));
+        let named =
+            self.credential.as_ref().map(|credential| annotation.clone().with_token(&credential.token.name));
         // Only a token file that was edited by hand can hold an invalid name.
         named.and_then(Result::ok).unwrap_or(annotation)
     }

@@ -17,7 +17,7 @@ use starling_api::{Code, Problem};
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
- document::Annotation,
+    document::Annotation,
     id::{AuthorKey, DocumentName, SpaceId},
     replica::{
         Command, Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply,
@@ -178,11 +178,13 @@ impl Backend {
     /// Queues a write, retrying until the timeout while the queue is full.
     pub(super) async fn submit(
         &self,
-        write: Write, annotation: &Annotation, submit_timeout: Duration,
+        write: Write,
+        annotation: &Annotation,
+        submit_timeout: Duration,
     ) -> Result<PendingWrite, ServiceError> {
         dot_segments::check(self.reader(), &write)?;
         let request = || (LocalRequest::Write(Box::new(write.clone())), annotation.clone());
- self.submit_with_retry(submit_timeout, request).await.map(PendingWrite)
+        self.submit_with_retry(submit_timeout, request).await.map(PendingWrite)
     }
 
     async fn submit_with_retry(
@@ -193,7 +195,7 @@ impl Backend {
         let give_up = tokio::time::Instant::now() + submit_timeout;
         loop {
             let (request, annotation) = request();
- match self.handle.submit_annotated(request, annotation) {
+            match self.handle.submit_annotated(request, annotation) {
                 Ok(answer) => return Ok(answer),
                 Err(AskError::Busy) if tokio::time::Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
@@ -272,7 +274,8 @@ impl Backend {
         damage: Damage,
         kept: BTreeSet<AsideDigest>,
     ) -> Result<Mended, RepairError> {
-        let request = || (LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() }, Annotation::default());
+        let request =
+            || (LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() }, Annotation::default());
         let answer = self.submit_with_retry(SUBMIT_TIME_MAX, request).await.map_err(RepairError::Refused)?;
         match answer.await {
             Ok(Ok(Reply::Mended(repaired))) => Ok(*repaired),

@@ -110,7 +110,9 @@ impl Service {
         }
         Ok(Batch {
             service: self.clone(),
-            space, options: BatchOptions { annotation: self.with_token_name(options.annotation), ..options }, lines: lines.boxed().fuse(),
+            space,
+            options: BatchOptions { annotation: self.with_token_name(options.annotation), ..options },
+            lines: lines.boxed().fuse(),
             read: 0,
             waiting: RoundRobinQueue::default(),
             in_flight: FuturesUnordered::new(),
@@ -279,7 +281,10 @@ async fn yield_to_ready_tasks() {
 }
 
 /// Queues a write, and returns its outcome to wait for.
-pub(super) async fn submit( service: &Service, write: Write, annotation: &Annotation,
+pub(super) async fn submit(
+    service: &Service,
+    write: Write,
+    annotation: &Annotation,
     timeout: Duration,
 ) -> Result<impl Future<Output = Result<Written, ServiceError>> + use<>, ServiceError> {
     let space = write.space;

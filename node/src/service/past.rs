@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use starling_api::{
- changes::{ChangesPage, ChangesQuery},
- document::ConflictList,
+    changes::{ChangesPage, ChangesQuery},
+    document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
         BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
@@ -14,12 +14,18 @@ use starling_api::{
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 
 use super::{
-    Service, ServiceError, access::Part, backend::Backend, backend::turns::ReadTarget, read::document_name, report, roster::Roster,
+    Service, ServiceError, access::Part, backend::Backend, backend::turns::ReadTarget, read::document_name,
+    report, roster::Roster,
 };
 
 impl Service {
     /// One page of a document's changes.
-    pub async fn history(&self, space: &str, name: &str, query: HistoryQuery) -> Result<HistoryPage, ServiceError> {
+    pub async fn history(
+        &self,
+        space: &str,
+        name: &str,
+        query: HistoryQuery,
+    ) -> Result<HistoryPage, ServiceError> {
         self.changes(space, Some(name), query.into()).await.map(HistoryPage::from)
     }
 
@@ -29,10 +35,17 @@ impl Service {
     }
 
     /// One page of the changes to a document, or in the space, with their annotations.
-    pub async fn changes(&self, space: &str, name: Option<&str>, mut query: ChangesQuery) -> Result<ChangesPage, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(name.or(query.prefix.as_deref())))?;
+    pub async fn changes(
+        &self,
+        space: &str,
+        name: Option<&str>,
+        mut query: ChangesQuery,
+    ) -> Result<ChangesPage, ServiceError> {
+        let (node, space) =
+            self.authorize_space(Role::Reader, space, Part::of(name.or(query.prefix.as_deref())))?;
         let name = name.map(document_name).transpose()?;
-        let (target, roster) = (ReadTarget::Historical(space, name.clone()), Roster::load(node, space).await?);
+        let (target, roster) =
+            (ReadTarget::Historical(space, name.clone()), Roster::load(node, space).await?);
         query.author = query.author.map(|text| roster.prefer_live(text));
         node.inspect(target, roster.names(), move |inspector| inspector.changes(name.as_ref(), &query)).await
     }

@@ -28,8 +28,14 @@ use crate::inspect::Plan;
 
 impl Service {
     /// Undoes the selected changes in one page of documents, and keeps later and concurrent ones.
-    pub async fn undo(&self, space: &str, mut request: Undo, annotation: Annotation) -> Result<DiffPage, ServiceError> {
-        let (node, space) = self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
+    pub async fn undo(
+        &self,
+        space: &str,
+        mut request: Undo,
+        annotation: Annotation,
+    ) -> Result<DiffPage, ServiceError> {
+        let (node, space) =
+            self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
         let (roster, own) = (Roster::load(node, space).await?, node.key());
         request.author = request.author.map(|text| roster.prefer_live(text));
         let annotation = self.with_token_name(annotation);
@@ -40,11 +46,20 @@ impl Service {
     }
 
     /// Restores one page of documents to an earlier time. A document that did not exist then is deleted.
-    pub async fn revert(&self, space: &str, mut request: Revert, annotation: Annotation) -> Result<DiffPage, ServiceError> {
+    pub async fn revert(
+        &self,
+        space: &str,
+        mut request: Revert,
+        annotation: Annotation,
+    ) -> Result<DiffPage, ServiceError> {
         if request.doc.is_none() && request.prefix.is_none() {
-            return Err(refused(Code::BadRequest, "give doc or prefix; an empty prefix selects every document"));
+            return Err(refused(
+                Code::BadRequest,
+                "give doc or prefix; an empty prefix selects every document",
+            ));
         }
-        let (node, space) = self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
+        let (node, space) =
+            self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
         let (names, own) = (Roster::load(node, space).await?.names(), node.key());
         let annotation = self.with_token_name(annotation);
         let plan = node.inspect(ReadTarget::Historical(space, None), names, move |inspector| {
@@ -61,7 +76,12 @@ impl Service {
     }
 
     /// Like [`Service::heads_at`], but fails if the time does not determine the version.
-    pub(crate) async fn revert_target(&self, space: &str, name: &str, to: String) -> Result<Vec<ChangeHash>, ServiceError> {
+    pub(crate) async fn revert_target(
+        &self,
+        space: &str,
+        name: &str,
+        to: String,
+    ) -> Result<Vec<ChangeHash>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let target = ReadTarget::Historical(space, Some(name.clone()));
         node.inspect(target, BTreeMap::new(), move |inspector| inspector.revert_target(&name, &to)).await

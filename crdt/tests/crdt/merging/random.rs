@@ -17,7 +17,7 @@ const SHOP: &str = r#"{
 }"#;
 
 /// Runs a check for each seed, and names those that fail.
-fn for_seeds(count: u64, check: fn(&mut Draws)) {
+pub(super) fn for_seeds(count: u64, check: fn(&mut Draws)) {
     let count = std::env::var("MERGE_SEEDS").map_or(count, |text| text.parse().expect("a number"));
     let fails = |seed: &u64| std::panic::catch_unwind(|| check(&mut Draws(*seed))).is_err();
     assert_eq!((0..count).filter(fails).take(4).collect::<Vec<_>>(), [0; 0], "these seeds fail");

@@ -27,7 +27,7 @@ impl Client {
                 ("deleted", query.deleted.then_some("true")),
                 ("values", query.values.then_some("true")),
                 ("where", query.filter.as_deref()),
-("at", query.at.as_deref()),
+                ("at", query.at.as_deref()),
                 ("entries", entries.then_some("true")),
             ];
             route::with_query(&route::documents(space), &parameters)

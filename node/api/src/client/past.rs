@@ -2,8 +2,8 @@
 
 use super::{Client, ClientError};
 use crate::{
- changes::{ChangesPage, ChangesQuery},
- evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
+    changes::{ChangesPage, ChangesQuery},
+    evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
         BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
     },
@@ -28,7 +28,12 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn changes(&self, space: &str, name: Option<&str>, query: &ChangesQuery) -> Result<ChangesPage, ClientError> {
+    pub async fn changes(
+        &self,
+        space: &str,
+        name: Option<&str>,
+        query: &ChangesQuery,
+    ) -> Result<ChangesPage, ClientError> {
         let limit = query.limit.map(|limit| limit.to_string());
         let path = match name {
             Some(name) => route::history(space, name),
@@ -37,9 +42,9 @@ impl Client {
         let parameters = [
             ("author", query.author.as_deref()),
             ("since", query.since.as_deref()),
-("prefix", query.prefix.as_deref()),
-("unit", query.unit.as_deref()),
-("changes", query.changes.as_deref()),
+            ("prefix", query.prefix.as_deref()),
+            ("unit", query.unit.as_deref()),
+            ("changes", query.changes.as_deref()),
             ("after", query.after.as_deref()),
             ("limit", limit.as_deref()),
         ];

@@ -5,8 +5,8 @@ mod charter;
 use serde_json::json;
 use starling_api::{
     Code,
- changes::{AnnotationQuery, ChangesPage, ChangesQuery},
- compare::{Compare, ComparedList},
+    changes::{AnnotationQuery, ChangesPage, ChangesQuery},
+    compare::{Compare, ComparedList},
     document::{
         AUTOMERGE_MEDIA_TYPE, BatchLine, BatchQuery, BatchResult, ConflictList, JSON_PATCH_MEDIA_TYPE,
         MERGE_PATCH_MEDIA_TYPE, Operation as DocumentOperation, ReadQuery, WriteQuery, WriteResponse,
@@ -16,14 +16,13 @@ use starling_api::{
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
     member::{MemberList, Wait, Waited},
-    past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery },
+    past::{BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
     status::{FullStatus, Health, LogLevel},
     token::{CreateToken, Token, TokenList},
- undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
+    undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
 };
 
 use super::{Media, Operation, Writer, any, json_patch, object};
@@ -83,8 +82,8 @@ pub(super) fn write(to: &mut Writer) {
     documents(to);
     past(to);
     writes(to);
- undo(to);
- streams(to);
+    undo(to);
+    streams(to);
     peers(to);
     tokens(to);
 }
@@ -233,7 +232,8 @@ fn documents(to: &mut Writer) {
     let (query, list) = (to.query::<ListingQuery>(), to.schema::<Listing>());
     let operation = Operation::new("list_documents", "List documents, sorted by name.")
         .parameters(query)
-        .answers(200, "A page; pass `next` as `after`.", list) .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy, Code::BadTime, Code::UnknownHeads]]);
+        .answers(200, "A page; pass `next` as `after`.", list)
+        .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy, Code::BadTime, Code::UnknownHeads]]);
     to.operation(route::DOCUMENTS, "get", operation);
     let query = to.query::<ReadQuery>();
     let operation = Operation::new("read_document", "Get a document or a value in it.")
@@ -259,7 +259,11 @@ fn past(to: &mut Writer) {
         Operation::new(id, summary)
             .parameters(query.clone())
             .answers(200, "Newest first; pass `next` as `after`.", page.clone())
-            .refuses(&[SPACE, INBOX, &[Code::BadTime, Code::BadHeads, Code::UnknownPeer, Code::AmbiguousPeer]])
+            .refuses(&[
+                SPACE,
+                INBOX,
+                &[Code::BadTime, Code::BadHeads, Code::UnknownPeer, Code::AmbiguousPeer],
+            ])
     };
     let operation = history("document_history", "List the changes to a document.").refuses(&[READ]);
     to.operation(route::HISTORY, "get", operation);
@@ -307,7 +311,7 @@ fn evidence(to: &mut Writer) {
 /// Builds the parameters, responses and errors that all single-document writes share.
 fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operation {
     let (mut query, written) = (to.query::<WriteQuery>(), to.schema::<WriteResponse>());
- query.extend(to.query::<AnnotationQuery>());
+    query.extend(to.query::<AnnotationQuery>());
     // Only a put accepts a base.
     query.retain(|parameter| id == PUT || parameter["name"] != "base");
     Operation::new(id, summary)
@@ -366,8 +370,8 @@ fn undo(to: &mut Writer) {
         .body(to.schema::<Revert>())
         .refuses(&[BODY]);
     to.operation(route::REVERT, "post", operation);
-    let operation =
-        paged("space_diff", "Compare many documents between two times.").parameters(to.query::<SpaceDiffQuery>());
+    let operation = paged("space_diff", "Compare many documents between two times.")
+        .parameters(to.query::<SpaceDiffQuery>());
     to.operation(route::SPACE_DIFF, "get", operation);
 }
 

@@ -57,7 +57,10 @@ impl Scan<'_> {
         let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| limit as usize).clamp(1, PAGE_ITEMS_MAX);
         let at = query.at.as_deref().map(inspect::time_or_now).transpose().map_err(ServiceError)?.flatten();
         if at.is_some() && query.entries {
-            return Err(refused(Code::BadRequest, "at cannot be combined with entries, which have no history"));
+            return Err(refused(
+                Code::BadRequest,
+                "at cannot be combined with entries, which have no history",
+            ));
         }
         let mut page = Listing::default();
         page.position = Some(report::position(position(self.reader)?));
@@ -106,7 +109,8 @@ impl Scan<'_> {
         rows_max: usize,
     ) -> Result<(BTreeMap<String, Row>, Option<String>), ServiceError> {
         let (prefix, after) = (query.prefix.as_deref().unwrap_or_default(), query.after.as_deref());
-        let stored = self.reader.list(self.space, prefix, after, rows_max, query.deleted || query.at.is_some())?;
+        let stored =
+            self.reader.list(self.space, prefix, after, rows_max, query.deleted || query.at.is_some())?;
         let documents = stored.documents.into_iter();
         let mut rows: BTreeMap<_, _> =
             documents.map(|(name, record)| (name.to_string(), Row::Document(name, record))).collect();

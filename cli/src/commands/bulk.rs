@@ -1,0 +1,213 @@
+//! Progress, output and exit code of the commands that undo, revert or compare many documents.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, IsTerminal, Write};
+
+use indicatif::ProgressBar;
+use starling_api::ExitCode as Exit;
+use starling_api::client::ClientError;
+use starling_api::past::{Difference, PatchOp};
+use starling_api::undo::{DiffPage, DocumentDiff, Effect};
+
+use super::counted;
+use super::unit::Unit;
+use crate::failure::Failure;
+use crate::output::{Colour, Output, Printed, note, progress};
+
+/// Maximum warnings and errors printed. The rest are only counted.
+const REMARKS_MAX: u64 = 50;
+
+/// Prints the results of a command and keeps their totals.
+pub(crate) struct Report {
+    unit: Unit,
+    /// True if nothing is written, and each document's differences are printed.
+    is_preview: bool,
+    bar: ProgressBar,
+    effects: BTreeMap<Effect, u64>,
+    skipped: u64,
+    failed: u64,
+    first_failure: Option<Exit>,
+    remarks: u64,
+    printed: Printed,
+}
+
+impl Report {
+    /// `unit` is `None` for a preview.
+    pub(crate) fn new(unit: Option<Unit>) -> Self {
+        Self {
+            is_preview: unit.is_none(),
+            unit: unit.unwrap_or_default(),
+            bar: progress(None, "examined"),
+            effects: BTreeMap::new(),
+            skipped: 0,
+            failed: 0,
+            first_failure: None,
+            remarks: 0,
+            printed: Printed::default(),
+        }
+    }
+
+    /// Requests and prints every page. `request` takes the cursor.
+    pub(crate) async fn pages(
+        &mut self,
+        out: &mut Output,
+        mut request: impl AsyncFnMut(Option<String>) -> Result<DiffPage, ClientError>,
+    ) -> Result<(), Failure> {
+        let mut after = None;
+        loop {
+            let page = request(after).await.map_err(|error| match error {
+                ClientError::Lost { .. } | ClientError::TimedOut { .. } => {
+                    Failure::from(error).next("run the command again; nothing is applied twice")
+                }
+                _ => error.into(),
+            })?;
+            self.bar.inc(page.examined);
+            self.bar.clone().suspend(|| {
+                page.items.iter().for_each(|item| self.item(item, out));
+                self.printed.print(|| out.flush());
+            });
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn item(&mut self, item: &DocumentDiff, out: &mut Output) {
+        let doc = &item.doc;
+        if let Some(problem) = &item.error {
+            self.failed += 1;
+            self.first_failure.get_or_insert(problem.exit_code());
+            let hint = problem.hint.as_ref().map_or_else(String::new, |hint| format!(" ({hint})"));
+            self.remark(&format!("{doc}: {problem}{hint}"));
+        } else {
+            *self.effects.entry(item.effect).or_default() += 1;
+            self.skipped += item.skipped.len() as u64;
+            for pointer in &item.skipped {
+                let place = if pointer.is_empty() { "the whole document" } else { pointer };
+                self.remark(&format!("{doc}: left {place} alone, because a later change touched it"));
+            }
+            warnings(item).iter().for_each(|warning| self.remark(warning));
+        }
+        let Self { unit, is_preview, printed, .. } = self;
+        printed.print(|| match (out.is_json(), *is_preview) {
+            (true, _) => out.json_line(&unit.add_to(item)),
+            _ if item.error.is_some() => Ok(()),
+            (false, true) => print_diff(item, out),
+            (false, false) => out.rows(&[], [vec![doc.clone(), item.effect.name().to_owned()]]),
+        });
+    }
+
+    fn remark(&mut self, text: &str) {
+        match self.remarks {
+            ..REMARKS_MAX => note(text),
+            REMARKS_MAX => note("further warnings are counted but not shown; --output json has them all"),
+            _ => {}
+        }
+        self.remarks += 1;
+    }
+
+    /// Number of documents reported so far.
+    pub(crate) fn documents(&self) -> u64 {
+        self.effects.values().sum::<u64>() + self.failed
+    }
+
+    /// Prints the summary. Fails if a document failed or a place was left alone.
+    pub(crate) fn end(self) -> Result<(), Failure> {
+        self.bar.finish_and_clear();
+        let counts =
+            self.effects.iter().map(|(effect, count)| format!("{count} {}", effect.name().replace('-', " ")));
+        let counts =
+            Vec::from_iter(counts.chain((self.failed > 0).then(|| format!("{} failed", self.failed))));
+        let details = if counts.is_empty() { String::new() } else { format!(": {}", counts.join(", ")) };
+        note(&format!("{}{details}", counted(self.documents(), "document")));
+        if let Some(exit) = self.first_failure {
+            return Err(Failure::new(
+                exit,
+                "partly-refused",
+                format!("{} failed", counted(self.failed, "document")),
+            )
+            .because("see the errors above")
+            .next("fix them and run the command again; nothing is applied twice"));
+        }
+        if self.skipped > 0 {
+            let what = format!("{} left alone", counted(self.skipped, "place"));
+            return Err(Failure::new(Exit::Precondition, "partly-undone", what)
+                .because("a later change touched each of them; see above")
+                .next("check them with `starling blame DOC`, and correct them with `starling set` or `starling revert`"));
+        }
+        Ok(self.printed.end()?)
+    }
+}
+
+/// Prints a document's name and its differences.
+pub(crate) fn print_diff(item: &DocumentDiff, out: &mut Output) -> io::Result<()> {
+    match out.is_terminal() {
+        true => out.pieces(&[(Some(Colour::Yellow), &item.doc), (None, "  "), (None, item.effect.name())])?,
+        false => out.rows(&[], [vec![item.doc.clone(), item.effect.name().to_owned()]])?,
+    }
+    item.patch.iter().try_for_each(|difference| print_difference(difference, out))
+}
+
+/// The warnings about the revert of one document.
+pub(crate) fn warnings(item: &DocumentDiff) -> Vec<String> {
+    let doc = &item.doc;
+    let changes = Vec::from_iter(item.also_undoes.iter().map(|writer| {
+        let author = writer.author_name.clone().unwrap_or_else(|| format!("{:.12}", writer.author));
+        format!("{:.12} by {author}", writer.change)
+    }));
+    let others = (!changes.is_empty()).then(|| {
+        format!(
+            "warning: {doc}: the revert also undoes {}; `starling undo` takes back single changes",
+            changes.join(", ")
+        )
+    });
+    let same_second = item.keeps_same_second.then(|| {
+        format!(
+            "warning: {doc}: a change dated in that very second is kept; go back one more second to undo it"
+        )
+    });
+    others.into_iter().chain(same_second).collect()
+}
+
+/// Refuses an empty `--prefix`.
+pub(crate) fn check_prefix(prefix: Option<&str>) -> Result<(), Failure> {
+    if prefix != Some("") {
+        return Ok(());
+    }
+    Err(Failure::usage("an empty prefix matches every document; nothing was written")
+        .because("this often means that a shell variable is unset")
+        .next("give a prefix"))
+}
+
+/// Asks a yes-or-no question on the terminal. Returns `None` if there is no terminal.
+pub(crate) fn ask(question: &str) -> io::Result<Option<bool>> {
+    let (stdin, mut answer) = (io::stdin(), String::new());
+    if !stdin.is_terminal() {
+        return Ok(None);
+    }
+    write!(io::stderr(), "{}? [y/N] ", crate::escape::one_line(question))?;
+    stdin.lock().read_line(&mut answer)?;
+    Ok(Some(matches!(answer.trim(), "y" | "Y" | "yes")))
+}
+
+/// Fails if the user declines on the terminal. A script is not asked, because the command can be undone.
+pub(crate) fn confirm(question: &str) -> Result<(), Failure> {
+    match ask(question)? {
+        Some(false) => Err(Failure::usage("nothing was written").next("preview with --dry-run")),
+        _ => Ok(()),
+    }
+}
+
+/// Prints the old value on one line and the new value on the next, on terminals and pipes alike.
+pub(crate) fn print_difference(found: &Difference, out: &mut Output) -> io::Result<()> {
+    let path = if found.path.is_empty() { "/" } else { &found.path };
+    let side = |sign: &str, value: &serde_json::Value| format!("{sign} {path}  {value}");
+    if let Some(before) = found.before.as_ref().filter(|_| found.op != PatchOp::Add) {
+        out.pieces(&[(Some(Colour::Red), &side("-", before))])?;
+    }
+    match &found.value {
+        Some(value) => out.pieces(&[(Some(Colour::Green), &side("+", value))]),
+        None => Ok(()),
+    }
+}

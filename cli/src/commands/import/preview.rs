@@ -1,0 +1,77 @@
+//! `import --dry-run --diff`: compares each record with the document that it would replace.
+
+use serde_json::Value;
+use starling_api::document::BatchLine;
+use starling_api::undo::Effect;
+use starling_api::{Client, Code};
+use starling_crdt::document::Json;
+use starling_node::inspect::document_diff;
+
+use super::Tally;
+use crate::args::Global;
+use crate::commands::bulk::print_diff;
+use crate::connect::Session;
+use crate::failure::Failure;
+use crate::import::{Fault, Item, Record, rules};
+use crate::output::{Output, note, progress};
+
+pub(super) async fn print(
+    global: &Global,
+    items: impl Iterator<Item = Item>,
+    tally: &mut Tally,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let session = Session::open(global)?;
+    let space = session.space().await?;
+    let (bar, mut created, mut changed, mut unchanged) = (progress(None, "compared"), 0, 0, 0);
+    for item in items {
+        let Record { name, body, size, origin } = match item {
+            Item::Record(record) => record,
+            Item::Superseded(record) => {
+                tally.superseded(record, out);
+                continue;
+            }
+            other => {
+                tally.dry(other, out)?;
+                continue;
+            }
+        };
+        let wanted = parse(&body);
+        if let Err(why) = rules::check(&BatchLine::Put { doc: name.clone(), value: body, base: None }, size) {
+            tally.fault(&Fault { origin, why: format!("{name}: {why}") }, out);
+            continue;
+        }
+        let current = current(&session.client, &space, &name).await?;
+        let diff = document_diff(&name, current.as_ref(), Some(&wanted?))
+            .map_err(|problem| Failure::from(*problem))?;
+        bar.inc(1);
+        match diff.effect {
+            Effect::Unchanged => unchanged += 1,
+            Effect::Created => created += 1,
+            _ => changed += 1,
+        }
+        if diff.effect != Effect::Unchanged {
+            bar.suspend(|| if out.is_json() { out.json_line(&diff) } else { print_diff(&diff, out) })?;
+        }
+    }
+    bar.finish_and_clear();
+    out.flush()?;
+    note(&format!("{created} to create, {changed} to change, {unchanged} unchanged; nothing was written"));
+    Ok(())
+}
+
+async fn current(client: &Client, space: &str, name: &str) -> Result<Option<Json>, Failure> {
+    match client.document(space, name).await {
+        // An expiring entry has no entity tag, and an import does not replace it.
+        Ok(document) => document.etag.map(|_| parse(&document.value)).transpose(),
+        Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => {
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn parse(value: &Value) -> Result<Json, Failure> {
+    Json::parse(value.to_string())
+        .map_err(|error| Failure::failed("cannot compare a value").caused_by(&error))
+}

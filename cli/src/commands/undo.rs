@@ -1,0 +1,162 @@
+//! `starling undo`: takes back changes and keeps later ones.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use starling_api::changes::ChangesQuery;
+use starling_api::undo::Undo;
+use starling_api::{Client, ExitCode as Exit};
+
+use crate::args::{ConfirmArgs, Global, MessageArg};
+use crate::commands::bulk::{self, Report};
+use crate::commands::unit::Unit;
+use crate::commands::{moment, write};
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Output, activity_indicator};
+
+/// Documents named in the error for an ambiguous change.
+const CANDIDATES_MAX: usize = 8;
+
+/// Take back changes, and keep later and concurrent edits.
+///
+/// Writes the inverse of each change. A created document is deleted, and a deleted one is restored. Where a later
+/// edit touched the same place, that place is left alone and named, and the command exits with 5.
+///
+/// It is safe to run again: no change is undone twice. The undo is itself a unit, which you can undo.
+///
+/// Piped columns: document, effect.
+#[derive(Debug, Args)]
+pub(crate) struct UndoArgs {
+    /// Change hashes from `history` (at least four digits), or unit IDs as printed by `import`, `batch` and
+    /// `rm --prefix`.
+    #[arg(value_name = "CHANGE|UNIT", required_unless_present = "author", conflicts_with = "author")]
+    changes: Vec<String>,
+    /// Undo the changes by this member (name, key or key prefix).
+    #[arg(long, value_name = "MEMBER", requires = "since")]
+    author: Option<String>,
+    /// With --author: only changes dated at or after this time, or within an age such as 24h.
+    #[arg(long, value_name = "TIME", requires = "author")]
+    since: Option<String>,
+    /// Only in this document.
+    #[arg(long, value_name = "DOC", conflicts_with = "prefix")]
+    doc: Option<String>,
+    /// Only in documents whose name starts with this.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// Only print what would change.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask on a terminal before undoing with --author.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    message: MessageArg,
+}
+
+pub(crate) async fn run(global: &Global, args: UndoArgs, out: &mut Output) -> Outcome {
+    bulk::check_prefix(args.prefix.as_deref())?;
+    let mut session = Session::open(global)?;
+    let space = session.space().await?;
+    let requests = requests(&session.client, &space, &args).await?;
+    if let Some(author) = args.author.as_ref().filter(|_| !args.dry_run && !args.yes) {
+        bulk::confirm(&format!(
+            "undo the changes by {author} since {}",
+            args.since.as_deref().unwrap_or_default()
+        ))?;
+    }
+    let unit = match args.dry_run {
+        true => None,
+        false => Some(Unit::start(&mut session, &space, &args.message, None, out).await?),
+    };
+    let (mut report, mut unknown) = (Report::new(unit), Vec::new());
+    for mut request in requests {
+        let before = report.documents();
+        let page = async |after| {
+            request.after = after;
+            session.client.undo(&space, &request).await
+        };
+        report.pages(out, page).await?;
+        unknown.extend(request.unit.filter(|_| report.documents() == before));
+    }
+    report.end()?;
+    if !unknown.is_empty() {
+        return Err(not_found(&format!("of unit {}", unknown.join(", "))).because(
+            "a command that changed nothing leaves no unit, and this node may not have received it yet",
+        ));
+    }
+    if !args.dry_run {
+        write::confirm_all(&session, &space, args.confirm).await?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Returns one request for the author, for each unit, and for each document with a named change.
+async fn requests(client: &Client, space: &str, args: &UndoArgs) -> Result<Vec<Undo>, Failure> {
+    let mut request = Undo::default();
+    (request.doc, request.prefix, request.dry_run) = (args.doc.clone(), args.prefix.clone(), args.dry_run);
+    if args.author.is_some() {
+        (request.author, request.since) = (args.author.clone(), args.since.as_deref().map(moment::time));
+        return Ok(vec![request]);
+    }
+    let (units, hashes): (Vec<&str>, Vec<&str>) =
+        args.changes.iter().flat_map(|text| text.split(',')).partition(|text| text.starts_with('u'));
+    let mut requests = Vec::new();
+    for (doc, changes) in find_changes(client, space, &hashes, args).await? {
+        let mut request = request.clone();
+        (request.doc, request.prefix, request.changes) = (Some(doc), None, changes);
+        requests.push(request);
+    }
+    for unit in units {
+        request.unit = Some(unit.to_owned());
+        requests.push(request.clone());
+    }
+    Ok(requests)
+}
+
+/// Resolves hash prefixes to full hashes, by document.
+async fn find_changes(
+    client: &Client,
+    space: &str,
+    prefixes: &[&str],
+    args: &UndoArgs,
+) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+    let (mut found, mut query, mut by_document) =
+        (Vec::new(), ChangesQuery::default(), BTreeMap::<_, Vec<_>>::new());
+    if prefixes.is_empty() {
+        return Ok(by_document);
+    }
+    let _searching = activity_indicator("searching");
+    (query.changes, query.prefix) = (Some(prefixes.join(",")), args.prefix.clone());
+    loop {
+        let page = client.changes(space, args.doc.as_deref(), &query).await?;
+        found.extend(page.items.into_iter().map(|change| (change.item.doc, change.item.writer.change)));
+        query.after = page.next;
+        if query.after.is_none() {
+            break;
+        }
+    }
+    for digits in prefixes.iter().map(|digits| digits.trim().to_ascii_lowercase()) {
+        // Equal writes to different documents can have the same hash.
+        match &Vec::from_iter(found.iter().filter(|(_, hash)| hash.starts_with(&digits)))[..] {
+            [] => return Err(not_found(&digits)),
+            [(doc, hash)] => by_document.entry(doc.clone()).or_default().push(hash.clone()),
+            several => {
+                let named =
+                    several.iter().take(CANDIDATES_MAX).map(|(doc, hash)| format!("{hash:.12} in {doc}"));
+                let what = format!("{} changes begin with {digits}; nothing was written", several.len());
+                return Err(Failure::new(Exit::Usage, "ambiguous-heads", what)
+                    .because(format!("candidates: {}", Vec::from_iter(named).join(", ")))
+                    .next("give more digits, or name the document with --doc"));
+            }
+        }
+    }
+    Ok(by_document)
+}
+
+fn not_found(what: &str) -> Failure {
+    Failure::new(Exit::NotFound, "unknown-heads", format!("no change {what} was found"))
+        .next("`starling history` lists the changes and their units")
+}

@@ -1,0 +1,61 @@
+//! Units: the ID that all writes of one bulk command share, so that `undo` can reverse them together.
+
+use serde::Serialize;
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use starling_api::changes::AnnotationQuery;
+
+use crate::args::MessageArg;
+use crate::connect::Session;
+use crate::failure::Failure;
+use crate::output::{Output, note};
+
+const ID_BYTES: usize = 8;
+
+/// The unit of a command. It has no ID in a dry run, or if the node is too old to record one.
+#[derive(Default, Clone)]
+pub(crate) struct Unit(Option<String>);
+
+impl Unit {
+    /// Makes all further writes of the session part of a new unit, and prints its ID. Commands with the same
+    /// `request_id` share a unit, so that a retry continues it.
+    pub(crate) async fn start(
+        session: &mut Session,
+        space: &str,
+        message: &MessageArg,
+        request_id: Option<&str>,
+        out: &Output,
+    ) -> Result<Self, Failure> {
+        let mut bytes = [0; ID_BYTES];
+        match request_id {
+            Some(id) => bytes.copy_from_slice(&Sha256::digest(id)[..ID_BYTES]),
+            None => getrandom::fill(&mut bytes).map_err(|error| {
+                Failure::failed("cannot get random bytes from the operating system")
+                    .because(error.to_string())
+            })?,
+        }
+        let (id, mut annotation) =
+            (format!("u{:016x}", u64::from_be_bytes(bytes)), AnnotationQuery::default());
+        (annotation.unit, annotation.message) = (Some(id.clone()), message.message.clone());
+        let client = session.client.clone().with_annotation(annotation);
+        // An empty batch shows whether the node records units. The first write reports any other error.
+        if client.batch_all(space, [], drop).await.is_err_and(|error| error.is_unknown_parameter("unit")) {
+            note("this node is older than 0.3.0, so these writes cannot be undone as a unit");
+            return Ok(Self(None));
+        }
+        session.client = client;
+        if !out.is_json() {
+            note(&format!("unit {id} (to take it back: starling undo {id})"));
+        }
+        Ok(Self(Some(id)))
+    }
+
+    /// Adds the ID to a line of JSON output.
+    pub(crate) fn add_to(&self, line: &impl Serialize) -> Value {
+        let mut line = serde_json::to_value(line).unwrap_or_default();
+        if let (Some(id), Some(members)) = (&self.0, line.as_object_mut()) {
+            members.insert("unit".to_owned(), id.as_str().into());
+        }
+        line
+    }
+}
