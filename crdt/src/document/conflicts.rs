@@ -228,6 +228,9 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
         self.bytes += self.place.bytes()
             + values.iter().flat_map(|value| &value.value).map(Json::weight).sum::<usize>();
         let mut conflict = Conflict { pointer: self.place.clone(), values, omitted: 0 };
+        for (rival, id) in entry.iter().flat_map(|entry| &entry.rivals) {
+            self.add_editors(&mut conflict, rival, id)?;
+        }
         for lost in lost {
             let mut is_dormant = true;
             for change in &lost.changes {
@@ -252,6 +255,24 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
             self.found.push(conflict);
         }
         Ok(())
+    }
+
+    /// If a concurrent object is listed under its creator, adds the version of each actor that edited it.
+    fn add_editors(&mut self, conflict: &mut Conflict, rival: &Node, id: &ObjId) -> VisitResult {
+        let (view, scope, index) = (self.view, self.view.scope, self.view.scope.index);
+        let Some((op, creator)) = scope.op(id).map(|op| index.id(op)) else { return Ok(()) };
+        if !conflict.values.iter().skip(1).any(|listed| (listed.op, listed.actor) == (op, creator)) {
+            return Ok(());
+        }
+        let makers = rival.objects().iter().filter_map(|id| scope.op(id));
+        let mut edits = Vec::from_iter(makers.flat_map(|maker| scope.last_edits(maker)));
+        edits.sort_by_key(|edit| index.rank(*edit));
+        edits.dedup();
+        // If only the creator edited it, its version is the one that is listed.
+        if edits.iter().all(|edit| index.actor_of(*edit) == creator) {
+            return Ok(());
+        }
+        edits.into_iter().try_for_each(|edit| self.add(conflict, edit, op, || view.version(rival, edit)))
     }
 
     /// Adds a hidden value, or only counts it once the size limit is reached.

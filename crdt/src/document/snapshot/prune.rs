@@ -130,6 +130,13 @@ impl Pruner<'_> {
         self.effect(op).is_value() && paired_with(&self.removals, op).next().is_none()
     }
 
+    /// Returns true if `value` is a live object, and `ops` has another live value that does not merge with it.
+    fn has_rival(&self, value: OpRef, ops: &[OpRef]) -> bool {
+        let is_rival =
+            |op: &OpRef| *op != value && self.is_live(*op) && !self.scope.merge_into_one(value, *op);
+        self.effect(value) == Effect::Make && self.is_live(value) && ops.iter().any(is_rival)
+    }
+
     /// Returns true if `later` is within the horizon, and no laggard includes `earlier` without `later`.
     fn supersedes(&self, bound: &Bound, later: OpRef, earlier: OpRef) -> bool {
         self.change_supersedes(bound, self.scope.change(later), self.scope.change(earlier))
@@ -142,15 +149,19 @@ impl Pruner<'_> {
     }
 
     /// Marks the edits of a value that a later edit supersedes, so that their changes need not be kept. Does nothing if
-    /// a conflict may list them: the value is removed, or a removed value at its place may be its copy. `ops` are the
-    /// operations at that place.
+    /// a conflict may list them: the value is removed or has a rival, or a removed value at its place may be its copy.
+    /// `ops` are the operations at that place.
     fn mark_old_edits(&mut self, value: OpRef, ops: &[OpRef], bound: &Bound) {
         let (index, scope) = (self.index, &self.scope);
         let edits: BTreeSet<_> =
             scope.last_edits(value).filter(|edit| index.covers(&bound.horizon, *edit)).collect();
         let may_supersede =
             |op: &OpRef| self.effect(*op).is_value() && !self.is_live(*op) && !scope.op_has_seen(value, *op);
-        if edits.len() < 2 || !self.is_live(value) || ops.iter().any(may_supersede) {
+        if edits.len() < 2
+            || !self.is_live(value)
+            || ops.iter().any(may_supersede)
+            || self.has_rival(value, ops)
+        {
             return;
         }
         let latest = scope.latest(edits.clone());
@@ -190,15 +201,16 @@ impl Pruner<'_> {
         }
     }
 
-    /// The chains of edits whose versions `conflicts` may list for the removed or superseded objects among `ops`.
+    /// The chains of edits whose versions `conflicts` may list for the removed or hidden objects among `ops`.
     fn lost_edits(&self, ops: &[OpRef]) -> Vec<[Rc<Clock>; 2]> {
         let (index, scope, mut chains) = (self.index, &self.scope, Vec::new());
         let objects = Vec::from_iter(ops.iter().copied().filter(|op| self.effect(*op) == Effect::Make));
         for &value in objects.iter().filter(|op| self.kept(**op) == Keep::Whole) {
             let is_dead_copy = |op: &OpRef| !self.is_live(*op) && scope.are_copies(value, *op);
-            if !self.pruned.raced.contains(&value)
-                && !(self.is_live(value) && objects.iter().any(is_dead_copy))
-            {
+            let is_superseded = self.is_live(value) && objects.iter().any(is_dead_copy);
+            if !is_superseded && !self.pruned.raced.contains(&value) {
+                let edits = self.has_rival(value, ops).then(|| scope.last_edits(value));
+                chains.extend(edits.into_iter().flatten().map(|edit| [scope.clock(edit), scope.clock(edit)]));
                 continue;
             }
             let is_resolved = |edit: &ChangeRef| {

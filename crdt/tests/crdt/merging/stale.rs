@@ -71,11 +71,10 @@ fn a_conflict_from_a_base_before_the_snapshot_replicates_and_survives_a_restart(
     mesh.write(0, space, "d", command("rm /m")).unwrap();
     (1..=600).for_each(|n| drop(mesh.set(0, space, "d", "/n", &n.to_string())));
     mesh.run(Duration::from_secs(20));
-    mesh.nodes[0].forget();
     assert!(put_on(&mut mesh, 0, space, &base, r#"{"n":0,"m":{"a":2}}"#).unwrap().opened_conflict());
     mesh.run(Duration::from_secs(20));
     mesh.assert_converged(space);
-    mesh.nodes[0].restart(0);
+    mesh.restart(0);
     mesh.set(0, space, "d", "/n", "-1");
     for node in 0..2 {
         let conflicts = shown_document(&mesh, node, space, "d").conflicts().unwrap();
@@ -135,7 +134,7 @@ fn each_editor_of_a_removed_value_is_listed_with_its_own_version() {
 
 #[test]
 fn a_conflict_that_equals_the_shown_value_does_not_return_at_the_next_write() {
-    let cases: [(&str, [&[&str]; 2], [&str; 2]); 4] = [
+    let cases: [(_, [&[&str]; 2], _); 4] = [
         (
             r#"{"m":{"a":1}}"#,
             [&["rm /m", r#"set /m {"a":5}"#], &["set /m/a 2"]],
