@@ -4,13 +4,17 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Instant;
 
+use starling_api::changes::AnnotationQuery;
 use starling_api::document::BatchLine;
+use starling_api::undo::{Effect, Undo};
 
 use super::{DOCUMENTS, Node, Outcome, SPACE, batch, spent, value};
 
 /// Lines per measurement, for small edits and for new documents.
 const BULK_EDITS: u64 = 60_000;
 const BULK_NEW: u64 = 20_000;
+/// Documents that are changed by one unit and then undone.
+const UNDONE: u64 = 10_000;
 /// Minimum small edits per second.
 const BULK_RATE_MIN: f64 = 30_000.0;
 
@@ -41,7 +45,43 @@ pub(super) async fn bulk(program: &Path, directory: &Path) -> Outcome<bool> {
         rate(&node, "increments, one document", (0..BULK_EDITS).map(|_| increment(0)).collect()).await?;
     let held = [spread, sets, runs, one].iter().all(|rate| *rate >= BULK_RATE_MIN);
     println!("  bound {BULK_RATE_MIN} small edits/s: {}", if held { "holds" } else { "MISSED" });
+    undo(&node).await?;
     Ok(held)
+}
+
+/// Compares the time to undo a unit with the time to write it. The target is a factor of three.
+async fn undo(node: &Node) -> Outcome<()> {
+    let (mut annotation, mut request) = (AnnotationQuery::default(), Undo::default());
+    annotation.unit = Some("u000000000001".to_owned());
+    (request.unit, request.prefix) = (annotation.unit.clone(), Some("u/".to_owned()));
+    let prices = |cents: u64| {
+        let put = |n| BatchLine::Put {
+            doc: format!("u/{n}"),
+            value: serde_json::json!({ "sku": n, "cents": cents }),
+            base: None,
+        };
+        (0..UNDONE).map(put).collect::<Vec<_>>()
+    };
+    batch(&node.client(), prices(1)).await?;
+    let began = Instant::now();
+    batch(&node.client().with_annotation(annotation), prices(2)).await?;
+    let (written, began, client, mut undone) =
+        (began.elapsed().as_secs_f64(), Instant::now(), node.client(), 0);
+    loop {
+        let page = client.undo(SPACE, &request).await?;
+        undone +=
+            page.items.iter().filter(|item| item.effect == Effect::Changed && item.error.is_none()).count();
+        request.after = page.next;
+        if request.after.is_none() {
+            break;
+        }
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    println!(
+        "  undo of {undone} of {UNDONE} documents: {seconds:.2} s, {:.1} times their batch",
+        seconds / written
+    );
+    Ok(())
 }
 
 /// Sends a batch and returns its throughput in lines per second.
