@@ -125,7 +125,7 @@ check_deploy() {
 # The long forms of the randomised tests, with the libraries' own debug assertions.
 check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
-        STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 \
+        STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 MERGE_SEEDS=200 \
         cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true'
     SMOKE_RUNS=440 simulations/smoke.sh
     simulations/planted.sh

@@ -9,7 +9,6 @@ use clap::Args;
 use starling_api::Heads;
 pub(crate) use starling_api::duration::parse as duration;
 use starling_api::member::{Nodes, WAIT_TIME_MAX};
-use starling_crdt::document::{Annotation, AnnotationError};
 
 use crate::output::Format;
 
@@ -68,12 +67,8 @@ pub(crate) struct WriteArgs {
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct MessageArg {
     /// A note that `history` shows with the change: one line of up to 400 bytes.
-    #[arg(short, long, value_name = "TEXT", value_parser = message)]
+    #[arg(short, long, value_name = "TEXT")]
     pub(crate) message: Option<String>,
-}
-
-fn message(text: &str) -> Result<String, AnnotationError> {
-    Annotation::default().with_message(text).map(|_| text.to_owned())
 }
 
 /// Waiting for other nodes after a write.

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 use starling_api::client::ClientError;
-use starling_api::{ExitCode as Exit, Problem};
+use starling_api::{Code, ExitCode as Exit, Problem};
 
 use crate::escape;
 use crate::output::Format;
@@ -168,11 +168,16 @@ impl From<ClientError> for Failure {
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
         let exit = problem.exit_code();
+        // This program sends only routes and parameters that a node of its own version knows.
+        let is_unknown = problem.code == Code::UnknownRoute
+            || (problem.code == Code::BadRequest && problem.detail.contains("unknown field `"));
+        let upgrade =
+            "the node may be older than this command; compare `starling status` with `starling version`";
         let mut failure = Self::new(exit, problem.code.name(), problem.title).because(problem.detail);
         if !problem.candidates.is_empty() {
             failure = failure.because(format!("candidates: {}", problem.candidates.join(", ")));
         }
-        failure.advice = problem.hint;
+        failure.advice = if is_unknown { Some(upgrade.to_owned()) } else { problem.hint };
         failure
     }
 }

@@ -5,6 +5,7 @@
 //! and does not stop the rest. Sending is left to the command.
 
 mod csv;
+pub(crate) mod diff;
 mod files;
 mod key_value;
 mod lenient;

@@ -29,7 +29,7 @@ use starling_crdt::{
 };
 
 pub(crate) use census::Census;
-pub use differences::document_diff;
+
 pub(crate) use moment::time_or_now;
 pub(crate) use undo::Plan;
 

@@ -74,7 +74,8 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     }
     let mut session = Session::open_to_write(global, &args.message)?;
     let space = session.space().await?;
-    tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref(), out).await?;
+    tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
+    tally.unit.announce(out);
     let to = Target { session: &session, space: &space, id: args.request_id };
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
         let mut next = Some(line);

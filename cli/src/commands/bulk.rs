@@ -22,6 +22,7 @@ pub(crate) struct Report {
     unit: Unit,
     /// True if nothing is written, and each document's differences are printed.
     is_preview: bool,
+    has_written: bool,
     bar: ProgressBar,
     effects: BTreeMap<Effect, u64>,
     skipped: u64,
@@ -36,6 +37,7 @@ impl Report {
     pub(crate) fn new(unit: Option<Unit>) -> Self {
         Self {
             is_preview: unit.is_none(),
+            has_written: false,
             unit: unit.unwrap_or_default(),
             bar: progress(None, "examined"),
             effects: BTreeMap::new(),
@@ -75,6 +77,9 @@ impl Report {
 
     fn item(&mut self, item: &DocumentDiff, out: &mut Output) {
         let doc = &item.doc;
+        if item.heads.is_some() && !std::mem::replace(&mut self.has_written, true) {
+            self.unit.announce(out);
+        }
         if let Some(problem) = &item.error {
             self.failed += 1;
             self.first_failure.get_or_insert(problem.exit_code());
@@ -84,8 +89,16 @@ impl Report {
             *self.effects.entry(item.effect).or_default() += 1;
             self.skipped += item.skipped.len() as u64;
             for pointer in &item.skipped {
-                let place = if pointer.is_empty() { "the whole document" } else { pointer };
-                self.remark(&format!("{doc}: left {place} alone, because a later change touched it"));
+                self.remark(&match (item.effect, pointer.as_str()) {
+                    (Effect::AlreadyUndone, "") => format!("{doc}: an earlier undo left parts of it alone"),
+                    (Effect::AlreadyUndone, _) => {
+                        format!("{doc}: an earlier undo left all or part of {pointer} alone")
+                    }
+                    (_, "") => {
+                        format!("{doc}: left the whole document alone, because a later change touched it")
+                    }
+                    _ => format!("{doc}: left {pointer} alone, because a later change touched it"),
+                });
             }
             warnings(item).iter().for_each(|warning| self.remark(warning));
         }

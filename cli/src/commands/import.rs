@@ -105,7 +105,8 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
     } else {
         let mut session = Session::open_to_write(global, &args.message)?;
         let space = session.space().await?;
-        tally.unit = Unit::start(&mut session, &space, &args.message, None, out).await?;
+        tally.unit = Unit::start(&mut session, &space, &args.message, None).await?;
+        tally.unit.announce(out);
         Sender { session: &session, space: &space, bar: progress(None, "imported") }
             .send(items, &mut tally, out)
             .await?;

@@ -1,10 +1,10 @@
 //! `starling revert`: restores an earlier version of one or many documents.
 
 use clap::Args;
-use starling_api::ExitCode as Exit;
 use starling_api::document::Operation;
 use starling_api::past::DiffQuery;
 use starling_api::undo::Revert;
+use starling_api::{Code, ExitCode as Exit};
 
 use crate::args::{Global, WriteArgs};
 use crate::commands::bulk::{self, Report};
@@ -13,6 +13,9 @@ use crate::commands::{diff, moment, write};
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Output, note};
+
+/// Errors of a preview with which the revert would fail too.
+const WRONG_ARGUMENT: [Code; 3] = [Code::BadDocumentName, Code::UnknownDocument, Code::AmbiguousHeads];
 
 /// Restore an earlier version of one or many documents.
 ///
@@ -50,7 +53,12 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
     let Some(doc) = &args.doc else { return revert_many(session, &space, request, &args, out).await };
     // The preview only supplies warnings. An older node lacks its route, and the revert reports any other error.
     request.dry_run = true;
-    let preview = session.client.revert(&space, &request).await.unwrap_or_default();
+    let preview = match session.client.revert(&space, &request).await {
+        Err(error) if error.problem().is_some_and(|problem| WRONG_ARGUMENT.contains(&problem.code)) => {
+            return Err(error.into());
+        }
+        preview => preview.unwrap_or_default(),
+    };
     let warn = || preview.items.iter().flat_map(bulk::warnings).for_each(|warning| note(&warning));
     if args.dry_run {
         // Diff backwards, from the current version to the target.
@@ -79,7 +87,7 @@ async fn revert_many(
     }
     let unit = match args.dry_run {
         true => None,
-        false => Some(Unit::start(&mut session, space, &args.write.message, None, out).await?),
+        false => Some(Unit::start(&mut session, space, &args.write.message, None).await?),
     };
     request.dry_run = args.dry_run;
     let mut report = Report::new(unit);

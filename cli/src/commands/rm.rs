@@ -107,7 +107,7 @@ async fn remove_below(
     }
     let unit = match args.dry_run {
         true => Unit::default(),
-        false => Unit::start(session, space, &args.message, None, out).await?,
+        false => Unit::start(session, space, &args.message, None).await.inspect(|unit| unit.announce(out))?,
     };
     let mut pages = Pages::new(&session.client, space, Some(prefix), false, None);
     let bar = progress(None, "deleted");

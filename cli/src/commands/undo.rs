@@ -30,7 +30,7 @@ const CANDIDATES_MAX: usize = 8;
 pub(crate) struct UndoArgs {
     /// Change hashes from `history` (at least four digits), or unit IDs as printed by `import`, `batch` and
     /// `rm --prefix`.
-    #[arg(value_name = "CHANGE|UNIT", required_unless_present = "author", conflicts_with = "author")]
+    #[arg(value_name = "CHANGE|UNIT", required_unless_present = "author", conflicts_with = "author", value_parser = changes)]
     changes: Vec<String>,
     /// Undo the changes by this member (name, key or key prefix).
     #[arg(long, value_name = "MEMBER", requires = "since")]
@@ -56,6 +56,16 @@ pub(crate) struct UndoArgs {
     message: MessageArg,
 }
 
+/// Checks comma-separated hashes and unit IDs. The node checks the length of a unit ID.
+fn changes(text: &str) -> Result<String, &'static str> {
+    let is_valid = |part: &str| {
+        let digits = part.strip_prefix('u').unwrap_or(part);
+        (4..=64).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    let expected = "expected 4 to 64 hex digits of a change, or a unit ID such as u5f0c9a1b22d7e840";
+    text.split(',').all(is_valid).then(|| text.to_owned()).ok_or(expected)
+}
+
 pub(crate) async fn run(global: &Global, args: UndoArgs, out: &mut Output) -> Outcome {
     bulk::check_prefix(args.prefix.as_deref())?;
     let mut session = Session::open(global)?;
@@ -69,7 +79,7 @@ pub(crate) async fn run(global: &Global, args: UndoArgs, out: &mut Output) -> Ou
     }
     let unit = match args.dry_run {
         true => None,
-        false => Some(Unit::start(&mut session, &space, &args.message, None, out).await?),
+        false => Some(Unit::start(&mut session, &space, &args.message, None).await?),
     };
     let (mut report, mut unknown) = (Report::new(unit), Vec::new());
     for mut request in requests {
@@ -129,7 +139,9 @@ async fn find_changes(
         return Ok(by_document);
     }
     let _searching = activity_indicator("searching");
-    (query.changes, query.prefix) = (Some(prefixes.join(",")), args.prefix.clone());
+    query.changes = Some(prefixes.join(","));
+    // The node narrows an empty prefix to that of the caller's token.
+    query.prefix = args.doc.is_none().then(|| args.prefix.clone().unwrap_or_default());
     loop {
         let page = client.changes(space, args.doc.as_deref(), &query).await?;
         found.extend(page.items.into_iter().map(|change| (change.item.doc, change.item.writer.change)));
@@ -149,7 +161,7 @@ async fn find_changes(
                 let what = format!("{} changes begin with {digits}; nothing was written", several.len());
                 return Err(Failure::new(Exit::Usage, "ambiguous-heads", what)
                     .because(format!("candidates: {}", Vec::from_iter(named).join(", ")))
-                    .next("give more digits, or name the document with --doc"));
+                    .next("name the document with --doc, or give more digits if the hashes differ"));
             }
         }
     }

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use starling_api::Code;
 use starling_api::changes::AnnotationQuery;
 
 use crate::args::MessageArg;
@@ -17,18 +18,20 @@ const ID_BYTES: usize = 8;
 pub(crate) struct Unit(Option<String>);
 
 impl Unit {
-    /// Makes all further writes of the session part of a new unit, and prints its ID. Commands with the same
-    /// `request_id` share a unit, so that a retry continues it.
+    /// Makes all further writes of the session part of a new unit. Commands with the same
+    /// `request_id` on one day (UTC) share a unit, so that a retry continues it, but a later reuse of the ID does not.
     pub(crate) async fn start(
         session: &mut Session,
         space: &str,
         message: &MessageArg,
         request_id: Option<&str>,
-        out: &Output,
     ) -> Result<Self, Failure> {
         let mut bytes = [0; ID_BYTES];
         match request_id {
-            Some(id) => bytes.copy_from_slice(&Sha256::digest(id)[..ID_BYTES]),
+            Some(id) => {
+                let day = jiff::Timestamp::now().as_second().div_euclid(86_400);
+                bytes.copy_from_slice(&Sha256::digest(format!("{day} {id}"))[..ID_BYTES]);
+            }
             None => getrandom::fill(&mut bytes).map_err(|error| {
                 Failure::failed("cannot get random bytes from the operating system")
                     .because(error.to_string())
@@ -38,16 +41,29 @@ impl Unit {
             (format!("u{:016x}", u64::from_be_bytes(bytes)), AnnotationQuery::default());
         (annotation.unit, annotation.message) = (Some(id.clone()), message.message.clone());
         let client = session.client.clone().with_annotation(annotation);
-        // An empty batch shows whether the node records units. The first write reports any other error.
-        if client.batch_all(space, [], drop).await.is_err_and(|error| error.is_unknown_parameter("unit")) {
-            note("this node is older than 0.3.0, so these writes cannot be undone as a unit");
-            return Ok(Self(None));
+        // An empty batch shows whether the node records units and accepts the message. The first write reports any other
+        // error.
+        match client.batch_all(space, [], drop).await {
+            Err(error) if error.is_unknown_parameter("unit") && message.message.is_none() => {
+                return Ok(Self(None));
+            }
+            Err(error) if error.problem().is_some_and(|problem| problem.code == Code::BadRequest) => {
+                return Err(error.into());
+            }
+            _ => {}
         }
         session.client = client;
-        if !out.is_json() {
-            note(&format!("unit {id} (to take it back: starling undo {id})"));
-        }
+
         Ok(Self(Some(id)))
+    }
+
+    /// Prints the ID on stderr, unless JSON output carries it.
+    pub(crate) fn announce(&self, out: &Output) {
+        match &self.0 {
+            Some(_) if out.is_json() => {}
+            Some(id) => note(&format!("unit {id} (to take it back: starling undo {id})")),
+            None => note("this node is older than 0.3.0, so these writes cannot be undone as a unit"),
+        }
     }
 
     /// Adds the ID to a line of JSON output.

@@ -56,6 +56,8 @@ impl Host {
         self.file(arguments.split(' ').next().unwrap(), content);
         let Ran { stderr, .. } = self.run(&format!("import {arguments}")).expect(0);
         assert_eq!(self.take(), documents);
+        let (unit, stderr) = stderr.split_once('\n').expect("a line");
+        assert!(unit.starts_with("unit u"), "{unit}");
         assert_eq!(stderr.lines().count(), warnings.len(), "{stderr}");
         assert!(warnings.iter().all(|warning| stderr.contains(warning)), "{stderr}");
     }
@@ -204,7 +206,12 @@ fn kubernetes_manifests_and_mounts_are_imported() {
     {
         symlink(target, host.path(&format!("mount/{link}"))).unwrap();
     }
-    assert_eq!(host.run("import mount").expect(0).stderr, "skipped mount/outside.yaml: a symbolic link\n");
+    let stderr = host.run("import mount").expect(0).stderr;
+    assert!(
+        stderr.starts_with("skipped mount/outside.yaml: a symbolic link\nunit u")
+            && stderr.lines().count() == 2,
+        "{stderr}"
+    );
     assert_eq!(host.take(), json!({"app": {"port": 80}}));
 }
 

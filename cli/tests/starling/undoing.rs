@@ -113,6 +113,7 @@ fn an_import_is_previewed_traced_and_undone_from_another_node() {
     assert_eq!(values(&shop), wanted, "and then applies again");
     run(&shop, "undo u000000000000").expect(3);
     run(&shop, "undo unit").expect(2);
+    run(&shop, &format!("undo {id} --doc absent")).expect(3);
 }
 
 #[test]
@@ -135,6 +136,13 @@ fn deletions_are_restored_and_nothing_is_undone_twice() {
             .repeat(round + 1);
         id = unit(&run_with_input(node.command(&["batch", "--request-id", "nightly"]), &lines).expect(0));
         ok(&node, "inc c/0 /n 1");
+    }
+    let mixed = batch(&node, [json!({ "op": "merge", "doc": "c/1", "patch": { "a": 1, "b": 1 } })]);
+    ok(&node, "set c/1 /b 2");
+    for effect in ["changed", "already-undone"] {
+        let line =
+            diffs(&run(&node, &format!("--output json undo {mixed} --prefix c/1")).expect(5)).remove(0);
+        assert_eq!((&line["effect"], &line["skipped"]), (&json!(effect), &json!(["/b"])));
     }
     let appended = ok(&node, "insert c/0 /log/- 1");
     ok(&node, "insert c/0 /log/- 2");
@@ -222,7 +230,7 @@ fn a_revert_names_what_is_ambiguous_or_not_its_authors() {
 #[test]
 fn a_token_is_named_in_the_history_and_undoes_only_under_its_prefix() {
     let home = tempfile::tempdir().expect("a directory");
-    let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0"]);
+    let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0", "--behind-proxy"]);
     ok(&node, "space create shop");
     until("it prints its URL", TIMEOUT, || node.log().contains("http://"));
     let url =
@@ -234,10 +242,12 @@ fn a_token_is_named_in_the_history_and_undoes_only_under_its_prefix() {
         command.env("STARLING_TOKEN", token);
         run_with_input(command, "")
     };
-    with(&writer, "put sales/1 {}").expect(0);
+    let created = with(&writer, "put sales/1 {}").expect(0);
     with(&writer, "rm sales/1").expect(0);
     let history = with(&reader, "--output json history --prefix sales/").expect(0).json();
     assert_eq!([&history["items"][0]["token"], &history["items"][1]["token"]], ["till", "till"]);
+
+    with(&reader, &format!("undo {} --dry-run", created.line())).expect(0);
 
     let id = batch(&node, ["sales/2", "secret"].map(|doc| json!({ "op": "put", "doc": doc, "value": {} })));
     with(&reader, &format!("undo {id}")).expect(4);

@@ -1,18 +1,20 @@
 //! Annotations in change messages: the user's message, the unit of a bulk write, the API token, and the changes that an
-//! undo reverses.
+//! undo reverses and the places that it leaves alone.
 //!
 //! ```text
 //! > spring prices
-//! ~set u5f0c9a1b22d7 ttill-4 z0a1b2c3d4e5f:3-5
+//! ~set u5f0c9a1b22d7 ttill-4 s/cents z0a1b2c3d4e5f:3-5
 //! ```
 //!
 //! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
 //! releases ignore. A deletion's message must be exactly `delete`, so its annotation is in a *carrier*: an empty change
 //! directly before it, with the word `rm`. See `docs/decisions/0076-undo.md`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
+use super::Pointer;
 use crate::chunk::ChangeChunk;
 use crate::id::Actor;
 
@@ -20,7 +22,8 @@ use crate::id::Actor;
 const MESSAGE_BYTES_MAX: usize = 400;
 const TOKEN_BYTES_MAX: usize = 64;
 const UNIT_DIGITS: RangeInclusive<usize> = 12..=32;
-pub(super) const UNDONE_RANGES_MAX: usize = 12;
+pub(super) const UNDONE_RANGES_MAX: usize = 10;
+const SKIPPED_BYTES_MAX: usize = 64;
 
 const MESSAGE_PREFIX: &str = "> ";
 /// Stands for the intent in a commit message, until the edit has been made.
@@ -34,6 +37,8 @@ pub struct Annotation {
     unit: Option<String>,
     token: Option<String>,
     pub(crate) undone: Vec<SeqRange>,
+    /// A pointer that encloses the places which the undo left alone.
+    pub(crate) skipped: Option<String>,
 }
 
 /// An invalid part of an annotation.
@@ -137,6 +142,7 @@ impl Annotation {
             unit: words().find(|word| is_unit(word)).map(str::to_owned),
             token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
             undone: words().filter_map(SeqRange::parse).collect(),
+            skipped: words().find_map(|word| word.strip_prefix('s')).map(str::to_owned),
         }
     }
 
@@ -144,6 +150,23 @@ impl Annotation {
     pub fn is_carrier(change: &ChangeChunk) -> bool {
         let tag = change.message.as_deref().and_then(|message| message.lines().next_back());
         change.ops == 0 && tag.is_some_and(|tag| tag.split(' ').take(2).eq(CARRIER_TAG.split(' ')))
+    }
+
+    /// Records that an undo left these places alone, by the longest common prefix that fits in a word of the tag.
+    pub(super) fn record_skipped(&mut self, places: &BTreeSet<Pointer>) {
+        self.skipped = places.first().zip(places.last()).map(|(first, last)| {
+            let mut common = Pointer::root();
+            for (step, _) in first.steps().iter().zip(last.steps()).take_while(|(one, other)| one == other) {
+                let longer = common.child(step);
+                if longer.to_string().len() > SKIPPED_BYTES_MAX
+                    || step.contains(|c: char| c == ' ' || c.is_control())
+                {
+                    break;
+                }
+                common = longer;
+            }
+            common.to_string()
+        });
     }
 
     /// The commit message that gives an edit this annotation; `None` if it is empty.
@@ -158,6 +181,7 @@ impl Annotation {
         text += intent;
         text.extend(self.unit.iter().map(|unit| format!(" {unit}")));
         text.extend(self.token.iter().map(|token| format!(" t{token}")));
+        text.extend(self.skipped.iter().map(|pointer| format!(" s{pointer}")));
         for SeqRange { actor, first, last } in &self.undone {
             let _ = write!(text, " z{actor:012x}:{first}-{last}");
         }
@@ -226,6 +250,7 @@ mod tests {
         let mut largest = annotation(&"m".repeat(MESSAGE_BYTES_MAX), &unit, &"t".repeat(TOKEN_BYTES_MAX));
         let seq = u64::from(u32::MAX);
         largest.undone = vec![SeqRange { actor: 0, first: seq, last: seq }; UNDONE_RANGES_MAX];
+        largest.skipped = Some("/".repeat(SKIPPED_BYTES_MAX));
         assert!(largest.tagged(PENDING_INTENT).len() + 80 <= CHANGE_MESSAGE_BYTES_MAX);
     }
 

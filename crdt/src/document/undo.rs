@@ -26,12 +26,18 @@ pub(crate) struct Run {
 pub struct Undoable {
     /// In causal order.
     pub(crate) runs: Vec<Run>,
+    pub(crate) skipped: BTreeSet<String>,
 }
 
 impl Undoable {
     /// Returns true if every selected change has been undone already.
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
+    }
+
+    /// Pointers that enclose the places which earlier undos of the selected changes left alone.
+    pub fn skipped_earlier(&self) -> impl Iterator<Item = &str> {
+        self.skipped.iter().map(String::as_str)
     }
 }
 
@@ -104,6 +110,7 @@ impl Document {
             let (before, after) = (self.existing_value(Some(&before))?, self.existing_value(Some(&after))?);
             undo.value =
                 apply_difference(after.as_ref(), before.as_ref(), undo.value.as_ref(), &mut undo.skipped);
+            undo.annotation.record_skipped(&undo.skipped);
         }
         Ok(undo)
     }

@@ -63,7 +63,7 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 /// A client for one node. It is cheap to create and connects on its first request. A clone has its own connections.
 #[derive(Clone)]
 pub struct Client {
-    annotation: AnnotationQuery,
+    annotation: Option<Box<AnnotationQuery>>,
     authorization: Option<header::HeaderValue>,
     connections: Connections,
     request_time_max: Duration,
@@ -74,7 +74,7 @@ impl Client {
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
         Self {
-            annotation: AnnotationQuery { message: None, unit: None },
+            annotation: None,
             authorization: None,
             connections: Connections::new(address),
             request_time_max: REQUEST_TIME_MAX,

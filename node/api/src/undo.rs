@@ -125,7 +125,8 @@ pub struct DocumentDiff {
     /// Its heads after the write.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub heads: Option<Heads>,
-    /// Pointers to the places that an undo left alone, because a later change had touched them.
+    /// Pointers to the places that an undo left alone, because a later change had touched them. For a document that
+    /// was already undone, a pointer may enclose several such places.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub skipped: Vec<String>,
     /// Up to ten changes that a revert takes back although another member made them, or they are concurrent with the

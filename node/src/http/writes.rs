@@ -65,6 +65,12 @@ pub(super) async fn put(
                 "ttl cannot be combined with base, confirm or a precondition",
             ));
         }
+        if annotation != Annotation::default() {
+            return Err(refused(
+                Code::BadRequest,
+                "an expiring entry has no history, so it takes no message or unit",
+            ));
+        }
         let ttl = duration::parse(&ttl).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
         let written = service.put_entry(&place.0, &place.1, &value, ttl).await?;
         let status = if written.created { StatusCode::CREATED } else { StatusCode::OK };

@@ -27,10 +27,11 @@ impl Inspector<'_> {
 }
 
 /// Describes how a document differs between two values. `None` stands for an absent document.
-///
-/// # Errors
-/// A problem if a value has no JSON form.
-pub fn document_diff(name: &str, before: Option<&Json>, after: Option<&Json>) -> Inspected<DocumentDiff> {
+pub(super) fn document_diff(
+    name: &str,
+    before: Option<&Json>,
+    after: Option<&Json>,
+) -> Inspected<DocumentDiff> {
     let (mut diff, empty) = (summary(name, before, after), Json::Map(Default::default()));
     let differences = compare(before.unwrap_or(&empty), after.unwrap_or(&empty));
     diff.patch = differences.iter().map(difference).collect::<Inspected<_>>()?;

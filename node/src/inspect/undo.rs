@@ -95,6 +95,7 @@ impl Inspector<'_> {
             let mut target = Target::default();
             if selected.is_empty() {
                 target.remarks.effect = Effect::AlreadyUndone;
+                target.remarks.skipped = selected.skipped_earlier().map(str::to_owned).collect();
                 return Ok(Some(target));
             }
             let (undo, current, heads) = inspector.with_document(name, |document, _| {
@@ -180,7 +181,11 @@ impl Inspector<'_> {
     ) -> Inspected<Plan> {
         let (mut plan, mut bytes, began) = (Plan::default(), 0, Instant::now());
         let names = match documents.doc {
-            Some(doc) => vec![document_name(doc)?],
+            Some(doc) => {
+                let name = document_name(doc)?;
+                self.reader.document(self.space, &name).map_err(|fault| load_problem(&fault))?;
+                vec![name]
+            }
             None => {
                 let prefix = documents.prefix.unwrap_or_default();
                 let listed = self.reader.list(self.space, prefix, documents.after, PAGE_DOCUMENTS_MAX, true);

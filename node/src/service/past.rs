@@ -41,6 +41,9 @@ impl Service {
         name: Option<&str>,
         mut query: ChangesQuery,
     ) -> Result<ChangesPage, ServiceError> {
+        if name.is_none() && query.prefix.is_some() {
+            query.prefix = Some(self.authorize_listing(space, query.prefix.as_deref())?.2);
+        }
         let (node, space) =
             self.authorize_space(Role::Reader, space, Part::of(name.or(query.prefix.as_deref())))?;
         let name = name.map(document_name).transpose()?;

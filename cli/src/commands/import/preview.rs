@@ -4,15 +4,13 @@ use serde_json::Value;
 use starling_api::document::BatchLine;
 use starling_api::undo::Effect;
 use starling_api::{Client, Code};
-use starling_crdt::document::Json;
-use starling_node::inspect::document_diff;
 
 use super::Tally;
 use crate::args::Global;
 use crate::commands::bulk::print_diff;
 use crate::connect::Session;
 use crate::failure::Failure;
-use crate::import::{Fault, Item, Record, rules};
+use crate::import::{Fault, Item, Record, diff, rules};
 use crate::output::{Output, note, progress};
 
 pub(super) async fn print(
@@ -36,14 +34,16 @@ pub(super) async fn print(
                 continue;
             }
         };
-        let wanted = parse(&body);
-        if let Err(why) = rules::check(&BatchLine::Put { doc: name.clone(), value: body, base: None }, size) {
+
+        if let Err(why) =
+            rules::check(&BatchLine::Put { doc: name.clone(), value: body.clone(), base: None }, size)
+        {
             tally.fault(&Fault { origin, why: format!("{name}: {why}") }, out);
             continue;
         }
         let current = current(&session.client, &space, &name).await?;
-        let diff = document_diff(&name, current.as_ref(), Some(&wanted?))
-            .map_err(|problem| Failure::from(*problem))?;
+        let diff = diff::document(&name, current.as_ref(), &body)
+            .map_err(|why| Failure::failed(format!("cannot compare {name}")).because(why))?;
         bar.inc(1);
         match diff.effect {
             Effect::Unchanged => unchanged += 1,
@@ -60,18 +60,13 @@ pub(super) async fn print(
     Ok(())
 }
 
-async fn current(client: &Client, space: &str, name: &str) -> Result<Option<Json>, Failure> {
+async fn current(client: &Client, space: &str, name: &str) -> Result<Option<Value>, Failure> {
     match client.document(space, name).await {
         // An expiring entry has no entity tag, and an import does not replace it.
-        Ok(document) => document.etag.map(|_| parse(&document.value)).transpose(),
+        Ok(document) => Ok(document.etag.map(|_| document.value)),
         Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => {
             Ok(None)
         }
         Err(error) => Err(error.into()),
     }
-}
-
-fn parse(value: &Value) -> Result<Json, Failure> {
-    Json::parse(value.to_string())
-        .map_err(|error| Failure::failed("cannot compare a value").caused_by(&error))
 }

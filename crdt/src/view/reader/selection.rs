@@ -86,7 +86,7 @@ impl Reader {
             if !annotation.undone.is_empty()
                 && (selects_own || !filter.is_author(witness.author(change.actor)?))
             {
-                undos.push((change.actor, change.seq, annotation.undone.clone()));
+                undos.push((change.actor, change.seq, annotation.clone()));
             }
             Ok(())
         })?;
@@ -95,17 +95,23 @@ impl Reader {
         }
         // An undo that was itself undone does not count.
         let mut undone = UndoneChanges::default();
-        for (actor, seq, ranges) in undos.into_iter().rev() {
-            if !undone.contains(actor, seq) {
-                ranges.into_iter().for_each(|range| undone.0.entry(range.actor).or_default().push(range));
+        for (actor, seq, undo) in undos.iter().rev() {
+            if undone.undo_of(*actor, *seq).is_none() {
+                undo.undone
+                    .iter()
+                    .for_each(|range| undone.0.entry(range.actor).or_default().push((*range, undo)));
             }
         }
+        let mut skipped = BTreeSet::new();
         let (mut runs, mut open) = (Vec::<Run>::new(), BTreeMap::<Actor, usize>::new());
         each_change(source, &tips, |change, annotation| {
-            if undone.contains(change.actor, change.seq)
-                || (selects_own && !annotation.undone.is_empty())
+            if (selects_own && !annotation.undone.is_empty())
                 || !filter.matches(change, annotation, witness)?
             {
+                return Ok(());
+            }
+            if let Some(undo) = undone.undo_of(change.actor, change.seq) {
+                skipped.extend(undo.skipped.clone());
                 return Ok(());
             }
             match open
@@ -126,18 +132,19 @@ impl Reader {
             }
             Ok(())
         })?;
-        Ok(Some(Undoable { runs }))
+        Ok(Some(Undoable { runs, skipped }))
     }
 }
 
 /// The changes that undos have reversed, by short actor.
 #[derive(Default)]
-struct UndoneChanges(BTreeMap<u64, Vec<SeqRange>>);
+struct UndoneChanges<'a>(BTreeMap<u64, Vec<(SeqRange, &'a Annotation)>>);
 
-impl UndoneChanges {
-    fn contains(&self, actor: Actor, seq: u64) -> bool {
-        let ranges = self.0.get(&SeqRange::short(actor));
-        ranges.is_some_and(|ranges| ranges.iter().any(|range| (range.first..=range.last).contains(&seq)))
+impl UndoneChanges<'_> {
+    /// The annotation of the undo that reversed a change.
+    fn undo_of(&self, actor: Actor, seq: u64) -> Option<&Annotation> {
+        let mut ranges = self.0.get(&SeqRange::short(actor))?.iter();
+        ranges.find(|(range, _)| (range.first..=range.last).contains(&seq)).map(|(_, undo)| *undo)
     }
 }
 

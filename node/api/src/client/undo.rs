@@ -13,12 +13,14 @@ impl Client {
     /// Gives all writes of this client a message or a unit. A node before 0.3.0 rejects them.
     #[must_use]
     pub fn with_annotation(self, annotation: AnnotationQuery) -> Self {
-        Self { annotation, ..self }
+        Self { annotation: Some(Box::new(annotation)), ..self }
     }
 
     /// Appends the annotation to the path of a write.
     pub(super) fn annotate(&self, path: &str) -> String {
-        let AnnotationQuery { message, unit } = &self.annotation;
+        let Some(AnnotationQuery { message, unit }) = self.annotation.as_deref() else {
+            return path.to_owned();
+        };
         route::with_query(path, &[("unit", unit.as_deref()), ("message", message.as_deref())])
     }
 

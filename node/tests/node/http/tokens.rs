@@ -43,7 +43,9 @@ fn client(node: &Running, secret: &str) -> Client {
 /// Sends a well-formed request for an operation, so that only authorization can reject it early.
 async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), secret: Option<&str>) -> u16 {
     let (query, body) = match id {
-        "diff" => ("?from=2020-01-01T00:00:00Z", json!({})),
+        "undo" => ("", json!({"unit": "u000000000000", "doc": "secret"})),
+        "revert" => ("", json!({"to": "2020-01-01", "doc": "secret"})),
+        "diff" | "space_diff" => ("?from=2020-01-01T00:00:00Z", json!({})),
         "remove_peer" => ("?address=x", json!({})),
         "add_peer" => ("", json!({"address": ""})),
         "compare" => ("", json!({"nodes": ["x"]})),
@@ -76,11 +78,11 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
 /// Operations that any valid token may call. One that is in none of these lists must need an unlimited admin.
 const OPEN: &str = "health ready openapi list_spaces";
 /// Operations that reveal no document, or only those under the token's prefix.
-const FILTERED: &str = "show_space list_members list_documents list_space_conflicts watch";
+const FILTERED: &str = "show_space list_members list_documents list_space_conflicts space_diff watch";
 const READS: &str = "status metrics log_level list_peers read_document list_conflicts document_history \
                      space_history blame diff list_quarantine list_forks wait compare charter list_invites \
                      late_changes";
-const WRITES: &str = "put_document patch_document delete_document operate batch";
+const WRITES: &str = "put_document patch_document delete_document operate batch undo revert";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_route_refuses_missing_wrong_expired_and_too_narrow_tokens() {
