@@ -27,6 +27,7 @@ pub(crate) struct Checked {
     pub(crate) arrival: u64,
     /// The record derived from its history; `None` if it has no changes.
     pub(crate) record: Option<DocumentRecord>,
+    /// The findings, and the repairs for them.
     pub(crate) wrong: Wrong,
 }
 
@@ -72,6 +73,7 @@ impl<'c> DocumentCheck<'c> {
     /// # Errors
     /// [`StoreError`] of the store. Damage is a finding, not an error.
     pub(crate) fn run(mut self, store: &dyn StoreRead, meta: MetaRecord) -> Result<Checked, StoreError> {
+        // Try a streaming check first. If that gives no result, load all the deltas.
         if let Some(checked) = Self::new(self.space, self.name.clone()).stream(store, meta)? {
             return Ok(checked);
         }

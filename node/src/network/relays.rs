@@ -29,7 +29,7 @@ const RESERVE_RETRY: Duration = Duration::from_secs(2);
 /// Maximum number of times the delay doubles.
 const RESERVE_DOUBLINGS_MAX: u32 = 7;
 
-/// Relay and reachability state, with at most one entry per connection.
+/// Relay and reachability state, by connected peer.
 pub(super) struct Relays {
     members: Members,
     dialled: BTreeMap<PeerId, Relay>,
@@ -38,7 +38,7 @@ pub(super) struct Relays {
     autonat_servers: BTreeSet<PeerId>,
     /// Peers asked to dial back. The flag is set once a connection attempt that may be theirs has arrived.
     awaiting_dial_back: BTreeMap<PeerId, bool>,
-    /// Peers that reported a failed dial-back of which no connection attempt arrived here.
+    /// Peers that reported a failed dial-back, when no inbound attempt that could be theirs was seen.
     unreachable_from: BTreeSet<PeerId>,
 }
 

@@ -110,6 +110,7 @@ impl Service {
         let nodes = match request.nodes {
             Nodes::All => replica::Nodes::All,
             Nodes::AtLeast(count) => {
+                // The request counts this node, and the replica counts only the others.
                 replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(1))
             }
         };
