@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|install|deploy|clients|console|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|clients|console|torture]...    # default: all
 #
 # Needs git, cargo, python3, npm and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -69,6 +69,10 @@ check_semver() {
     return "$failed"
 }
 
+check_rustdoc() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -F starling-bench/drivers
+}
+
 # The demo passes outside the checkout, installed from git and installed from the packaged crates.
 # STARLING_INSTALL_PROFILE=dev reuses the libraries of the test build.
 check_install() {
@@ -131,10 +135,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver install deploy clients console torture
+(($#)) || set -- upgrade semver rustdoc install deploy clients console torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, install, deploy, clients, console or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, clients, console or torture" >&2
         exit 2
     fi
 done

@@ -48,6 +48,16 @@ jobs:
           rustup toolchain install "$version" --profile minimal
           cargo "+$version" build --locked --workspace
 
+  rustdoc:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: sudo apt-get -q update && sudo apt-get -qy install protobuf-compiler libprotobuf-dev
+      - run: tools/release-check.sh rustdoc
+
   deploy-files:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
