@@ -77,7 +77,7 @@ pub struct SpaceDiffQuery {
     pub after: Option<String>,
 }
 
-/// What happens to a document as a whole.
+/// The effect on a document as a whole.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -117,7 +117,7 @@ impl Effect {
 pub struct DocumentDiff {
     /// The document.
     pub doc: String,
-    /// What happens to it.
+    /// The effect on the document.
     pub effect: Effect,
     /// The differences, for a diff or a dry run. An absent document counts as an empty object.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]

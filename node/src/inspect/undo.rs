@@ -47,7 +47,7 @@ struct Documents<'a> {
     dry_run: bool,
 }
 
-/// What should become of one document.
+/// The current and the wanted value of one document.
 #[derive(Default)]
 struct Target {
     /// The heads that `current` was read at.
