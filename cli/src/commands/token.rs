@@ -26,7 +26,7 @@ enum TokenCommand {
     Create(CreateArgs),
     /// List tokens with their scope and expiry time.
     List,
-    /// Revoke a token and end its open watches.
+    /// Revoke a token and end its open requests.
     Revoke {
         /// The token's name.
         name: String,

@@ -54,8 +54,7 @@ pub(super) async fn limit_and_log(State(guard): State<Guard>, request: Request, 
     let matched = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let route = known_route(matched);
     let method = request.method().clone();
-    let bounded = ![route::HEALTH, route::READY, route::METRICS].contains(&route);
-    let slot = bounded.then(|| guard.slot(&request)).transpose();
+    let slot = is_limited(&request).then(|| guard.slot(&request)).transpose();
     let response = match slot {
         Err(refused) => refused.into_response(),
         Ok(_slot) => {
@@ -89,6 +88,12 @@ pub(super) async fn limit_and_log(State(guard): State<Guard>, request: Request, 
         }
     }
     response
+}
+
+/// Returns true if the request counts towards concurrency limits. Health checks and metrics do not.
+pub(super) fn is_limited(request: &Request) -> bool {
+    let matched = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    !matched.is_some_and(|matched| [route::HEALTH, route::READY, route::METRICS].contains(&matched))
 }
 
 /// Returns the route's static pattern, so that client input never becomes a metric label.

@@ -45,6 +45,10 @@ pub(crate) const LINE_TIME_MAX: Duration = Duration::from_secs(60);
 /// Grace period for requests in progress at shutdown.
 pub(crate) const STOP_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// Grace period for a request whose token has expired or been revoked, after which its connection is closed. If too
+/// short, clients miss the error response.
+pub(super) const LAPSE_TIME_MAX: Duration = Duration::from_secs(2);
+
 /// Pause after an accept fails for lack of file descriptors or memory.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

@@ -7,7 +7,7 @@ use futures::{
     FutureExt as _,
     future::{self, BoxFuture},
 };
-use hyper::server::conn::http1;
+use hyper::{Request, body::Incoming, server::conn::http1};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
@@ -19,6 +19,7 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
+use tower::util::MapRequest;
 
 use super::{
     guard::ExcessConnection,
@@ -26,6 +27,7 @@ use super::{
         ACCEPT_PAUSE, CONNECTIONS_MAX, EXCESS_CONNECTION_TIME_MAX, EXCESS_CONNECTIONS_MAX,
         HANDSHAKE_TIME_MAX, HEADER_TIME_MAX, STOP_TIME_MAX,
     },
+    tokens::LatestCaller,
 };
 use crate::shutdown::Shutdown;
 
@@ -142,10 +144,17 @@ async fn connection<S>(
             return;
         }
     };
+    let caller = LatestCaller::none();
+    let for_requests = caller.clone();
+    let router = MapRequest::new(router, move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(for_requests.clone());
+        request
+    });
     let mut connection =
         pin!(protocol.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)));
     let outcome = tokio::select! {
         outcome = connection.as_mut() => outcome,
+        () = caller.lapsed() => Ok(()),
         () = shutdown.requested() => {
             connection.as_mut().graceful_shutdown();
             connection.await

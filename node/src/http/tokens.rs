@@ -7,11 +7,45 @@ use axum::{
     response::Response,
 };
 use starling_api::token::{CreateToken, Token, TokenList};
+use tokio::{sync::watch, time::sleep};
 
-use super::answer::{JsonBody, JsonResponse, JsonResult, PathParams, ok};
+use super::{
+    answer::{JsonBody, JsonResponse, JsonResult, PathParams, ok},
+    guard,
+    limits::LAPSE_TIME_MAX,
+};
 use crate::service::{Service, ServiceError, unauthenticated};
 
-/// Gives the request a service that is limited to its token's scope.
+/// The caller of the latest authenticated request on a connection. A proxy may use one connection for many tokens.
+#[derive(Clone)]
+pub(super) struct LatestCaller(watch::Sender<Option<Service>>);
+
+impl LatestCaller {
+    pub(super) fn none() -> Self {
+        Self(watch::Sender::new(None))
+    }
+
+    /// Completes when the connection must be closed, because the caller's token lapsed a grace period ago. This ends
+    /// every kind of request, including one whose client has stopped sending or reading.
+    pub(super) async fn lapsed(&self) {
+        let mut latest = self.0.subscribe();
+        loop {
+            let caller = latest.borrow_and_update().clone();
+            let grace_ended = async {
+                caller?.lapsed().await;
+                sleep(LAPSE_TIME_MAX).await;
+                Some(())
+            };
+            tokio::select! {
+                biased;
+                _ = latest.changed() => {}
+                Some(()) = grace_ended => return,
+            }
+        }
+    }
+}
+
+/// Gives the request a service that is limited to its token's scope, and counts it against the token's allowance.
 pub(super) async fn authenticate(
     State(service): State<Service>,
     mut request: Request,
@@ -23,7 +57,12 @@ pub(super) async fn authenticate(
         .and_then(|value| value.to_str().ok()?.split_once(' '))
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
         .ok_or_else(|| unauthenticated("this listener requires a bearer token"))?;
-    request.extensions_mut().insert(service.authenticate(secret.trim())?);
+    let caller = service.authenticate(secret.trim())?;
+    if let Some(LatestCaller(latest)) = request.extensions().get() {
+        latest.send_replace(Some(caller.clone()));
+    }
+    let _permits = guard::is_limited(&request).then(|| caller.begin_request()).transpose()?;
+    request.extensions_mut().insert(caller);
     Ok(next.run(request).await)
 }
 

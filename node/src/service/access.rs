@@ -13,7 +13,15 @@ use starling_crdt::{
     replica::Refusal,
 };
 
-use super::{backend::Backend, error::ServiceError, host::Host, read, token_store::Credential};
+use super::{
+    backend::{
+        Backend,
+        allowance::{Permits, Resource},
+    },
+    error::ServiceError,
+    host::Host,
+    read,
+};
 use crate::{handle::NodeHandle, shutdown::Shutdown, telemetry::LogLevel};
 
 /// A caller's permissions.
@@ -114,17 +122,11 @@ impl<'a> Part<'a> {
 pub struct Service {
     backend: Backend,
     scope: Arc<Scope>,
-    /// The token that the scope came from, if any.
-    credential: Option<Arc<Credential>>,
 }
 
 impl Service {
     pub(crate) fn new(handle: NodeHandle, host: Host) -> Self {
-        Self {
-            backend: Backend::new(handle, host),
-            scope: Arc::new(Scope::new(Role::Admin)),
-            credential: None,
-        }
+        Self { backend: Backend::new(handle, host), scope: Arc::new(Scope::new(Role::Admin)) }
     }
 
     /// Returns a service for a caller with limited access. Requires full access.
@@ -141,33 +143,38 @@ impl Service {
             space: found.space,
             prefix: found.token.prefix.clone().unwrap_or_default(),
         };
-        Ok(Self { backend: self.backend.clone(), scope: Arc::new(scope), credential: Some(found) })
+        Ok(Self { backend: self.backend.for_token(found), scope: Arc::new(scope) })
     }
 
-    pub(super) fn has_token(&self) -> bool {
-        self.credential.is_some()
+    /// Counts a request against the caller's allowance until the permits are dropped.
+    pub(crate) fn begin_request(&self) -> Result<Permits, ServiceError> {
+        self.backend.take(Resource::Requests)
     }
 
     /// Adds the name of the caller's token, if it has one.
     pub(super) fn with_token_name(&self, annotation: Annotation) -> Annotation {
-        let named =
-            self.credential.as_ref().map(|credential| annotation.clone().with_token(&credential.token.name));
+        let credential = self.backend.credential.as_ref();
+        let named = credential.map(|credential| annotation.clone().with_token(&credential.token.name));
         // Only a token file that was edited by hand can hold an invalid name.
         named.and_then(Result::ok).unwrap_or(annotation)
     }
 
     /// Fails once the caller's token has expired or been revoked.
     pub(super) fn check_token(&self) -> Result<(), ServiceError> {
-        self.credential.as_deref().map_or(Ok(()), Credential::check)
+        self.backend.check_token()
+    }
+
+    /// Completes when the caller's token expires or is revoked. Never completes for a local caller.
+    pub(crate) async fn lapsed(&self) {
+        self.backend.lapsed().await;
     }
 
     /// Completes when a stream to this caller must end: the node is stopping, or the token is no longer valid.
     pub(super) async fn ended(&self) {
         let mut stopping = self.stopping();
-        let Some(credential) = &self.credential else { return stopping.requested().await };
         tokio::select! {
             () = stopping.requested() => {}
-            () = credential.lapsed() => {}
+            () = self.lapsed() => {}
         }
     }
 

@@ -1,8 +1,9 @@
 //! The node behind the service: typed requests to the replica, and bounded threads for reads.
 //!
 //! Writes and node-wide requests go through the driver. Reads use the store's last commit and never wait for the
-//! replica thread. Nothing here checks access.
+//! replica thread. Nothing here checks access, but everything is charged to the caller's allowances.
 
+pub(super) mod allowance;
 mod reads;
 pub(super) mod turns;
 
@@ -13,12 +14,13 @@ use std::{
     time::Duration,
 };
 
-use starling_api::{Code, Problem};
+use starling_api::Code;
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
     document::Annotation,
     id::{AuthorKey, DocumentName, SpaceId},
+    limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX},
     replica::{
         Command, Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply,
         SpaceReport, Status, Waited, Write, Written,
@@ -29,35 +31,45 @@ use starling_crdt::{
     view::{ReadFault, Reader},
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
-    time::sleep,
+    sync::oneshot,
+    time::{Instant, sleep},
 };
 use zeroize::Zeroizing;
 
 use super::{
     census::ConflictCounts,
     dot_segments,
+    entries::EntryAllowances,
     error::{ServiceError, refused},
     host::Host,
-    limits::{BATCHES_MAX, INSPECTIONS_MAX, SUBMIT_PAUSE, SUBMIT_TIME_MAX, WATCHERS_MAX},
+    limits::{SUBMIT_PAUSE, SUBMIT_TIME_MAX},
     read::{SpaceNames, ValueCache},
+    token_store::Credential,
 };
 use crate::{
     handle::{AskError, NodeHandle},
     identity,
     network::PeerBytes,
 };
+use allowance::{Allowances, Permits, Resource};
 use turns::ReadPermits;
 
-/// The service's connection to the node. Clones share one `Arc`.
+/// Bytes of a write that count as one place in the request queue.
+const QUEUE_PLACE_BYTES: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
+
+/// One caller's connection to the node. Clones are cheap.
 #[derive(Clone)]
-pub(super) struct Backend(Arc<Shared>);
+pub(super) struct Backend {
+    shared: Arc<Shared>,
+    /// The caller's token. Local callers have none.
+    pub(super) credential: Option<Arc<Credential>>,
+}
 
 impl Deref for Backend {
     type Target = Shared;
 
     fn deref(&self) -> &Shared {
-        &self.0
+        &self.shared
     }
 }
 
@@ -65,36 +77,13 @@ pub(super) struct Shared {
     pub(super) handle: NodeHandle,
     pub(super) host: Host,
     pub(super) values: ValueCache,
-    pub(super) watches: Slots,
-    /// Watch slots for callers with a token. They are separate, so that remote callers cannot lock local ones out.
-    pub(super) token_watches: Slots,
-    pub(super) batches: Slots,
-    pub(super) inspections: Slots,
+    local: Allowances,
+    all_tokens: Allowances,
+    pub(super) entry_allowances: EntryAllowances,
     pub(super) unsafe_names: Arc<dot_segments::Scanner>,
     pub(super) conflicts: ConflictCounts,
     names: SpaceNames,
     turns: ReadPermits,
-}
-
-/// Limits how many long-running requests of one kind run at once.
-pub(super) struct Slots {
-    free: Arc<Semaphore>,
-    full: Problem,
-}
-
-impl Slots {
-    fn new(count: usize, code: Code, what: &str) -> Self {
-        let full = Problem::new(code, format!("the limit of {count} concurrent {what} is reached"));
-        Self {
-            free: Arc::new(Semaphore::new(count)),
-            full: full.with_hint("stop one of them, or try again later"),
-        }
-    }
-
-    /// Holds a slot until the permit is dropped.
-    pub(super) fn take(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
-        self.free.clone().try_acquire_owned().map_err(|_| self.full.clone().into())
-    }
 }
 
 /// An error from a store repair request.
@@ -109,33 +98,73 @@ pub(super) enum RepairError {
 type PendingReply = oneshot::Receiver<Result<Reply, Refusal>>;
 
 /// A write that the driver has queued and not yet answered.
-pub(super) struct PendingWrite(PendingReply);
+pub(super) struct PendingWrite {
+    reply: PendingReply,
+    /// The idempotency key as a caller with a token gave it. The replica knows only the stored form.
+    given_id: Option<String>,
+}
 
 impl PendingWrite {
     /// Waits until the write is durable, or refused.
     pub(super) async fn written(self) -> Result<Written, ServiceError> {
-        match self.0.await.map_err(|_| stopped())?? {
-            Reply::Written(written) => Ok(written),
-            other => Err(unexpected(&other)),
+        match self.reply.await.map_err(|_| stopped())? {
+            Ok(Reply::Written(written)) => Ok(written),
+            Ok(other) => Err(unexpected(&other)),
+            Err(Refusal::RequestIdReused(id)) => {
+                Err(Refusal::RequestIdReused(self.given_id.unwrap_or(id)).into())
+            }
+            Err(refusal) => Err(refusal.into()),
         }
+    }
+
+    /// Holds the permits until the replica replies. A write stays queued even if its caller leaves or stops polling.
+    fn holding(self, permits: Permits) -> Self {
+        if permits.is_empty() {
+            return self;
+        }
+        let (Self { reply: original, given_id }, (forward, reply)) = (self, oneshot::channel());
+        tokio::spawn(async move {
+            let Ok(outcome) = original.await else { return };
+            drop(permits);
+            forward.send(outcome).ok();
+        });
+        Self { reply, given_id }
     }
 }
 
 impl Backend {
     pub(super) fn new(handle: NodeHandle, host: Host) -> Self {
-        Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             handle,
             host,
             values: ValueCache::default(),
-            watches: Slots::new(WATCHERS_MAX, Code::TooManyWatchers, "watches"),
-            token_watches: Slots::new(WATCHERS_MAX, Code::TooManyWatchers, "watches"),
-            batches: Slots::new(BATCHES_MAX, Code::Busy, "batches"),
-            inspections: Slots::new(INSPECTIONS_MAX, Code::Busy, "verifications or backups"),
+            local: Allowances::local(),
+            all_tokens: Allowances::all_tokens(),
+            entry_allowances: EntryAllowances::default(),
             unsafe_names: Arc::default(),
             conflicts: ConflictCounts::default(),
             names: SpaceNames::default(),
             turns: ReadPermits::default(),
-        }))
+        });
+        Self { shared, credential: None }
+    }
+
+    /// The same node, for the holder of a token.
+    pub(super) fn for_token(&self, credential: Arc<Credential>) -> Self {
+        Self { shared: self.shared.clone(), credential: Some(credential) }
+    }
+
+    /// Fails once the caller's token has expired or been revoked.
+    pub(super) fn check_token(&self) -> Result<(), ServiceError> {
+        self.credential.as_deref().map_or(Ok(()), Credential::check)
+    }
+
+    /// Completes when the caller's token expires or is revoked. Never completes for a local caller.
+    pub(super) async fn lapsed(&self) -> ServiceError {
+        match &self.credential {
+            Some(credential) => credential.lapsed().await,
+            None => std::future::pending().await,
+        }
     }
 
     pub(super) fn space_names(&self) -> Result<BTreeMap<SpaceId, String>, ServiceError> {
@@ -172,19 +201,57 @@ impl Backend {
     }
 
     async fn ask(&self, request: LocalRequest) -> Result<Reply, ServiceError> {
+        let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
         self.handle.request(request).await.map_err(to_service_error)
+    }
+
+    /// Sends a request that waits for other nodes, and cancels it if the caller's token lapses. The wait for the
+    /// caller's allowance counts towards `timeout`, and `request` gets the remainder.
+    async fn ask_peers(
+        &self,
+        resource: Resource,
+        timeout: Duration,
+        request: impl FnOnce(Duration) -> LocalRequest,
+    ) -> Result<Reply, ServiceError> {
+        let asking = async {
+            let began = Instant::now();
+            let _permits = self.acquire_within(resource, 1, timeout).await?;
+            self.ask(request(timeout.saturating_sub(began.elapsed()))).await
+        };
+        tokio::select! {
+            reply = asking => reply,
+            error = self.lapsed() => Err(error),
+        }
+    }
+
+    /// Checks a write, moves its idempotency key into the caller's key space, and waits for the caller's part of the
+    /// queue. Returns the key that was replaced.
+    async fn admit(
+        &self,
+        write: &mut Write,
+        timeout: Duration,
+    ) -> Result<(Option<String>, Permits), ServiceError> {
+        dot_segments::check(self.reader(), write)?;
+        let token_and_id = self.credential.as_ref().zip(write.request_id.as_mut());
+        let given_id = token_and_id.map(|(token, id)| {
+            let stored = token.stored_request_id(id);
+            std::mem::replace(id, stored)
+        });
+        let places = 1 + write.edit.weight() / QUEUE_PLACE_BYTES;
+        Ok((given_id, self.acquire_within(Resource::Queue, places, timeout).await?))
     }
 
     /// Queues a write, retrying until the timeout while the queue is full.
     pub(super) async fn submit(
         &self,
-        write: Write,
+        mut write: Write,
         annotation: &Annotation,
         submit_timeout: Duration,
     ) -> Result<PendingWrite, ServiceError> {
-        dot_segments::check(self.reader(), &write)?;
+        let (given_id, permits) = self.admit(&mut write, submit_timeout).await?;
         let request = || (LocalRequest::Write(Box::new(write.clone())), annotation.clone());
-        self.submit_with_retry(submit_timeout, request).await.map(PendingWrite)
+        let reply = self.submit_with_retry(submit_timeout, request).await?;
+        Ok(PendingWrite { reply, given_id }.holding(permits))
     }
 
     async fn submit_with_retry(
@@ -192,12 +259,12 @@ impl Backend {
         submit_timeout: Duration,
         request: impl Fn() -> (LocalRequest, Annotation),
     ) -> Result<PendingReply, ServiceError> {
-        let give_up = tokio::time::Instant::now() + submit_timeout;
+        let give_up = Instant::now() + submit_timeout;
         loop {
             let (request, annotation) = request();
             match self.handle.submit_annotated(request, annotation) {
                 Ok(answer) => return Ok(answer),
-                Err(AskError::Busy) if tokio::time::Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
+                Err(AskError::Busy) if Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
                     let refused = to_service_error(error);
                     // A rejected batch line is inside a 200 response, so the HTTP guard does not count it.
@@ -210,11 +277,16 @@ impl Backend {
         }
     }
 
-    pub(super) async fn write(&self, write: Write, annotation: Annotation) -> Result<Written, ServiceError> {
-        dot_segments::check(self.reader(), &write)?;
+    pub(super) async fn write(
+        &self,
+        mut write: Write,
+        annotation: Annotation,
+    ) -> Result<Written, ServiceError> {
         let space = write.space;
-        let reply = self.handle.submit_annotated(LocalRequest::Write(Box::new(write)), annotation);
-        let written = PendingWrite(reply.map_err(to_service_error)?).written().await;
+        let (given_id, permits) = self.admit(&mut write, SUBMIT_TIME_MAX).await?;
+        let request = LocalRequest::Write(Box::new(write));
+        let reply = self.handle.submit_annotated(request, annotation).map_err(to_service_error)?;
+        let written = PendingWrite { reply, given_id }.holding(permits).written().await;
         written.map_err(|error| self.host.readiness.note_unfinished_join(space, error))
     }
 
@@ -292,6 +364,7 @@ impl Backend {
         space: SpaceId,
         confirm: Option<Duration>,
     ) -> Result<Vec<AuthorKey>, ServiceError> {
+        let _permits = confirm.map(|_| self.take(Resource::Waits)).transpose()?;
         match self.ask(LocalRequest::LeaveSpace { space, confirm }).await? {
             Reply::Left(holders) => Ok(holders),
             other => Err(unexpected(&other)),
@@ -329,6 +402,7 @@ impl Backend {
     }
 
     pub(super) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, ServiceError> {
+        let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
         let reply = self.handle.command(space, command).await;
         reply.map_err(|error| self.host.readiness.note_unfinished_join(space, to_service_error(error)))
     }
@@ -340,7 +414,8 @@ impl Backend {
         nodes: Nodes,
         timeout: Duration,
     ) -> Result<Waited, ServiceError> {
-        match self.ask(LocalRequest::Wait { space, document, nodes, timeout }).await? {
+        let request = |timeout| LocalRequest::Wait { space, document, nodes, timeout };
+        match self.ask_peers(Resource::Waits, timeout, request).await? {
             Reply::Waited(waited) => Ok(waited),
             other => Err(unexpected(&other)),
         }
@@ -354,7 +429,8 @@ impl Backend {
         peer: AuthorKey,
         timeout: Duration,
     ) -> Result<Compared, ServiceError> {
-        match self.ask(LocalRequest::Compare { space, document, peer, timeout }).await? {
+        let request = |timeout| LocalRequest::Compare { space, document, peer, timeout };
+        match self.ask_peers(Resource::Comparisons, timeout, request).await? {
             Reply::Compared(compared) => Ok(compared),
             other => Err(unexpected(&other)),
         }

@@ -16,8 +16,8 @@ use std::{
 
 use futures::{
     FutureExt as _, Stream, StreamExt as _, TryFutureExt as _,
-    future::BoxFuture,
-    stream::{BoxStream, Fuse, FuturesUnordered},
+    future::{BoxFuture, ready},
+    stream::{self, BoxStream, Fuse, FuturesUnordered},
 };
 use starling_api::{Code, document::BatchResult, space::Role};
 use starling_crdt::{
@@ -26,12 +26,12 @@ use starling_crdt::{
     limits::REQUEST_ID_BYTES_MAX,
     replica::{Condition, Write, Written},
 };
-use tokio::sync::OwnedSemaphorePermit;
 
 use self::turns::RoundRobinQueue;
 use super::{
     Service, ServiceError,
     access::{Part, Target},
+    backend::allowance::{Permits, Resource},
     limits::SUBMIT_TIME_MAX,
     refused, report,
 };
@@ -92,7 +92,8 @@ impl BatchOptions {
 }
 
 impl Service {
-    /// Starts a batch of writes. Each line is authorized, applied and answered separately.
+    /// Starts a batch of writes. Each line is authorized, applied and answered separately. If the caller's token
+    /// expires or is revoked, the batch ends with that error as an additional result.
     pub fn batch(
         &self,
         space: &str,
@@ -100,7 +101,7 @@ impl Service {
         lines: impl Stream<Item = BatchItem> + Send + 'static,
     ) -> Result<Batch, ServiceError> {
         let (node, space) = self.authorize_space(Role::Writer, space, Part::Summary)?;
-        let slot = node.batches.take()?;
+        let slot = node.take(Resource::Batches)?;
         if let Some(id) = options.request_id.as_ref().filter(|id| id.len() > BATCH_ID_BYTES_MAX) {
             let detail = format!(
                 "the Idempotency-Key of a batch must be 1 to {BATCH_ID_BYTES_MAX} bytes, not {}",
@@ -112,7 +113,7 @@ impl Service {
             service: self.clone(),
             space,
             options: BatchOptions { annotation: self.with_token_name(options.annotation), ..options },
-            lines: lines.boxed().fuse(),
+            lines: until_lapsed(self.clone(), lines.boxed()).fuse(),
             read: 0,
             waiting: RoundRobinQueue::default(),
             in_flight: FuturesUnordered::new(),
@@ -122,6 +123,14 @@ impl Service {
             _slot: slot,
         })
     }
+}
+
+/// Ends the lines with an error once the caller's token has expired or been revoked.
+fn until_lapsed(caller: Service, lines: BoxStream<'static, BatchItem>) -> BoxStream<'static, BatchItem> {
+    let watched = caller.clone();
+    let last = stream::once(async move { caller.check_token().err() })
+        .filter_map(|error| ready(error.map(|error| BatchItem::Invalid { document: None, error })));
+    lines.take_until(async move { watched.lapsed().await }).chain(last).boxed()
 }
 
 /// A line number and its result.
@@ -143,7 +152,7 @@ pub struct Batch {
     answered: u64,
     /// Maximum wait of a line for capacity in the request queue.
     submit_timeout: Duration,
-    _slot: OwnedSemaphorePermit,
+    _slot: Permits,
 }
 
 impl Batch {
@@ -230,12 +239,7 @@ impl Batch {
                 Ok(pending) => {
                     self.in_flight.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
                 }
-                Err(refused) => {
-                    self.answer((number, result(doc, Err(refused))));
-                    if self.service.check_token().is_err() {
-                        self.lines = futures::stream::empty().boxed().fuse();
-                    }
-                }
+                Err(refused) => self.answer((number, result(doc, Err(refused)))),
             }
             if began.elapsed() >= self.submit_timeout {
                 self.take_answers();
@@ -310,8 +314,7 @@ mod tests {
     async fn ready_results_are_not_delayed_by_a_full_queue() {
         let (service, inbox) = Service::hanging();
         let space = SpaceId([1; 32]).to_string();
-        let mut batch =
-            service.batch(&space, BatchOptions::default(), futures::stream::empty()).expect("a batch");
+        let mut batch = service.batch(&space, BatchOptions::default(), stream::empty()).expect("a batch");
         batch.submit_timeout = Duration::from_millis(10);
         let wait = |batch: &mut Batch, number: u64| {
             let document = number.to_string().parse().expect("a name");

@@ -1,5 +1,7 @@
 //! Expiring entries. They share their names with documents, and a stored document hides an entry.
 
+mod allowance;
+
 use std::{sync::Arc, time::Duration};
 
 use starling_api::{Code, Heads, Problem, document::Written, space::Role};
@@ -12,6 +14,7 @@ use starling_crdt::{
 };
 
 use super::{Service, ServiceError, backend::Backend, dot_segments, read, refused, report};
+pub(super) use allowance::EntryAllowances;
 
 impl Service {
     /// Creates or refreshes this node's expiring entry. A TTL of zero removes it.
@@ -34,7 +37,22 @@ impl Service {
         }
         let shown = || node.handle.entries().get(space, name.as_str()).map(|entry| entry.value.clone());
         let before = shown();
-        node.command(space, Command::PutEntry(put)).await?;
+        if let Some(credential) = &node.credential {
+            // An unknown space must not get a usage record.
+            node.reader().space(space)?;
+            node.entry_allowances.charge(
+                credential,
+                space,
+                &name,
+                ttl,
+                node.handle.clock().now().monotonic,
+            )?;
+        }
+        node.command(space, Command::PutEntry(put)).await.inspect_err(|_| {
+            if node.credential.is_some() {
+                node.entry_allowances.refund(space, &name);
+            }
+        })?;
         let after = shown();
         Ok(Written {
             heads: Heads::default(),

@@ -1,6 +1,9 @@
 //! The service's view of its process and host.
 
-use std::{path::PathBuf, sync::OnceLock};
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
 
 use super::{readiness::Readiness, token_store::TokenStore};
 use crate::{
@@ -14,7 +17,7 @@ pub(crate) struct Host {
     pub(super) metrics: Metrics,
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
-    pub(super) tokens: TokenStore,
+    pub(super) tokens: Arc<TokenStore>,
     pub(super) readiness: Readiness,
     /// Unset if the embedding program owns the logger.
     pub(super) log_level: OnceLock<LogLevel>,
@@ -24,7 +27,7 @@ impl Host {
     pub(crate) fn new(config: &Config, metrics: Metrics, clock: Clock, stopping: Shutdown) -> Self {
         Self {
             advertise: config.advertise.clone(),
-            tokens: TokenStore::open(&config.data_dir),
+            tokens: Arc::new(TokenStore::open(&config.data_dir)),
             readiness: Readiness::open(&config.data_dir),
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
@@ -50,7 +53,7 @@ impl Host {
         std::mem::forget(trigger);
         Self {
             advertise: Vec::new(),
-            tokens: TokenStore::open(&PathBuf::new()),
+            tokens: Arc::new(TokenStore::open(&PathBuf::new())),
             readiness: Readiness::open(&PathBuf::new()),
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,

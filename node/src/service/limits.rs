@@ -1,4 +1,5 @@
-//! Limits and timeouts of the service, shared by all callers.
+//! Limits and timeouts of the service, for local callers and the node as a whole. `backend::allowance` has those of
+//! tokens.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ pub(crate) const DOCUMENTS_READ_MAX: usize = 8;
 /// blocking threads, so that some remain if the disk hangs.
 pub(crate) const ROWS_READ_MAX: usize = 256;
 
-/// Maximum concurrent watches, with as many again for callers with a token. Further ones get 503.
+/// Maximum concurrent watches. Further ones get 503.
 pub(crate) const WATCHERS_MAX: usize = 256;
 
 /// Maximum concurrent batches. Further ones get 503.
@@ -61,7 +62,7 @@ pub(crate) const BACKUP_PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 /// long, an isolated node waits needlessly.
 pub(crate) const LEAVE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Maximum wait of a batch line for capacity in the request queue. After it the line gets 503.
+/// Maximum wait for capacity in the request queue, after which a batch line or a token's request gets 503.
 pub(crate) const SUBMIT_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Retry interval during [`SUBMIT_TIME_MAX`].

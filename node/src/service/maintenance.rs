@@ -7,17 +7,17 @@ use starling_api::{Code, Problem, keep::Compacted, space::Role, status::LogLevel
 use starling_crdt::{backup::BackupWriter, id::AuthorKey, store::StoreRead, time::WallTime};
 use tokio::{
     runtime::Handle,
-    sync::{
-        OwnedSemaphorePermit,
-        mpsc::{self, error::SendTimeoutError},
-    },
+    sync::mpsc::{self, error::SendTimeoutError},
     task::spawn_blocking,
 };
 
 use super::{
     Service, ServiceError,
     access::Target,
-    backend::Backend,
+    backend::{
+        Backend,
+        allowance::{Permits, Resource},
+    },
     limits::{BACKUP_PIECE_TIME_MAX, BACKUP_PIECES_MAX},
     refused,
 };
@@ -52,7 +52,7 @@ impl Service {
     /// Streams a backup of the last commit, without the private key. An incomplete one ends with an error.
     pub async fn backup(&self) -> Result<impl Stream<Item = io::Result<Vec<u8>>> + use<>, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let slot = node.inspections.take()?;
+        let slot = node.take(Resource::Inspections)?;
         let snapshot = node.snapshot()?;
         let (pieces, written) = mpsc::channel(BACKUP_PIECES_MAX);
         let (key, now) = (node.key(), node.host.clock.now().wall);
@@ -118,7 +118,7 @@ fn write(
     now: WallTime,
     pieces: &mpsc::Sender<Option<Vec<u8>>>,
     stall_timeout: Duration,
-    _slot: OwnedSemaphorePermit,
+    _slot: Permits,
 ) {
     let mut writer = BackupWriter::new(store, key, now);
     loop {
@@ -144,17 +144,14 @@ fn write(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use starling_crdt::{id::StoreId, store::MemoryStore};
-    use tokio::sync::Semaphore;
 
     use super::*;
 
     /// Runs a backup with a buffer of `pieces_max` chunks, and reads only after the writer has ended.
     async fn unread(pieces_max: usize) -> io::Result<Vec<u8>> {
         let (pieces, written) = mpsc::channel(pieces_max);
-        let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a place");
+        let slot = Permits::new();
         let writing = spawn_blocking(move || {
             let store = MemoryStore::new(StoreId([1; 16]));
             write(&store, AuthorKey([2; 32]), WallTime(0), &pieces, Duration::from_millis(1), slot);

@@ -2,10 +2,14 @@
 //!
 //! Only SHA-256 hashes are stored. A secret is 256 random bits, so it needs no salt or slow hash, and the time that
 //! comparing hashes takes reveals nothing useful.
+//!
+//! A change replaces the file. If that fails, as on a full disk, a revocation overwrites one byte of the token's hash
+//! in place. That is atomic, needs no new block on most file systems, and disables the token in every release.
 
 use std::{
     collections::BTreeMap,
     fs, io,
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -16,11 +20,14 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use starling_api::{Code, Problem, token::Token};
-use starling_crdt::id::SpaceId;
-use tokio::sync::watch;
+use starling_crdt::{id::SpaceId, limits::REQUEST_ID_BYTES_MAX};
+use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
-use super::error::{ServiceError, refused, unauthenticated};
-use crate::data_dir;
+use super::{
+    backend::allowance::Allowances,
+    error::{ServiceError, refused, unauthenticated},
+};
+use crate::{data_dir, shutdown::Shutdown};
 
 const FILE: &str = "tokens.json";
 const FORMAT_VERSION: u32 = 1;
@@ -28,8 +35,15 @@ const FORMAT_VERSION: u32 = 1;
 /// Maximum number of tokens, since every change rewrites the whole file. At the limit, creating a token fails.
 const TOKENS_MAX: usize = 1_024;
 
-/// Interval at which an idle watch checks its token's expiry. Polling also notices a clock step.
+/// Interval at which an open request checks its token's expiry. Polling also notices a clock step.
 const EXPIRY_CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Replaces the first character of a revoked token's hash. No hash contains it.
+const REVOKED_MARK: &str = "!";
+
+/// First delay before a revocation that could not be stored is retried. It doubles up to the maximum.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -40,24 +54,48 @@ struct Stored {
 
 /// A known token. Requests hold on to it, so that they notice when it expires or is revoked.
 pub(super) struct Credential {
+    /// The hash of the secret. Unlike the name, it is never reused.
+    pub(super) hash: Arc<str>,
     pub(super) token: Token,
+    pub(super) allowances: Allowances,
     pub(super) space: Option<SpaceId>,
     expires: Option<Timestamp>,
     revoked: watch::Sender<bool>,
 }
 
 impl Credential {
-    fn new(token: Token) -> io::Result<Arc<Self>> {
+    pub(super) fn new(hash: String, token: Token) -> io::Result<Arc<Self>> {
         let space =
             token.space.as_deref().map(str::parse::<SpaceId>).transpose().map_err(io::Error::other)?;
         let expires =
             token.expires.as_deref().map(str::parse::<Timestamp>).transpose().map_err(io::Error::other)?;
-        Ok(Arc::new(Self { token, space, expires, revoked: watch::Sender::new(false) }))
+        let (allowances, revoked) = (Allowances::one_token(&token.name), watch::Sender::new(false));
+        Ok(Arc::new(Self { hash: hash.into(), token, allowances, space, expires, revoked }))
+    }
+
+    /// Disables the token in memory. Returns true if it was not yet revoked.
+    pub(super) fn revoke(&self) -> bool {
+        !self.revoked.send_replace(true)
+    }
+
+    fn is_revoked(&self) -> bool {
+        *self.revoked.borrow()
+    }
+
+    /// The stored form of an idempotency key of this token. It starts with a NUL, which no HTTP header can hold, so it
+    /// differs from every local caller's key. It depends on the token's name, so a retry stays safe when the token is
+    /// replaced.
+    pub(super) fn stored_request_id(&self, given: &str) -> String {
+        if !(1..=REQUEST_ID_BYTES_MAX).contains(&given.len()) {
+            // The replica refuses it.
+            return given.to_owned();
+        }
+        format!("\0{}", hash(&format!("{}\0{given}", self.token.name)))
     }
 
     pub(super) fn check(&self) -> Result<(), ServiceError> {
         let name = &self.token.name;
-        if *self.revoked.borrow() {
+        if self.is_revoked() {
             return Err(unauthenticated(&format!("token {name:?} was revoked")));
         }
         match self.expires {
@@ -68,11 +106,14 @@ impl Credential {
         }
     }
 
-    /// Completes when the token is no longer valid.
-    pub(super) async fn lapsed(&self) {
+    /// Completes when the token is no longer valid, with the reason.
+    pub(super) async fn lapsed(&self) -> ServiceError {
         let mut revoked = self.revoked.subscribe();
-        while self.check().is_ok() {
-            tokio::time::timeout(EXPIRY_CHECK_PERIOD, revoked.changed()).await.ok();
+        loop {
+            if let Err(error) = self.check() {
+                return error;
+            }
+            timeout(EXPIRY_CHECK_PERIOD, revoked.changed()).await.ok();
         }
     }
 }
@@ -128,33 +169,80 @@ impl TokenStore {
             let problem = Problem::new(Code::LimitReached, format!("this node has {TOKENS_MAX} tokens"));
             return Err(problem.with_hint("revoke unused and expired tokens").into());
         }
-        all.insert(hash(secret), Credential::new(token).map_err(|error| unsaved(&error))?);
+        all.insert(hash(secret), Credential::new(hash(secret), token).map_err(|error| unsaved(&error))?);
         Ok(self.save(all).map_err(|error| unsaved(&error))?)
     }
 
-    /// Blocks until the removal is durable. The token stops working even if the disk is full.
-    pub(super) fn revoke(&self, name: &str) -> Result<Token, ServiceError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut all = Arc::unwrap_or_clone(self.current()?);
+    /// Disables a token, and blocks until that is durable. If it cannot be stored, a task retries until `stopping`.
+    pub(super) fn revoke(self: &Arc<Self>, name: &str, stopping: Shutdown) -> Result<Token, ServiceError> {
+        let all = self.current()?;
         // The error omits the name, because it is logged and the name may be a secret pasted by mistake.
         let found = all.values().find(|known| known.token.name == name).cloned().ok_or_else(|| {
             Problem::new(Code::WithoutEffect, "no token has this name")
                 .with_hint("`starling token list` shows the names")
         })?;
-        found.revoked.send_replace(true);
-        all.retain(|_, known| known.token.name != name);
-        let hint = "the token is disabled only until the next restart; fix the disk and revoke it again";
-        self.save(all).map_err(|error| unsaved(&error).with_hint(hint))?;
+        let is_first_attempt = found.revoke();
+        if let Err(error) = self.store_revocation(&found) {
+            if is_first_attempt {
+                tracing::error!(event = "token_revocation_unsaved", name, %error, "cannot store the revocation of an API token; retrying");
+                tokio::spawn(self.clone().retry_revocation(found, stopping));
+            }
+            let hint = "the token is disabled, but a restart would enable it again; free disk space or fix the \
+                        disk, and the node stores the revocation and drops the token from `starling token list`";
+            return Err(unsaved(&error).with_hint(hint).into());
+        }
         Ok(found.token.clone())
     }
 
-    fn save(&self, all: Credentials) -> io::Result<()> {
-        let tokens = all.iter().map(|(hash, known)| (hash.clone(), known.token.clone())).collect();
-        let bytes = serde_json::to_vec_pretty(&Stored { version: FORMAT_VERSION, tokens })?;
-        data_dir::replace_file(&self.directory, FILE, &bytes)?;
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Ok(Arc::new(all));
+    /// Retries with backoff until the revocation is stored, and once more when the node stops.
+    async fn retry_revocation(self: Arc<Self>, revoked: Arc<Credential>, mut stopping: Shutdown) {
+        let mut delay = RETRY_DELAY_MIN;
+        loop {
+            let is_last = timeout(delay, stopping.requested()).await.is_ok();
+            let (store, revoked) = (self.clone(), revoked.clone());
+            let stored = spawn_blocking(move || store.store_revocation(&revoked)).await;
+            if is_last || matches!(stored, Ok(Ok(()))) {
+                return;
+            }
+            delay = (delay * 2).min(RETRY_DELAY_MAX);
+        }
+    }
+
+    /// Removes a revoked token from the file, and then from the list. Does nothing if it is already gone.
+    fn store_revocation(&self, revoked: &Credential) -> io::Result<()> {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = Arc::unwrap_or_clone(self.current().map_err(io::Error::other)?);
+        if all.remove(&*revoked.hash).is_none() {
+            return Ok(());
+        }
+        if let Err(error) = self.save(all.clone()) {
+            mark_revoked(&self.directory.join(FILE), &revoked.hash).map_err(|_| error)?;
+            self.publish(all);
+        }
+        tracing::info!(event = "token_revoked", name = revoked.token.name, "API token revoked");
         Ok(())
     }
+
+    fn save(&self, all: Credentials) -> io::Result<()> {
+        let valid = all.iter().filter(|(_, known)| !known.is_revoked());
+        let tokens = valid.map(|(hash, known)| (hash.clone(), known.token.clone())).collect();
+        let bytes = serde_json::to_vec_pretty(&Stored { version: FORMAT_VERSION, tokens })?;
+        data_dir::replace_file(&self.directory, FILE, &bytes)?;
+        self.publish(all);
+        Ok(())
+    }
+
+    fn publish(&self, all: Credentials) {
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Ok(Arc::new(all));
+    }
+}
+
+/// Overwrites the first character of a hash in the file.
+fn mark_revoked(path: &Path, hash: &str) -> io::Result<()> {
+    let quote = fs::read_to_string(path)?.find(&format!("\"{hash}\"")).ok_or(io::ErrorKind::NotFound)?;
+    let file = fs::File::options().write(true).open(path)?;
+    file.write_all_at(REVOKED_MARK.as_bytes(), quote as u64 + 1)?;
+    file.sync_data()
 }
 
 fn load(path: &Path) -> io::Result<Credentials> {
@@ -165,7 +253,8 @@ fn load(path: &Path) -> io::Result<Credentials> {
     if stored.version != FORMAT_VERSION {
         return Err(io::Error::other(format!("format version {} needs a newer release", stored.version)));
     }
-    stored.tokens.into_iter().map(|(hash, token)| Ok((hash, Credential::new(token)?))).collect()
+    let valid = stored.tokens.into_iter().filter(|(hash, _)| !hash.starts_with(REVOKED_MARK));
+    valid.map(|(hash, token)| Ok((hash.clone(), Credential::new(hash, token)?))).collect()
 }
 
 fn hash(secret: &str) -> String {
@@ -188,11 +277,11 @@ mod tests {
         "name": "till", "role": "writer", "prefix": "tmp/", "expires": "9000-01-01T00:00:00.000Z",
         "space": "0101010101010101010101010101010101010101010101010101010101010101"}}}"#;
 
-    fn open(text: &str) -> (tempfile::TempDir, TokenStore) {
+    fn open(text: &str) -> (tempfile::TempDir, Arc<TokenStore>) {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join(FILE), text).expect("a file");
         let store = TokenStore::open(directory.path());
-        (directory, store)
+        (directory, Arc::new(store))
     }
 
     #[test]
@@ -213,13 +302,41 @@ mod tests {
     }
 
     #[test]
-    fn a_revocation_that_cannot_be_saved_takes_effect_and_can_be_repeated() {
-        let (directory, store) = open(VERSION_1);
-        let obstacle = directory.path().join("tokens.json.new");
-        fs::create_dir(&obstacle).expect("a directory");
-        assert!(store.revoke("till").is_err() && store.find("abc").is_err());
-        fs::remove_dir(obstacle).expect("removed");
-        store.revoke("till").expect("saved");
+    fn a_revocation_is_stored_in_place_if_no_new_file_can_be_written() {
+        let ((directory, store), (_trigger, stopping)) = (open(VERSION_1), crate::shutdown::channel());
+        fs::create_dir(directory.path().join("tokens.json.new")).expect("an obstacle");
+        store.revoke("till", stopping).expect("stored");
+        for store in [&*store, &TokenStore::open(directory.path())] {
+            assert!(store.find("abc").is_err());
+            assert_eq!(store.list(), Ok(Vec::new()));
+        }
+        // Earlier releases read the same format, and find no token with the secret's hash.
+        let text = fs::read_to_string(directory.path().join(FILE)).expect("a file");
+        assert_eq!(text, VERSION_1.replace("ungWv", "!ngWv"));
+    }
+
+    #[tokio::test]
+    async fn a_revocation_that_cannot_be_stored_takes_effect_and_is_retried() {
+        let ((directory, store), (_trigger, stopping)) = (open(VERSION_1), crate::shutdown::channel());
+        let elsewhere = tempfile::tempdir().expect("a directory");
+        let away = elsewhere.path().join("away");
+        fs::rename(directory.path(), &away).expect("moved");
+        assert!(store.revoke("till", stopping).is_err() && store.find("abc").is_err());
+        fs::rename(&away, directory.path()).expect("moved back");
+        let stored = async {
+            while store.list() != Ok(Vec::new()) {
+                tokio::time::sleep(RETRY_DELAY_MIN).await;
+            }
+        };
+        timeout(Duration::from_secs(20), stored).await.expect("in time");
         assert_eq!(TokenStore::open(directory.path()).list(), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn creating_a_token_does_not_store_a_revoked_one_again() {
+        let (directory, store) = open(VERSION_1);
+        store.find("abc").expect("a token").revoke();
+        store.insert(Token::new("new".to_owned(), Role::Reader), "new").expect("stored");
+        assert!(TokenStore::open(directory.path()).find("abc").is_err());
     }
 }

@@ -48,13 +48,12 @@ impl Service {
         Ok(list)
     }
 
-    /// Revokes a token. Its open watches, batches and backups end.
+    /// Revokes a token. Its open requests end. If the revocation cannot be stored, the call fails, but the token
+    /// stays disabled and the node retries until it stops.
     pub async fn revoke_token(&self, name: &str) -> Result<Token, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
         let (owner, name) = (node.clone(), name.to_owned());
-        let token = node.run_blocking(move |_| owner.host.tokens.revoke(&name)).await??;
-        tracing::info!(event = "token_revoked", name = token.name, "API token revoked");
-        Ok(token)
+        node.run_blocking(move |_| owner.host.tokens.revoke(&name, owner.host.stopping.clone())).await?
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::{runtime::Handle, task::spawn_blocking};
 use super::{
     Service, ServiceError,
     access::Target,
-    backend::{Backend, RepairError},
+    backend::{Backend, RepairError, allowance::Resource},
     error, refused,
 };
 use crate::aside::AsideFile;
@@ -29,7 +29,7 @@ impl Service {
     /// Checks the store against its history, after a repair if one is requested.
     pub async fn verify(&self, request: Verify) -> Result<Verification, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?.clone();
-        let slot = node.inspections.take()?;
+        let slot = node.take(Resource::Inspections)?;
         let own = node.key();
         let spaces = node.status().await?.spaces.iter().map(|space| space.id).collect::<Vec<_>>();
         // A repair that has started continues even if the caller disconnects.

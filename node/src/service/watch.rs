@@ -16,12 +16,16 @@ use starling_crdt::{
     store::Timeline,
     view::Reader,
 };
-use tokio::sync::{
-    OwnedSemaphorePermit,
-    broadcast::{Receiver, error::RecvError},
-};
+use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-use super::{Service, ServiceError, backend::Backend, read};
+use super::{
+    Service, ServiceError,
+    backend::{
+        Backend,
+        allowance::{Permits, Resource},
+    },
+    read,
+};
 use crate::metrics::WatcherGuard;
 pub use feed::Feed;
 
@@ -51,7 +55,7 @@ pub struct Watch {
     reached: u64,
     /// True if past changes remain to be read from the store.
     behind: bool,
-    _slot: OwnedSemaphorePermit,
+    _slot: Permits,
     _counted: WatcherGuard,
 }
 
@@ -64,7 +68,7 @@ impl Service {
         since: Option<Position>,
     ) -> Result<Watch, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, prefix)?;
-        let slot = if self.has_token() { &node.token_watches } else { &node.watches }.take()?;
+        let slot = node.take(Resource::Watches)?;
         // Subscribe before reading the position, so that no change falls between the two.
         let live = node.handle.changes();
         node.reader().space(space)?;

@@ -9,9 +9,13 @@ use starling_crdt::{
     replica::LocalRequest,
     view::{Built, KeptOutCounts, Reader},
 };
-use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking};
+use tokio::task::spawn_blocking;
 
-use super::{Backend, turns::ReadTarget};
+use super::{
+    Backend,
+    allowance::{Permits, Resource},
+    turns::ReadTarget,
+};
 use crate::{
     inspect::{Inspected, Inspector},
     service::{
@@ -49,7 +53,7 @@ impl Backend {
         name: DocumentName,
     ) -> Result<AutomergeFile, ServiceError> {
         let document = name.clone();
-        let permits = self.turns.for_documents(ReadTarget::Historical(space, Some(name.clone()))).await;
+        let permits = self.document_permits(ReadTarget::Historical(space, Some(name.clone()))).await;
         let (file, poison) =
             self.on_a_thread(permits, move |reader| read::automerge_file(reader, space, &document)).await??;
         self.quarantine(space, name, poison);
@@ -66,7 +70,7 @@ impl Backend {
     ) -> Result<T, ServiceError> {
         let target = target.into();
         let (ReadTarget::Current(space, _) | ReadTarget::Historical(space, _)) = target;
-        let permits = self.turns.for_documents(target).await;
+        let permits = self.document_permits(target).await;
         let (result, unbuilt) = self
             .on_a_thread(permits, move |reader| {
                 let mut inspector = Inspector::new(reader, space, names);
@@ -78,6 +82,17 @@ impl Backend {
             self.quarantine(space, document, poison);
         }
         result.map_err(|problem| self.host.readiness.note_unfinished_join(space, ServiceError(problem)))
+    }
+
+    /// Waits for the caller's allowance, and then for the node's permits.
+    async fn document_permits(&self, target: ReadTarget) -> Permits {
+        let mut permits = Permits::new();
+        if let Some(credential) = &self.credential {
+            permits.extend(self.turns.for_token(target.clone(), credential.hash.clone()).await);
+        }
+        permits.extend(self.acquire(Resource::DocumentReads).await);
+        permits.extend(self.turns.for_documents(target).await);
+        permits
     }
 
     fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<Poison>) {
@@ -92,13 +107,15 @@ impl Backend {
         &self,
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        self.on_a_thread(self.turns.for_rows().await, work).await
+        let mut permits = self.acquire(Resource::RowReads).await;
+        permits.extend(self.turns.for_rows().await);
+        self.on_a_thread(permits, work).await
     }
 
     /// Runs slow or blocking work on a thread. The permits are held until it ends, even if the caller is cancelled.
     async fn on_a_thread<T: Send + 'static>(
         &self,
-        permits: Vec<OwnedSemaphorePermit>,
+        permits: Permits,
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
         let reader = self.reader().clone();
@@ -122,11 +139,36 @@ mod tests {
     };
 
     use futures::FutureExt as _;
+    use starling_api::{space::Role, token::Token};
     use starling_crdt::{id::StoreId, store::MemoryStore};
     use tokio::{runtime::Builder, time::timeout};
 
     use super::*;
-    use crate::{clock::Clock, driver::Shared, handle::NodeHandle, metrics::Metrics};
+    use crate::{
+        clock::Clock,
+        driver::Shared,
+        handle::NodeHandle,
+        metrics::Metrics,
+        service::{Service, access::Target, token_store::Credential},
+    };
+
+    #[test]
+    fn the_reads_of_a_token_leave_permits_for_local_callers() {
+        let service = Service::hanging().0;
+        let local = service.authorize(Role::Admin, Target::Node).expect("full access");
+        let token = Credential::new("hash".to_owned(), Token::new("till".to_owned(), Role::Reader));
+        let till = local.for_token(token.expect("valid"));
+        let target = |name: &str| ReadTarget::Current(SpaceId([1; 32]), DocumentName::new(name).ok());
+        let names = ["a", "a", "a", "a", "b", "c", "d", "e", "f", "g", "h"];
+        let mut reads = names.map(|name| Box::pin(till.document_permits(target(name))));
+        let mut running: Vec<_> = reads.iter_mut().filter_map(|read| read.now_or_never()).collect();
+        assert_eq!(running.len(), 4);
+        assert!(local.document_permits(target("h")).now_or_never().is_some());
+        let mut same = Box::pin(local.document_permits(target("a")));
+        assert!((&mut same).now_or_never().is_none());
+        running.remove(0);
+        assert!(same.now_or_never().is_some(), "it does not wait for the token's other reads");
+    }
 
     #[test]
     fn readers_of_a_slow_document_take_one_thread_and_those_who_went_away_none() {

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::service::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};
 
 /// The target of a read: a document or, without a name, the documents scanned for a page of the whole space.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::service) enum ReadTarget {
     Current(SpaceId, Option<DocumentName>),
     /// Historical reads can be slow, so current reads do not queue behind them.
@@ -29,12 +29,15 @@ impl From<(SpaceId, Option<DocumentName>)> for ReadTarget {
     }
 }
 
+/// A target, and the token whose reads of it are queued. Without a token it is the queue that all callers share.
+type QueueKey = (ReadTarget, Option<Arc<str>>);
+
 /// The semaphores that limit reads.
 pub(super) struct ReadPermits {
     rows: Arc<Semaphore>,
     documents: Arc<Semaphore>,
     /// One semaphore for each target that is being read or waited for.
-    targets: Mutex<BTreeMap<ReadTarget, Weak<Semaphore>>>,
+    targets: Mutex<BTreeMap<QueueKey, Weak<Semaphore>>>,
 }
 
 impl Default for ReadPermits {
@@ -56,11 +59,21 @@ impl ReadPermits {
     /// Acquires the permits for a read that may build a document. The target's permit comes first, so that all reads of
     /// one target use at most one thread.
     pub(super) async fn for_documents(&self, target: impl Into<ReadTarget>) -> Vec<OwnedSemaphorePermit> {
-        let target = turn(&self.target(target.into())).await;
+        let target = turn(&self.target((target.into(), None))).await;
         target.into_iter().chain(turn(&self.documents).await).collect()
     }
 
-    fn target(&self, target: ReadTarget) -> Arc<Semaphore> {
+    /// Acquires a token's own permit for a target. Its other reads of the target wait here, so they neither use up its
+    /// allowance nor stand in front of other callers.
+    pub(super) async fn for_token(
+        &self,
+        target: ReadTarget,
+        token: Arc<str>,
+    ) -> Option<OwnedSemaphorePermit> {
+        turn(&self.target((target, Some(token)))).await
+    }
+
+    fn target(&self, target: QueueKey) -> Arc<Semaphore> {
         let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
         targets.retain(|_, turn| turn.strong_count() > 0);
         targets.get(&target).and_then(Weak::upgrade).unwrap_or_else(|| {

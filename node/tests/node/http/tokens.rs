@@ -155,7 +155,8 @@ async fn listings_watches_and_batch_lines_stay_within_the_scope_until_revocation
     assert_eq!(node.client.document("shop", "secret").await.expect("found").value, json!({}));
 
     node.client.revoke_token("till").await.expect("revoked");
-    assert_eq!(write("tmp/c").await, Some(401));
+    let last = timeout(DEADLINE, results.next()).await.expect("it ends").expect("readable");
+    assert_eq!(last.expect("a result").outcome.err().map(|problem| problem.status), Some(401));
     node.put("tmp/d", json!({})).await;
     assert_eq!(code(timeout(DEADLINE, watch.next()).await.expect("it ends")).1, 401);
     node.stop().await;
@@ -195,5 +196,92 @@ async fn entries_filters_and_the_initial_state_stay_within_the_scope() {
         names.push(change.event.name);
     }
     assert_eq!(names, ["tmp/a", "tmp/e"]);
+    node.stop().await;
+}
+
+/// Starts a request whose body never arrives. Returns the connection and the first status, which is 100 once the node
+/// waits for the body.
+async fn stalled(node: &Running, secret: &str, method_and_path: &str) -> (BufReader<TcpStream>, u16) {
+    let request = format!(
+        "{method_and_path} HTTP/1.1\r\nHost: hub\r\nAuthorization: Bearer {secret}\r\n\
+         Expect: 100-continue\r\nContent-Length: 2\r\n\r\n"
+    );
+    let mut stream = BufReader::new(TcpStream::connect(node.http.expect("TCP")).await.expect("a connection"));
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut line = String::new();
+    timeout(DEADLINE, stream.read_line(&mut line)).await.expect("in time").expect("a line");
+    (stream, line[9..12].parse().expect("a status"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stalled_requests_exhaust_only_their_token_and_end_on_revocation() {
+    const PUT: &str = "PUT /v1/spaces/shop/docs/a";
+    let node = start_remote().await;
+    let secret = token(&node, "till", Role::Writer, |_| {}).await;
+    let other = token(&node, "other", Role::Writer, |_| {}).await;
+    let mut open = Vec::new();
+    for _ in 0..128 {
+        let (stream, status) = stalled(&node, &secret, PUT).await;
+        assert_eq!(status, 100);
+        open.push(stream);
+    }
+    assert_eq!(stalled(&node, &secret, PUT).await.1, 503);
+    client(&node, &secret).ready().await.expect("health checks are not limited");
+    let (mut unaffected, _) = stalled(&node, &other, PUT).await;
+
+    node.client.revoke_token("till").await.expect("revoked");
+    for mut stream in open {
+        let mut rest = String::new();
+        timeout(DEADLINE, stream.read_to_string(&mut rest)).await.expect("it ends").expect("closed");
+        assert_eq!(rest.trim(), "", "closed before the body's timeout");
+    }
+    unaffected.write_all(b"{}").await.expect("sent");
+    let mut lines = unaffected.lines();
+    lines.next_line().await.expect("the end of the interim response");
+    let status = timeout(DEADLINE, lines.next_line()).await.expect("in time").expect("readable");
+    assert_eq!(status.as_deref(), Some("HTTP/1.1 201 Created"));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_can_revoke_itself() {
+    let node = start_remote().await;
+    let admin = client(&node, &token(&node, "admin", Role::Admin, |_| {}).await);
+    admin.revoke_token("admin").await.expect("answered");
+    assert_eq!(code(admin.tokens().await).1, 401);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_token_has_its_own_idempotency_keys_and_keeps_them_when_replaced() {
+    let (node, key) = (start_remote().await, "k".repeat(128));
+    let options = WriteOptions { request_id: Some(key.clone()), ..WriteOptions::default() };
+    let till = client(&node, &token(&node, "till", Role::Writer, |_| {}).await);
+    let other = client(&node, &token(&node, "other", Role::Writer, |_| {}).await);
+    let first = till.put("shop", "a", "{}", &options).await.expect("written");
+    other.put("shop", "b", "{}", &options).await.expect("another token's key");
+    node.client.put("shop", "c", "{}", &options).await.expect("a local key");
+    let reused = till.put("shop", "b", "{}", &options).await.expect_err("its own key");
+    let problem = reused.problem().expect("a problem");
+    assert!(problem.code == Code::RequestIdReused && problem.detail.contains(&key), "{problem}");
+
+    node.put("a", json!({"n": 1})).await;
+    node.client.revoke_token("till").await.expect("revoked");
+    let till = client(&node, &token(&node, "till", Role::Writer, |_| {}).await);
+    assert_eq!(till.put("shop", "a", "{}", &options).await.expect("repeated").heads, first.heads);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_at_its_limit_of_entries_leaves_names_for_others() {
+    let (node, ttl) = (start_remote().await, 100 * DEADLINE);
+    let till = client(&node, &token(&node, "till", Role::Writer, |_| {}).await);
+    for number in 0..500 {
+        till.put_entry("shop", &format!("e/{number}"), "{}", ttl).await.expect("an entry");
+    }
+    assert_eq!(code(till.put_entry("shop", "more", "{}", ttl).await).0, Code::LimitReached);
+    let other = client(&node, &token(&node, "other", Role::Writer, |_| {}).await);
+    other.put_entry("shop", "more", "{}", ttl).await.expect("an entry");
+    node.client.put_entry("shop", "local", "{}", ttl).await.expect("an entry");
     node.stop().await;
 }
