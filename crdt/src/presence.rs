@@ -147,7 +147,7 @@ impl Presence {
     ) -> Vec<StateChange> {
         let author = beacon.author;
         if author == self.own && beacon.space == self.space && beacon.counter > self.schedule.counter {
-            self.schedule.overtaken(now, beacon.counter);
+            self.schedule.overtaken(now, beacon.counter, self.members.len());
         }
         let Some(sighting) = self.members.get_mut(&author) else {
             return Vec::new();

@@ -89,17 +89,33 @@ struct DuplicateIdentity {
     /// Number of consecutive times that this node was *overtaken*: it received a heartbeat with its own key and a
     /// higher counter. Several between two of its own heartbeats count once.
     rounds: u32,
-    /// Time at which this node was last overtaken. `sent_since` is set if it has sent a heartbeat since.
-    overtaken: Option<Moment>,
+    /// Time at which the evidence lapses, unless this node is overtaken again.
+    expires: Option<Moment>,
+    /// Set if this node has sent a heartbeat since it was last overtaken.
     sent_since: bool,
 }
 
+impl DuplicateIdentity {
+    fn is_current(&self, now: Moment) -> bool {
+        self.expires.is_some_and(|expires| now < expires)
+    }
+}
+
 /// Number of rounds that indicate a duplicate identity. In each round, this node's counter is overtaken again after it
-/// continued above the previous one. Heartbeats of an earlier process cannot cause that, whatever its clock was.
+/// continued above the previous one.
 const DUPLICATE_ROUNDS: u32 = 3;
-/// Time for which evidence of a duplicate identity stays valid. An idle node in a small space sends a heartbeat every
-/// 80 s.
-const DUPLICATE_EVIDENCE_TTL: Duration = Duration::from_secs(600);
+/// Added to the counter before the last round. Members may replay several heartbeats of earlier processes, but only a
+/// running process can follow this jump. Counters start at the wall clock in milliseconds, and this is 139 years.
+const DUPLICATE_COUNTER_JUMP: u64 = 1 << 42;
+/// Minimum time for which evidence of a duplicate identity stays valid.
+const DUPLICATE_EVIDENCE_TTL_MIN: Duration = Duration::from_secs(600);
+
+/// Time for which evidence of a duplicate identity stays valid, given the number of other members. It outlasts the
+/// longest pause between the other process's heartbeats, with their jitter.
+fn duplicate_evidence_ttl(members: usize) -> Duration {
+    let idle_period = own_beacon_period(members + 1).saturating_mul(1 << CALM_DOUBLINGS_MAX);
+    (idle_period.min(BEACON_PERIOD_MAX) * 3 / 2).max(DUPLICATE_EVIDENCE_TTL_MIN)
+}
 
 impl HeartbeatSchedule {
     /// Creates a schedule whose first heartbeat is due immediately.
@@ -122,15 +138,18 @@ impl HeartbeatSchedule {
 
     /// Handles a heartbeat with this node's key and a higher counter by continuing above it. The next heartbeat is sent
     /// early, unless a duplicate process is detected: the two would then keep overtaking each other.
-    pub(super) fn overtaken(&mut self, now: Moment, counter: u64) {
+    pub(super) fn overtaken(&mut self, now: Moment, counter: u64, members: usize) {
         self.counter = counter;
-        if self.duplicate.overtaken.is_some_and(|before| now.since(before) >= DUPLICATE_EVIDENCE_TTL) {
-            self.duplicate.rounds = 0;
-        }
-        if self.duplicate.overtaken.is_none() || self.duplicate.sent_since {
+        if !self.duplicate.is_current(now) {
+            self.duplicate.rounds = 1;
+        } else if self.duplicate.sent_since {
             self.duplicate.rounds = self.duplicate.rounds.saturating_add(1);
+            if self.duplicate.rounds == DUPLICATE_ROUNDS - 1 {
+                self.counter = counter.saturating_add(DUPLICATE_COUNTER_JUMP);
+            }
         }
-        (self.duplicate.overtaken, self.duplicate.sent_since) = (Some(now), false);
+        self.duplicate.expires = Some(now + duplicate_evidence_ttl(members));
+        self.duplicate.sent_since = false;
         if self.duplicate.rounds < DUPLICATE_ROUNDS {
             self.schedule_early(now);
         }
@@ -195,8 +214,7 @@ impl HeartbeatSchedule {
 
     /// Returns true if another process is using this node's identity.
     pub(super) fn has_twin(&self, now: Moment) -> bool {
-        let is_recent = |overtaken: Moment| now.since(overtaken) < DUPLICATE_EVIDENCE_TTL;
-        self.duplicate.rounds >= DUPLICATE_ROUNDS && self.duplicate.overtaken.is_some_and(is_recent)
+        self.duplicate.rounds >= DUPLICATE_ROUNDS && self.duplicate.is_current(now)
     }
 
     /// Due time of the next heartbeat of any kind.

@@ -356,6 +356,42 @@ fn a_duplicate_identity_is_detected_without_a_heartbeat_storm() {
 }
 
 #[test]
+fn a_duplicate_identity_stays_detected_between_the_rare_heartbeats_of_a_large_space() {
+    for members in [14, 100] {
+        let mut twins = [1_000, 5_000].map(|counter| {
+            let mut duplicate = Presence::new(SPACE, who(2).key(), counter, at(0));
+            duplicate.set_members(at(0), (1..members).map(|key| AuthorKey([key; 32])).chain([who(2).key()]));
+            duplicate
+        });
+        let (mut rng, mut found) = (rng(), [false; 2]);
+        for millis in (0..30_000_000).step_by(5_000) {
+            for speaker in [0, 1] {
+                if twins[speaker].beacon_due(at(millis)) {
+                    let said = twins[speaker].beacon(now(millis), &mut rng, &who(2), facts());
+                    twins[1 - speaker].on_beacon(at(millis), &mut rng, said);
+                }
+                let has_twin = twins[speaker].has_twin(at(millis));
+                assert!(has_twin || !found[speaker], "{members} members: lapsed at {millis} ms");
+                found[speaker] = has_twin;
+            }
+        }
+        assert_eq!(found, [true; 2], "{members} members");
+    }
+}
+
+#[test]
+fn replayed_heartbeats_of_earlier_processes_are_no_duplicate_identity() {
+    // A restored node whose clock is behind meets members that last heard from it at different times.
+    let mut restored = Presence::new(SPACE, who(2).key(), 5_000, at(0));
+    restored.set_members(at(0), [who(1).key(), who(2).key()]);
+    for (round, counter) in (0..).zip([1_000_000, 1_000_005, 1_000_010, 1_700_000_000_000]) {
+        restored.on_beacon(at(round * 2_000), &mut rng(), heard(2, counter));
+        assert!(restored.beacon(now(round * 2_000), &mut rng(), &who(2), facts()).counter > counter);
+        assert!(!restored.has_twin(at(round * 2_000)), "{counter}");
+    }
+}
+
+#[test]
 fn former_members_are_forgotten() {
     let mut presence = presence(3);
     presence.on_beacon(at(0), &mut rng(), heard(2, 1));
