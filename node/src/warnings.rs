@@ -73,6 +73,10 @@ pub(crate) struct SpaceSnapshot {
     pub(crate) long: Vec<LongDocument>,
 }
 
+/// Either copy may hold writes that no other node has, so each must sync before anything is replaced.
+const SAME_IDENTITY_ADVICE: &str = "stop one copy and keep both data directories: run each copy alone until \
+     `starling wait` succeeds, and only then move one copy's identity.pem away and let it join again";
+
 /// The node state from which warnings are evaluated.
 pub(crate) struct NodeSnapshot {
     /// The replica's status.
@@ -86,7 +90,7 @@ pub(crate) struct NodeSnapshot {
     pub(crate) busy: Option<(Duration, String)>,
     /// Time since the document cache was last too small for the working set.
     pub(crate) documents_short: Option<Duration>,
-    /// Time since a second process dialled with a connected peer's key, with that key and the address.
+    /// Time since two running processes were connected with one key, with that key and the newer one's address.
     pub(crate) duplicate_peer: Option<(Duration, (AuthorKey, String))>,
     /// Time since a peer was seen to close every connection from this node, and its key.
     pub(crate) turned_away: Option<(Duration, AuthorKey)>,
@@ -148,20 +152,19 @@ impl NodeSnapshot {
     fn same_identity(&self) -> Option<Warning> {
         self.status.has_twin.then(|| {
             SAME_IDENTITY.warn(format!(
-                "another process is using the identity {:.12}: keep one, and restart the others with \
-                 new data directories",
+                "another process has been running with this node's identity {:.12}; {SAME_IDENTITY_ADVICE}",
                 self.status.key.to_string()
             ))
         })
     }
 
     fn duplicate_peer(&self) -> Option<Warning> {
-        let (_, (peer, address)) =
+        let (ago, (peer, address)) =
             self.duplicate_peer.as_ref().filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
         Some(SAME_IDENTITY.warn(format!(
-            "{} is running twice: one process is connected and another is dialling from {address}; \
-             restart one of them with a new data directory",
-            self.display_name(*peer)
+            "{} was running twice {} ago, the second time at {address}; {SAME_IDENTITY_ADVICE}",
+            self.display_name(*peer),
+            duration::told(*ago)
         )))
     }
 

@@ -147,7 +147,7 @@ pub enum Event {
         /// The peer.
         peer: AuthorKey,
     },
-    /// Duplicate identity: a second process with a connected peer's key keeps dialling this node. Reported on each
+    /// Duplicate identity: two running processes are connected to this node with one key. Reported on each
     /// occurrence. May be dropped under load.
     Doubled {
         /// The duplicated key.

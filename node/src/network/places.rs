@@ -3,7 +3,7 @@
 //! A dial that exceeds the per-peer limit still reports the peer that it reached. No state is kept for disconnected
 //! peers. The core decides which connections to keep.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Context, Poll};
 
 use libp2p::core::Endpoint;
@@ -42,6 +42,8 @@ pub(super) struct ConnectionLimiter {
     /// go only to members.
     permitted: Option<ConnectionId>,
     per_peer: usize,
+    /// Connected peers that may exceed `per_peer` by one, until one of their connections closes.
+    spare: BTreeSet<PeerId>,
 }
 
 impl ConnectionLimiter {
@@ -59,6 +61,7 @@ impl ConnectionLimiter {
             permitted: None,
             open_count: BTreeMap::new(),
             per_peer: limits.per_peer as usize,
+            spare: BTreeSet::new(),
         }
     }
 
@@ -67,12 +70,19 @@ impl ConnectionLimiter {
         self.permitted = Some(connection);
     }
 
+    /// Allows a connected peer one connection above its limit, until one of its connections closes.
+    pub(super) fn grant_spare(&mut self, peer: PeerId) {
+        self.spare.insert(peer);
+    }
+
+    /// Returns true if the peer has a connection above its limit.
+    pub(super) fn uses_spare(&self, peer: PeerId) -> bool {
+        self.open_count.range((peer, false)..=(peer, true)).any(|(_, open_count)| *open_count > self.per_peer)
+    }
+
     fn admit(&self, peer: PeerId, address: &Multiaddr) -> Result<(), ConnectionDenied> {
-        if self
-            .open_count
-            .get(&(peer, is_relayed(address)))
-            .is_some_and(|open_count| *open_count >= self.per_peer)
-        {
+        let limit = self.per_peer + usize::from(self.spare.contains(&peer));
+        if self.open_count.get(&(peer, is_relayed(address))).is_some_and(|open_count| *open_count >= limit) {
             return Err(ConnectionDenied::new(PeerLimitExceeded { peer }));
         }
         Ok(())
@@ -142,6 +152,7 @@ impl NetworkBehaviour for ConnectionLimiter {
                 FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, ..made })
             }
             FromSwarm::ConnectionClosed(closed) => {
+                self.spare.remove(&closed.peer_id);
                 self.release((closed.peer_id, closed.endpoint.is_relayed()));
                 FromSwarm::ConnectionClosed(ConnectionClosed { peer_id, ..closed })
             }

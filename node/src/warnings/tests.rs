@@ -192,7 +192,7 @@ fn a_twin_is_warned_of_before_what_follows_from_it() {
     let mut twin = node_snapshot(vec![space(vec![member(1, "own"), member(2, "ship")])]);
     (twin.status.has_twin, twin.status.peers) = (true, 0);
     assert_eq!(codes(&twin), ["same-identity", "no-peers"]);
-    assert!(messages(&twin)[0].1.contains("keep one"), "{:?}", messages(&twin));
+    assert!(messages(&twin)[0].1.contains("keep both data directories"), "{:?}", messages(&twin));
 }
 
 #[test]
@@ -202,10 +202,10 @@ fn a_duplicate_identity_is_reported_by_its_peers_and_by_the_rejected_process() {
         messages(&NodeSnapshot { duplicate_peer, ..node_snapshot(vec![space(vec![member(2, "ship")])]) })
     };
     let (code, message) = meets(2, EVENT_WARNING_TIME).remove(0);
-    assert!(code == "same-identity" && message.starts_with("ship is running twice: "), "{message}");
-    assert!(message.contains("dialling from /ip4/10.0.0.4/tcp/9; restart one of them"), "{message}");
+    assert!(code == "same-identity" && message.starts_with("ship was running twice "), "{message}");
+    assert!(message.contains("at /ip4/10.0.0.4/tcp/9; stop one copy and keep both"), "{message}");
     assert!(
-        meets(3, EVENT_WARNING_TIME)[0].1.starts_with("03030303 is running twice"),
+        meets(3, EVENT_WARNING_TIME)[0].1.starts_with("03030303 was running twice"),
         "whoever is no member"
     );
     assert_eq!(meets(2, EVENT_WARNING_TIME + Duration::from_millis(1)), []);

@@ -58,7 +58,7 @@ impl SwarmTask {
                         self.limit_reached(limit);
                     }
                     self.counters.connections_refused.increment();
-                    self.on_inbound_refused(peer_id, &send_back_addr);
+                    self.on_inbound_refused(peer_id);
                 }
                 tracing::debug!(event = "connection_failed", from = %send_back_addr, error = root_cause(&error), "an inbound connection failed");
             }
@@ -147,22 +147,19 @@ impl SwarmTask {
         }
     }
 
-    /// Handles a refused inbound connection. A connected peer does not redial, so persistent dials with its key come
-    /// from a second process.
-    fn on_inbound_refused(&mut self, peer: Option<PeerId>, from: &Multiaddr) {
-        if peer.is_some_and(|peer| self.relays.on_refused(&peer)) {
-            return;
-        }
-        let peer = peer.as_ref().and_then(peer::author_key);
+    /// Handles a refused inbound connection. Persistent dials with a connected peer's key may come from a second
+    /// process, but a single one also redials, for example to test an address. So one of them is let in, and its
+    /// instance ID decides.
+    fn on_inbound_refused(&mut self, peer_id: Option<PeerId>) {
+        let Some(peer_id) = peer_id.filter(|peer| !self.relays.on_refused(peer)) else { return };
+        let Some(peer) = peer::author_key(&peer_id) else { return };
+        let Some(connections) = self.connections_by_peer.get(&peer) else { return };
         // The peer may have restarted, and dead connections to the old process may hold all its slots.
-        for link in peer.and_then(|peer| self.connections_by_peer.get(&peer)).into_iter().flatten() {
+        for link in connections {
             self.liveness.mark_suspect(link.id);
         }
-        if let Some(peer) = peer.filter(|peer| self.connections_by_peer.contains_key(peer))
-            && self.refused_redials.record(peer, Instant::now())
-        {
-            let address = address::without_peer(from).to_string();
-            self.outbox.send_best_effort(Event::Doubled { peer, address });
+        if self.refused_redials.record(peer, Instant::now()) {
+            self.swarm.behaviour_mut().places.grant_spare(peer_id);
         }
     }
 
@@ -370,6 +367,12 @@ impl SwarmTask {
             self.early_closes.clear(&peer);
             if let Some(address) = self.instances.duplicate(event.connection, duration, Instant::now()) {
                 self.outbox.send_best_effort(Event::Doubled { peer, address });
+                // A connection above the limit was let in only for this proof.
+                if self.swarm.behaviour().places.uses_spare(event.peer)
+                    && let Some(spare) = self.connections_by_peer.get(&peer).and_then(|links| links.last())
+                {
+                    self.swarm.close_connection(spare.id);
+                }
             }
             self.outbox.send_best_effort(Event::RoundTrip { peer, duration });
         }

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::node::{Node, TCP, config};
-use crate::network::{Event, Patience};
+use crate::network::{Command, Event, Patience};
 
 /// A TCP proxy to `port` that can drop all traffic while keeping its sockets open, like a host that lost power.
 struct Relay {
@@ -96,30 +96,61 @@ fn an_idle_host_keeps_its_connection() {
     assert!(!a.has(|event| matches!(event, crate::network::Event::PeerDown { .. })));
 }
 
-#[test]
-fn a_duplicate_identity_is_reported_by_the_peer_and_by_the_copy() {
-    let _turn = super::node::heavy_load();
-    let node = |seed| {
-        let mut settings = config(seed, &[TCP]);
-        settings.connections.per_peer = 1;
-        settings.patience =
-            Patience { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(2) };
-        Node::with(&settings, 100_000).expect("the network starts")
-    };
-    let (mut peer, mut first, mut copy) = (node(94), node(95), node(95));
-    super::node::connect(&mut first, &mut peer);
+/// A node with short timeouts that accepts `per_peer` connections from each peer.
+fn limited(seed: u8, per_peer: u32) -> Node {
+    let mut settings = config(seed, &[TCP]);
+    settings.connections.per_peer = per_peer;
+    settings.patience =
+        Patience { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(2) };
+    Node::with(&settings, 100_000).expect("the network starts")
+}
+
+/// Dials until `is_done` holds, as a node would but sooner.
+fn redial(node: &mut Node, address: &str, mut is_done: impl FnMut(&mut Node) -> bool) {
     let give_up = Instant::now() + super::node::DEADLINE;
-    let (mut doubled, mut turned_away) = (false, false);
-    while !(doubled && turned_away) {
-        assert!(Instant::now() < give_up, "doubled: {doubled}, turned away: {turned_away}");
-        copy.dial(Some(peer.key()), &peer.address);
-        copy.wait("end of the connection", |event| {
-            matches!(event, Event::PeerDown { .. } | Event::DialFailed { .. }).then_some(())
-        });
-        doubled = peer.has(|event| matches!(event, Event::Doubled { peer, .. } if *peer == first.key()));
-        turned_away = copy.has(|event| matches!(event, Event::TurnedAway { .. }));
-        // Redial as a node would, but sooner.
+    while !is_done(node) {
+        assert!(Instant::now() < give_up, "the dials had no effect");
+        node.dial(None, address);
         thread::sleep(Duration::from_millis(100));
     }
+}
+
+#[test]
+fn a_duplicate_identity_is_reported_although_the_original_holds_every_slot() {
+    let _turn = super::node::heavy_load();
+    let (mut peer, mut first, mut copy) = (limited(94, 1), limited(95, 1), limited(95, 1));
+    super::node::connect(&mut first, &mut peer);
+    redial(&mut copy, &peer.address, |copy| copy.has(|event| matches!(event, Event::RoundTrip { .. })));
+    let doubled = peer.wait("duplicate", |event| match event {
+        Event::Doubled { peer, .. } => Some(*peer),
+        _ => None,
+    });
+    assert_eq!(doubled, first.key());
     assert!(!first.has(|event| matches!(event, Event::TurnedAway { .. } | Event::PeerDown { .. })));
+}
+
+#[test]
+fn one_process_that_keeps_redialling_is_no_duplicate_identity() {
+    let _turn = super::node::heavy_load();
+    let (mut peer, mut single) = (limited(188, 1), limited(189, 2));
+    super::node::connect(&mut single, &mut peer);
+    let identified = |event: &Event| matches!(event, Event::Discovered { .. }).then_some(());
+    peer.wait("identification", identified);
+    redial(&mut single, &peer.address.clone(), |_| peer.has(|event| identified(event).is_some()));
+    // Both connections answer pings for longer than the proof of a duplicate would take.
+    while peer.has(|event| matches!(event, Event::RoundTrip { .. })) {
+        peer.wait("ping", |event| matches!(event, Event::RoundTrip { .. }).then_some(()));
+    }
+    for _ in 0..30 {
+        peer.wait("ping", |event| matches!(event, Event::RoundTrip { .. }).then_some(()));
+    }
+    assert!(!peer.has(|event| matches!(event, Event::Doubled { .. } | Event::PeerDown { .. })));
+}
+
+#[test]
+fn a_blocked_node_reports_that_it_is_turned_away() {
+    let _turn = super::node::heavy_load();
+    let (peer, mut blocked) = (limited(186, 1), limited(187, 1));
+    peer.send(Command::Block { peer: blocked.key() });
+    redial(&mut blocked, &peer.address, |node| node.has(|event| matches!(event, Event::TurnedAway { .. })));
 }
