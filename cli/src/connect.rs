@@ -58,6 +58,8 @@ impl Session {
                 // An empty listing or export would otherwise look like an empty space.
                 if spaces[0].is_revoked() {
                     note("this node was revoked: its copy of the space is no longer updated");
+                } else if spaces[0].state == JoinState::Joining && spaces[0].documents > 0 {
+                    note("not joined yet: this node's key is not a member; `starling status` says why");
                 } else if spaces[0].state == JoinState::Joining {
                     note("not joined yet: this node does not have the space's documents");
                 }

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use starling_crdt::address::Address;
-use starling_crdt::charter::{Label, Ticket, TicketError};
+use starling_crdt::charter::{Charter, Label, Ticket, TicketError};
 use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::replica::{LocalRequest, Options, Replica};
 use starling_crdt::store::StoreError;
@@ -268,7 +268,18 @@ impl NodeBuilder {
             node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
         }
         if let Some((ticket, statements)) = admission {
-            node.service.bootstrap(ticket, statements).await.map_err(|error| unusable(error.to_string()))?;
+            if is_closed_to_newcomer(&node.handle, ticket) {
+                tracing::warn!(
+                    event = "bootstrap_closed",
+                    "the bootstrap secret is closed and cannot admit this node's key; copy back the \
+                     original identity.pem, or use a current secret"
+                );
+            } else {
+                node.service
+                    .bootstrap(ticket, statements)
+                    .await
+                    .map_err(|error| unusable(error.to_string()))?;
+            }
             tokio::spawn(dial_seed_hosts(
                 node.service(),
                 node.network.clone(),
@@ -388,6 +399,21 @@ impl Node {
         tracing::info!(event = "stopped", "stopped");
         if served { ended } else { Err(NodeDied) }
     }
+}
+
+/// Returns true if the stored charter has closed the ticket and has never admitted this node, as after a restore without
+/// the identity. A join would be struck at once, and the new key would count as revoked.
+fn is_closed_to_newcomer(node: &NodeHandle, ticket: &Ticket) -> bool {
+    let (reader, own) = (node.reader(), node.key());
+    let charter = || {
+        let record = reader.space(ticket.genesis.space_id()).ok()?;
+        Charter::load(&*reader.store().snapshot().ok()?, &record).ok()
+    };
+    charter().is_some_and(|charter| {
+        charter.invite(ticket.invite).is_some_and(|invite| invite.is_closed())
+            && !charter.is_member(own)
+            && !charter.is_removed(own)
+    })
 }
 
 /// Dials hosts behind the seed names that are not known members of `space`, until the node stops.
