@@ -19,6 +19,7 @@ pub mod node;
 mod runtime;
 pub mod service;
 pub mod shutdown;
+mod store_lock;
 pub mod telemetry;
 mod warnings;
 

@@ -12,7 +12,7 @@ use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::replica::{LocalRequest, Options, Replica};
 use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
-use starling_store::{OpenError, RedbStore, StoreOptions};
+use starling_store::{OpenError, StoreOptions};
 use zeroize::Zeroizing;
 
 use crate::bootstrap::Bootstrap;
@@ -27,6 +27,7 @@ use crate::network::{self, NetworkConfig, NetworkError, NetworkHandle};
 use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
+use crate::store_lock::{self, DirectoryLock};
 use crate::telemetry::LogLevel;
 
 pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
@@ -104,6 +105,7 @@ pub struct Node {
     service: Service,
     /// Ends the service's watches and batches, also when the node is dropped.
     stop_service: ShutdownTrigger,
+    _directory: DirectoryLock,
 }
 
 /// Closes the inbox when the node is dropped. The replica thread exits only after that, and dropping the runtime waits
@@ -160,6 +162,7 @@ pub struct NodeBuilder {
     extras: Extras,
     api_socket: bool,
     raise_file_limit: bool,
+    wait_for_store: Option<Shutdown>,
 }
 
 impl NodeBuilder {
@@ -178,6 +181,14 @@ impl NodeBuilder {
     /// Does not open the API's Unix socket. The program uses [`Node::service`] instead.
     pub fn without_api_socket(mut self) -> Self {
         self.api_socket = false;
+        self
+    }
+
+    /// Waits while a command such as `starling backup` has the store open, and reports that in the log and to systemd.
+    /// The start still fails with [`OpenError::AlreadyOpen`] if another node keeps the store for two seconds, or if
+    /// `shutdown` is requested during the wait.
+    pub fn wait_for_store(mut self, shutdown: Shutdown) -> Self {
+        self.wait_for_store = Some(shutdown);
         self
     }
 
@@ -202,10 +213,13 @@ impl NodeBuilder {
         }
         make_data_dir(&config.data_dir)?;
         crate::data_dir::undo_fs_group(&config.data_dir);
+        // A store never exists without a key.
+        identity::load_or_make(&config.data_dir)?;
+        let options = StoreOptions::create(StoreId(random()?));
+        let (store, directory) = store_lock::open(config, options, self.wait_for_store).await?;
+        // The command that had the store open may have rotated the key.
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();
-        let store =
-            RedbStore::open(&config.data_dir.join(STORE_FILE), StoreOptions::create(StoreId(random()?)))?;
         if self.api_socket {
             match http.bind_socket().await {
                 // XFS needs free blocks even to create a socket.
@@ -260,8 +274,16 @@ impl NodeBuilder {
         let (stop_service, stopping) = shutdown::channel();
         let host = Host::new(config, handle.metrics().clone(), clock, stopping);
         let service = Service::new(handle.clone(), host);
-        let node =
-            Node { handle, network, inbox: CloseInboxOnDrop(inbox), replica, http, service, stop_service };
+        let node = Node {
+            handle,
+            network,
+            inbox: CloseInboxOnDrop(inbox),
+            replica,
+            http,
+            service,
+            stop_service,
+            _directory: directory,
+        };
         node.await_addresses(config.listen.len()).await;
         for ticket in tickets {
             node.service.expect_first_sync(ticket.genesis.space_id()).map_err(AskError::Refused)?;
@@ -294,7 +316,13 @@ impl NodeBuilder {
 impl Node {
     /// Prepares a node that by default changes nothing process-wide: no limits, signal handlers or logger.
     pub fn builder(config: Config) -> NodeBuilder {
-        NodeBuilder { config, extras: Extras::default(), api_socket: true, raise_file_limit: false }
+        NodeBuilder {
+            config,
+            extras: Extras::default(),
+            api_socket: true,
+            raise_file_limit: false,
+            wait_for_store: None,
+        }
     }
 
     /// Raises the process's open file limit and starts a node with its API socket. [`Node::run`] serves it.

@@ -17,7 +17,6 @@ mod rebuild;
 pub(crate) mod restore;
 pub(crate) mod rotate;
 pub(crate) mod settings;
-pub(crate) mod starting;
 pub(super) mod stopped;
 pub(crate) mod verify;
 

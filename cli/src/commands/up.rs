@@ -4,9 +4,7 @@
 //! Ctrl-C. The node itself is implemented in `starling_node`.
 
 use std::error::Error;
-use std::fs::File;
 use std::io;
-use std::time::{Duration, Instant};
 
 use clap::Args;
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
@@ -19,19 +17,16 @@ use starling_store::OpenError;
 
 use crate::args::Global;
 use crate::commands::announce::{BannerDetails, advise_when_alone, announce};
+use crate::commands::offline::config;
 use crate::commands::offline::settings::Settings;
-use crate::commands::offline::{config, starting};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
-
-/// Timeout and retry interval for opening a store that is in use.
-const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
-const STORE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Run a node on this host.
 ///
 /// The node keeps its state in the data directory, listens for peers on port 4710 (TCP and QUIC), discovers
-/// local nodes by mDNS, and serves its API on a Unix socket.
+/// local nodes by mDNS, and serves its API on a Unix socket. If a command such as `backup` has the store open,
+/// the node waits for it.
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
     #[command(flatten)]
@@ -65,7 +60,13 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
         stop_at_end_of_input(trigger.clone());
     }
     let config = &explained.config;
-    let node = start(explained).await.map_err(not_started)?.with_log_level(level);
+    let builder = Node::builder(config.clone()).extras(explained.extras()).raise_file_limit();
+    let node = match builder.wait_for_store(shutdown.clone()).start().await {
+        Err(StartError::Store(OpenError::AlreadyOpen { .. })) if shutdown.is_requested() => {
+            return Ok(Exit::Done);
+        }
+        started => started.map_err(not_started)?.with_log_level(level),
+    };
     starling_node::notify_started();
     let client = Client::new(NodeAddress::Unix(config.api_socket.clone()));
     let scheme = if explained.extras().tls_cert.is_some() { "https" } else { "http" };
@@ -92,22 +93,6 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
     };
     drop(trigger);
     ended.map(|()| Exit::Done).map_err(|died| Failure::failed("the node stopped").caused_by(&died))
-}
-
-/// Starts the node. Retries briefly if the store is in use, since an offline command may have it open.
-async fn start(explained: &Explained) -> Result<Node, StartError> {
-    let give_up = Instant::now() + STORE_WAIT_MAX;
-    let mut claim: Option<File> = None;
-    loop {
-        claim = claim.or_else(|| starting::claim(&explained.config.data_dir));
-        let builder = Node::builder(explained.config.clone()).extras(explained.extras());
-        match builder.raise_file_limit().start().await {
-            Err(StartError::Store(OpenError::AlreadyOpen { .. })) if Instant::now() < give_up => {
-                tokio::time::sleep(STORE_RETRY_INTERVAL).await;
-            }
-            outcome => return outcome,
-        }
-    }
 }
 
 /// Requests a shutdown when standard input closes, from a detached thread.

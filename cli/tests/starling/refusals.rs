@@ -167,8 +167,12 @@ fn not_started(directory: &Path, more: &[&str], exit: i32, code: &str) -> Value 
 fn a_second_node_on_one_directory_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = Node::start(directory.path(), &[]);
+    // The second node must recognize the first without finding its socket.
+    let socket = directory.path().join("api.sock");
+    std::fs::rename(&socket, socket.with_extension("moved")).expect("a socket");
     let failure = not_started(directory.path(), &[], 1, "not-started");
     assert!(failure.to_string().contains("in use by another node"), "{failure}");
+    std::fs::rename(socket.with_extension("moved"), &socket).expect("a socket");
     node.run(&["status"]).expect(0);
 }
 

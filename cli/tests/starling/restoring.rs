@@ -208,3 +208,30 @@ fn a_damaged_store_is_found_repaired_and_fetches_the_rest_from_its_peer() {
     b.run(&["verify"]).expect(0);
     drop(a);
 }
+
+#[test]
+fn a_start_waits_for_a_command_that_has_the_store_open_and_can_be_stopped_meanwhile() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (directory, socket) = (home.path().join("node"), home.path().join("systemd"));
+    on(&directory, &["id"]).expect(0);
+    let options = starling_store::StoreOptions::create(starling_crdt::id::StoreId([1; 16]));
+    let held = starling_store::RedbStore::open(&directory.join("store.redb"), options).expect("a store");
+    let systemd = std::os::unix::net::UnixDatagram::bind(&socket).expect("a socket");
+    systemd.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+    let waiting = || {
+        let mut up = starling(["up", "--no-mdns", "--profile", "local"]);
+        up.env("NOTIFY_SOCKET", &socket);
+        let (node, mut bytes) = (Node::launch(&directory, up), [0; 256]);
+        let length = systemd.recv(&mut bytes).expect("a notification");
+        assert!(String::from_utf8_lossy(&bytes[..length]).contains("EXTEND_TIMEOUT_USEC="));
+        node
+    };
+    stop(waiting());
+    let node = waiting();
+    assert!(node.log().contains("waiting for a command that has the store open"), "{}", node.log());
+    // Replace the key, as `id rotate` does.
+    fs::remove_file(directory.join("identity.pem")).expect("a key");
+    let key = starling_node::identity::load_or_make(&directory).expect("a key").key();
+    drop(held);
+    assert_eq!(node.serving().run(&["--output", "json", "status"]).expect(0).json()["key"], key.to_string());
+}

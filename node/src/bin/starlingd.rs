@@ -7,8 +7,9 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 use starling_node::config::{Config, ConfigError, ConfigOverrides, Explained, Extras, Origin};
-use starling_node::node::Node;
+use starling_node::node::{Node, StartError};
 use starling_node::{shutdown, telemetry};
+use starling_store::OpenError;
 
 /// The same allocator as in `starling`, so that measurements apply to both binaries.
 #[global_allocator]
@@ -72,12 +73,16 @@ fn run(config: &Config, extras: Extras) -> ExitCode {
         if let Err(error) = trigger.clone().on_signals() {
             return fail(&error, FAILED);
         }
-        let started = Node::builder(config.clone()).extras(extras).raise_file_limit().start().await;
+        let builder = Node::builder(config.clone()).extras(extras).raise_file_limit();
+        let started = builder.wait_for_store(shutdown.clone()).start().await;
         match started.inspect(|_| starling_node::notify_started()) {
             Ok(node) => match node.with_log_level(level).run(shutdown).await {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(died) => fail(&died, FAILED),
             },
+            Err(StartError::Store(OpenError::AlreadyOpen { .. })) if shutdown.is_requested() => {
+                ExitCode::SUCCESS
+            }
             Err(error) => fail(&error, FAILED),
         }
     });

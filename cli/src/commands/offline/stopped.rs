@@ -1,6 +1,7 @@
 //! Read access to a stopped node's store.
 
 use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use starling_api::ExitCode as Exit;
@@ -13,7 +14,7 @@ use starling_crdt::view::Reader;
 use starling_node::service::{ServiceError, read};
 use starling_store::{OpenError, RedbStore, StoreOptions};
 
-use super::{starting, store_path};
+use super::store_path;
 use crate::failure::Failure;
 
 /// A stopped node's store.
@@ -30,9 +31,10 @@ pub(crate) struct StoppedNode {
 impl StoppedNode {
     /// Opens the store of a data directory.
     pub(crate) fn open(directory: &Path) -> Result<Self, Failure> {
-        if starting::is_claimed(directory) {
-            return Err(Failure::new(Exit::TryLater, "store-unavailable", "the node is starting")
-                .next("try again in a moment"));
+        if is_locked_by_node(directory) {
+            let what = "the node is starting, stopping or serving another socket";
+            return Err(Failure::new(Exit::TryLater, "store-unavailable", what)
+                .next("try again in a moment, or name its socket with --node"));
         }
         let store = RedbStore::open(&store_path(directory), StoreOptions::existing()).map_err(refused)?;
         let reader = Reader::new(store.reader(), DOCUMENTS_BYTES_MAX);
@@ -61,6 +63,12 @@ impl StoppedNode {
     pub(crate) fn reports(&self, own: Option<AuthorKey>) -> Result<Vec<Space>, Failure> {
         self.spaces.keys().map(|id| Ok(read::space_summary(&self.reader, *id, own)?)).collect()
     }
+}
+
+/// Returns true if a node has locked its data directory. Readers then stay out, so that a node that is waiting for the
+/// store gets it next.
+fn is_locked_by_node(directory: &Path) -> bool {
+    File::open(directory).is_ok_and(|held| matches!(held.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 impl From<ServiceError> for Failure {
@@ -97,7 +105,8 @@ mod tests {
     fn a_reader_gives_way_to_a_starting_node() {
         let directory = tempfile::tempdir().expect("a directory");
         let exit = || StoppedNode::open(directory.path()).err().map(|failure| failure.exit());
-        let claim = starting::claim(directory.path()).expect("a lock");
+        let claim = File::open(directory.path()).expect("a directory");
+        claim.lock().expect("a lock");
         assert_eq!(exit(), Some(Exit::TryLater));
         claim.unlock().expect("unlocked");
         assert_eq!(exit(), Some(Exit::NotFound));
