@@ -2,7 +2,8 @@
 //!
 //! A file begins with [`MAGIC`], followed by frames. A frame is a kind byte, a 4-byte big-endian length and CBOR
 //! content. The header comes first, then the rows of each table in key order, then an end frame with the row count and
-//! the SHA-256 of all preceding bytes. An optional last frame holds the node's identity, with its own SHA-256.
+//! the SHA-256 of all preceding bytes. An optional last frame holds the node's identity and the host's files, each with
+//! its own SHA-256. Releases before 0.3.0 skip the files.
 //!
 //! The same commit always gives the same frames. The reader accepts input in pieces of any size, buffers one frame at a
 //! time, and detects truncation and alteration. File I/O is the caller's job, and verification checks the rows'
@@ -11,7 +12,7 @@
 mod read;
 mod write;
 
-use minicbor::bytes::ByteVec;
+use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
@@ -35,6 +36,8 @@ const PAGE_ROWS: usize = 64;
 /// Largest frame that the reader accepts. A frame holds at most one page of rows, and only its last row goes past
 /// [`FRAME_BYTES`].
 const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Maximum total size of the host's files. They share one frame with their names and the identity.
+pub const HOST_FILES_BYTES_MAX: usize = 7 * 1024 * 1024;
 
 const HEADER: u8 = 1;
 const ROWS: u8 = 2;
@@ -85,12 +88,48 @@ struct Identity {
     pem: Vec<u8>,
     #[cbor(n(1), with = "minicbor::bytes")]
     hash: [u8; 32],
+    /// An encoded list of [`HostFile`].
+    #[n(2)]
+    files: Option<ByteVec>,
+    #[n(3)]
+    files_hash: Option<ByteArray<32>>,
+}
+
+impl Identity {
+    fn new(pem: &[u8], files: Option<Vec<u8>>) -> Self {
+        let files_hash = files.as_ref().map(|files| <[u8; 32]>::from(Sha256::digest(files)).into());
+        let (hash, files) = (Sha256::digest(pem).into(), files.map(ByteVec::from));
+        Self { pem: pem.to_vec(), hash, files, files_hash }
+    }
+}
+
+/// A file that a node needs besides its store and identity, such as its configuration. It may hold a secret.
+#[derive(Clone, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+#[non_exhaustive]
+pub struct HostFile {
+    /// Path to restore it to, relative to the data directory. The reader does not validate it.
+    #[n(0)]
+    pub name: String,
+    /// Its contents.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub bytes: Vec<u8>,
+    /// Its path on the original host.
+    #[n(2)]
+    pub origin: String,
+    /// The setting that named it. `None` for a file with a fixed name in the data directory.
+    #[n(3)]
+    pub setting: Option<String>,
 }
 
 /// The frame that adds a node's identity to the end of a backup.
 pub fn identity_frame(pem: &[u8]) -> Vec<u8> {
-    let identity = Identity { pem: pem.to_vec(), hash: Sha256::digest(pem).into() };
-    frame(IDENTITY, &codec::encode(&identity))
+    frame(IDENTITY, &codec::encode(&Identity::new(pem, None)))
+}
+
+/// Like [`identity_frame`], with the host's files. Their contents must not exceed [`HOST_FILES_BYTES_MAX`] in total.
+pub fn host_frame(pem: &[u8], files: &[HostFile]) -> Vec<u8> {
+    frame(IDENTITY, &codec::encode(&Identity::new(pem, Some(codec::encode(&files)))))
 }
 
 fn frame(kind: u8, content: &[u8]) -> Vec<u8> {
@@ -192,6 +231,41 @@ mod tests {
         }
     }
 
+    fn host_files() -> [HostFile; 1] {
+        let (name, origin, setting) = ("k".to_owned(), "/k".to_owned(), Some("tls_key".to_owned()));
+        [HostFile { name, bytes: vec![7], origin, setting }]
+    }
+
+    /// The identity frame with the key `secret` and [`host_files`], as release 0.3.0 writes it.
+    const HOST_FRAME: &str = "\
+        0400000066a400467365637265740158202bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a2\
+        5b025581a400616b01410702622f6b0367746c735f6b65790358205941162e14ecd8109b42437d504ebafa207f7a9bef\
+        1599c7935c8f97f77ba84a";
+
+    #[test]
+    fn host_files_keep_their_encoding_and_older_readers_skip_them() {
+        /// The frame's content in releases 0.1.0 and 0.2.0.
+        #[derive(Encode, Decode)]
+        #[cbor(map)]
+        struct Released {
+            #[n(0)]
+            pem: ByteVec,
+            #[n(1)]
+            hash: ByteArray<32>,
+        }
+        let with_files = host_frame(b"secret", &host_files());
+        assert_eq!(crate::id::Hex(&with_files).to_string(), HOST_FRAME);
+        let released: Released = codec::decode(&with_files[5..], "identity").unwrap();
+        assert_eq!(frame(IDENTITY, &codec::encode(&released)), identity_frame(b"secret"));
+
+        let rows = backup(&MemoryStore::new(StoreId([1; 16])));
+        for (last, files) in [(with_files, Some(&host_files()[..])), (identity_frame(b"secret"), None)] {
+            let mut reader = BackupReader::new();
+            reader.take(&[rows.as_slice(), &last].concat()).unwrap();
+            assert!(reader.host_files() == files);
+        }
+    }
+
     #[test]
     fn truncation_is_detected_at_any_offset() {
         let bytes = backup(&store());
@@ -204,8 +278,8 @@ mod tests {
 
     #[test]
     fn any_altered_byte_is_detected() {
-        let bytes = [backup(&store()), identity_frame(b"secret")].concat();
-        let places = (0..200).chain((200..bytes.len()).step_by(4_999)).chain(bytes.len() - 160..bytes.len());
+        let bytes = [backup(&store()), host_frame(b"secret", &host_files())].concat();
+        let places = (0..200).chain((200..bytes.len()).step_by(4_999)).chain(bytes.len() - 200..bytes.len());
         for place in places {
             let mut altered = bytes.clone();
             altered[place] ^= 1;

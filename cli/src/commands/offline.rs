@@ -10,6 +10,7 @@ pub(crate) mod backup;
 pub(crate) mod bootstrap;
 pub(crate) mod compact;
 pub(crate) mod config;
+mod host_files;
 pub(crate) mod id;
 mod proof;
 pub(crate) mod read;

@@ -27,6 +27,7 @@ mod export;
 mod fleets;
 mod group;
 mod hooks;
+mod host_files;
 mod hosts;
 mod import;
 mod inspecting;

@@ -10,7 +10,7 @@ use crate::support::{Node, Ran, run_with_input, starling, until};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn write_certificate(directory: &Path, name: &str) {
+pub fn write_certificate(directory: &Path, name: &str) {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     fs::write(directory.join(format!("{name}.crt")), made.cert.pem()).expect("a file");
     fs::write(directory.join(format!("{name}.key")), made.key_pair.serialize_pem()).expect("a file");

@@ -5,7 +5,8 @@ use std::cmp::Ordering;
 use sha2::{Digest, Sha256};
 
 use super::{
-    BackupError, END, End, FRAME_BYTES_MAX, HEADER, Header, IDENTITY, Identity, MAGIC, ROWS, Rows, VERSION,
+    BackupError, END, End, FRAME_BYTES_MAX, HEADER, Header, HostFile, IDENTITY, Identity, MAGIC, ROWS, Rows,
+    VERSION,
 };
 use crate::codec;
 use crate::store::{Row, Table};
@@ -41,6 +42,7 @@ struct Order {
     header: bool,
     ended: bool,
     identity: bool,
+    host_files: Option<Vec<HostFile>>,
     rows: u64,
 }
 
@@ -72,7 +74,7 @@ impl Order {
                 if <[u8; 32]>::from(Sha256::digest(&identity.pem)) != identity.hash {
                     return Err(BackupError::Altered("checksum mismatch in its identity"));
                 }
-                self.identity = true;
+                (self.identity, self.host_files) = (true, host_files(&identity)?);
                 Ok(Part::Identity(identity.pem))
             }
             _ => Err(BackupError::Altered("its parts are out of order")),
@@ -117,6 +119,12 @@ impl BackupReader {
         Ok(parts)
     }
 
+    /// The host's files, once [`Part::Identity`] has been returned. `None` if the backup has no identity or was made
+    /// before release 0.3.0.
+    pub fn host_files(&self) -> Option<&[HostFile]> {
+        self.order.host_files.as_deref()
+    }
+
     /// Signals the end of input.
     ///
     /// # Errors
@@ -127,6 +135,18 @@ impl BackupReader {
             (true, true, true) => Ok(()),
             _ => Err(BackupError::Truncated),
         }
+    }
+}
+
+/// Checks and decodes the files in an identity frame.
+fn host_files(identity: &Identity) -> Result<Option<Vec<HostFile>>, BackupError> {
+    match (&identity.files, &identity.files_hash) {
+        (None, None) => Ok(None),
+        (Some(files), Some(hash)) if <[u8; 32]>::from(Sha256::digest(files.as_slice())) == **hash => {
+            let files = codec::decode(files, "host files");
+            files.map(Some).map_err(|_| BackupError::Altered("its host files cannot be read"))
+        }
+        _ => Err(BackupError::Altered("checksum mismatch in its host files")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Creating, listing and revoking API tokens.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jiff::Timestamp;
@@ -11,9 +11,14 @@ use starling_api::{
 };
 use starling_crdt::charter::Prefix;
 
-use super::{Service, ServiceError, access::Target, backend::random, refused};
+use super::{Service, ServiceError, TokenStore, access::Target, backend::random, refused};
 
 const NAME_BYTES_MAX: usize = 64;
+
+/// Lists the API tokens in a stopped node's data directory, without their secrets.
+pub fn stored_tokens(directory: &Path) -> Result<Vec<Token>, ServiceError> {
+    TokenStore::open(directory).list()
+}
 
 impl Service {
     /// Creates a token. Only this result contains its secret.

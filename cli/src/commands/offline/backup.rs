@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_crdt::backup::{BackupError, BackupReader, BackupWriter, Header, Part, identity_frame};
+use starling_crdt::backup::{BackupError, BackupReader, BackupWriter, Header, Part, host_frame};
 use starling_crdt::store::{Store, StoreRead};
 use starling_crdt::time::WallTime;
 
+use super::host_files::{self, Collected};
 use super::{directory_or_own, id, is_at, stopped, verify};
 use crate::args::Global;
 use crate::commands::counted;
@@ -35,8 +36,9 @@ const STDOUT: &str = "-";
 pub(crate) struct BackupArgs {
     /// The file, or `-` for standard output.
     file: PathBuf,
-    /// Include the node's private key, so that the restored node is the same member. Otherwise, back up
-    /// identity.pem separately. Requires access to the data directory.
+    /// Include the whole host: the node's private key, starling.toml, API tokens, and the bootstrap secret and
+    /// TLS files that the configuration names. Otherwise, back them up separately. Requires access to the data
+    /// directory.
     #[arg(long)]
     with_identity: bool,
 }
@@ -50,32 +52,61 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
         Err(failure) => of_stopped(&directory_or_own(global, failure)?, &mut file)?,
     }
     let header = file.header.clone().ok_or_else(|| altered(&BackupError::Truncated))?;
-    if args.with_identity {
-        let pem = identity(&data_directory(global)?, &header)?;
-        file.take(&identity_frame(&pem))?;
-    }
-    let (bytes, rows) = file.finish()?;
     drop(working);
+    let host = if args.with_identity {
+        let directory = data_directory(global)?;
+        let (pem, host) = (identity(&directory, &header)?, Collected::read(&directory));
+        file.take(&host_frame(&pem, &host.files))?;
+        host
+    } else {
+        Collected { files: Vec::new(), missing: left_out(global, &header) }
+    };
+    let included: Vec<_> = host.files.iter().map(|file| file.origin.as_str()).collect();
+    let (bytes, rows) = file.finish()?;
     if to_stdout {
         note(&format!("standard output: {bytes} bytes, {}", counted(rows, "row")));
     } else if out.is_json() {
         out.json(&serde_json::json!({
             "file": args.file, "bytes": bytes, "rows": rows, "key": header.key.to_string(),
             "store": header.store.to_string(), "identity": args.with_identity,
+            "files": included, "missing": host.missing,
         }))?;
     } else {
         out.line(&format!("{}: {bytes} bytes, {}", args.file.display(), counted(rows, "row")))?;
     }
     if args.with_identity {
-        note(
-            "the backup contains the node's unencrypted private key: anyone who has it can write as this node",
-        );
+        note_included(&included);
     } else {
-        note(
-            "the backup does not contain the node's private key: save identity.pem too, or use --with-identity",
-        );
+        note_left_out(&host.missing);
     }
     Ok(Exit::Done)
+}
+
+fn note_included(files: &[&str]) {
+    note("the backup contains the node's unencrypted private key: anyone who has it can write as this node");
+    if !files.is_empty() {
+        note(&format!("it also contains {}", files.join(", ")));
+    }
+    note("it lacks the flags and variables of the node's service, and any files that only they name");
+}
+
+fn note_left_out(files: &[String]) {
+    note("the backup does not contain the node's private key: save identity.pem too, or use --with-identity");
+    let files = match files {
+        [] => "any starling.toml, tokens.json, bootstrap secret and TLS files".to_owned(),
+        files => files.join(", "),
+    };
+    note(&format!("it also lacks {files}"));
+}
+
+/// Returns the host's files, or none if the node's data directory is not accessible from here.
+fn left_out(global: &Global, header: &Header) -> Vec<String> {
+    let is_own = |directory: &PathBuf| id::known(directory).is_ok_and(|key| key == Some(header.key));
+    data_directory(global)
+        .ok()
+        .filter(is_own)
+        .map(|directory| host_files::present(&directory))
+        .unwrap_or_default()
 }
 
 fn of_stopped(directory: &Path, file: &mut BackupFile) -> Result<(), Failure> {

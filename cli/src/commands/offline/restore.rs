@@ -13,10 +13,10 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use rustix::fs::{AtFlags, Dir, unlinkat};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, unlinkat};
 use starling_api::ExitCode as Exit;
 use starling_api::keep::Repaired;
-use starling_crdt::backup::{BackupError, BackupReader, Header, Part};
+use starling_crdt::backup::{BackupError, BackupReader, Header, HostFile, Part};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
 use starling_crdt::store::{Store, WriteBatch};
@@ -26,6 +26,7 @@ use starling_node::http::verified;
 use starling_node::identity::IDENTITY_FILE;
 use starling_store::{RedbStore, StoreOptions};
 
+use super::host_files::{self, Restored};
 use super::{STORE_FILE, give_to_owner, is_at, new_store_id, stopped, store_path, verify};
 use crate::args::Global;
 use crate::commands::counted;
@@ -47,6 +48,9 @@ const READ_BYTES: usize = 256 * 1024;
 /// The directory must be missing, empty, or contain only starling.toml. Damaged data is repaired as by
 /// `starling verify --repair`. Exits with 8 if data was lost or damage remains.
 ///
+/// A backup made with --with-identity also restores the configuration, API tokens, bootstrap secret and TLS
+/// files, all inside the directory. Files that the configuration needs and that are missing are listed.
+///
 /// The restored node is the same member if the backup includes its identity or you copy identity.pem into the
 /// directory. Otherwise it is a new node and needs a ticket. Do not run the original and the restored node at
 /// the same time.
@@ -62,12 +66,15 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
     // Report an unwritable location before reading the backup, which may take a long time.
     let unfinished = Unfinished::make(&directory)?;
     // Validate the whole backup before writing any row.
-    let (header, identity) = check(&args.file)?;
+    let Checked { header, identity, mut files } = check(&args.file)?;
     let (rows, damage) = fill(&args.file, &unfinished.path)?;
     if let Some(pem) = &identity {
         write_identity(&unfinished.path, pem).map_err(|error| not_made(&directory, &error))?;
     }
+    host_files::write(files.as_deref_mut().unwrap_or_default(), &unfinished.path, &directory)
+        .map_err(|error| not_made(&directory, &error))?;
     unfinished.publish(&directory)?;
+    let host = Restored::examine(&directory, files.as_deref());
     let exit = match &damage {
         Some(damage) => damage.print_damage(&directory, header.key, out)?,
         None => Exit::Done,
@@ -75,6 +82,7 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
     if out.is_json() {
         let mut report = serde_json::json!({
             "data_dir": directory, "rows": rows, "key": header.key.to_string(), "identity": identity.is_some(),
+            "files": host.files, "missing": host.missing, "tokens": host.tokens,
         });
         if let Ok(time) = jiff::Timestamp::from_millisecond(header.created.0) {
             report["created"] = format!("{time:.3}").into();
@@ -86,10 +94,11 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
     if identity.is_none() {
         note(&format!(
             "the backup has no private key: copy the node's identity.pem into {} before starting it, or \
-             it gets a new identity",
+             it gets a new identity and must join again",
             directory.display()
         ));
     }
+    host.print_notes();
     Ok(exit)
 }
 
@@ -110,8 +119,11 @@ fn must_be_empty(directory: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Reads a whole backup and passes each part to `each`.
-fn read(path: &Path, mut each: impl FnMut(Part) -> Result<(), Failure>) -> Result<(), Failure> {
+/// Reads a whole backup and passes each part to `each`. Returns the host's files, if it has them.
+fn read(
+    path: &Path,
+    mut each: impl FnMut(Part) -> Result<(), Failure>,
+) -> Result<Option<Vec<HostFile>>, Failure> {
     let unreadable = |error: &io::Error| {
         Failure::usage(format!("cannot read the backup {}", path.display())).caused_by(error)
     };
@@ -126,7 +138,8 @@ fn read(path: &Path, mut each: impl FnMut(Part) -> Result<(), Failure>) -> Resul
     loop {
         let read = file.read(&mut piece).map_err(|error| unreadable(&error))?;
         if read == 0 {
-            return reader.end().map_err(|error| bad(&error));
+            let files = reader.host_files().map(<[_]>::to_vec);
+            return reader.end().map(|()| files).map_err(|error| bad(&error));
         }
         for part in reader.take(&piece[..read]).map_err(|error| bad(&error))? {
             each(part)?;
@@ -134,10 +147,17 @@ fn read(path: &Path, mut each: impl FnMut(Part) -> Result<(), Failure>) -> Resul
     }
 }
 
-/// Validates the whole backup. Returns its header and its identity, if it has one.
-fn check(path: &Path) -> Result<(Header, Option<String>), Failure> {
+/// A valid backup, without its rows.
+struct Checked {
+    header: Header,
+    identity: Option<String>,
+    files: Option<Vec<HostFile>>,
+}
+
+/// Validates the whole backup.
+fn check(path: &Path) -> Result<Checked, Failure> {
     let (mut header, mut identity) = (None, None);
-    read(path, |part| {
+    let files = read(path, |part| {
         match part {
             Part::Header(parsed) => header = Some(parsed),
             Part::Identity(pem) => identity = Some(pem),
@@ -158,7 +178,10 @@ fn check(path: &Path) -> Result<(Header, Option<String>), Failure> {
             return Err(damaged("its identity belongs to another node"));
         }
     }
-    Ok((header, identity))
+    if let Some(file) = files.iter().flatten().find(|file| !host_files::is_safe_name(&file.name)) {
+        return Err(damaged(&format!("it has a file with the forbidden name {:?}", file.name)));
+    }
+    Ok(Checked { header, identity, files })
 }
 
 /// Damage found in a backup that was taken from a damaged store.
@@ -279,12 +302,20 @@ impl Unfinished {
     }
 }
 
-/// Removes the files in an open directory. Uses the handle, because the path may refer to another directory by now.
+/// Removes the contents of an open directory. Uses the handle, because the path may refer to another directory by now.
 fn empty(held: &File) -> io::Result<()> {
     for entry in Dir::read_from(held)? {
         let entry = entry?;
-        if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
-            unlinkat(held, entry.file_name(), AtFlags::empty())?;
+        let name = entry.file_name();
+        if matches!(name.to_bytes(), b"." | b"..") {
+            continue;
+        }
+        match openat(held, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()) {
+            Ok(inner) => {
+                empty(&inner.into())?;
+                unlinkat(held, name, AtFlags::REMOVEDIR)?;
+            }
+            Err(_) => unlinkat(held, name, AtFlags::empty())?,
         }
     }
     Ok(())
@@ -340,10 +371,11 @@ mod tests {
         let around = tempfile::tempdir().unwrap();
         let (directory, beside) = (around.path().join("data"), around.path().join(".data.restoring"));
         let make = || Unfinished::make(&directory).map_err(|failure| failure.exit());
-        fs::create_dir(&beside).unwrap();
+        fs::create_dir_all(beside.join("tls")).unwrap();
+        fs::write(beside.join("tls/api.key"), "").unwrap();
         fs::write(beside.join(IDENTITY_FILE), "").unwrap();
         let first = make().unwrap();
-        assert!(first.path == beside && !beside.join(IDENTITY_FILE).exists());
+        assert!(first.path == beside && fs::read_dir(&beside).unwrap().count() == 0);
         assert_eq!(make().err(), Some(Exit::TryLater));
         fs::create_dir(&directory).unwrap();
         assert_eq!(make().err(), Some(Exit::TryLater));

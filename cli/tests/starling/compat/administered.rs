@@ -111,7 +111,7 @@ fn a_backup_restores_whole_and_its_credentials_work() {
     for release in releases_after_0_1_0() {
         let files = files(&release);
         on(&files.join("restored"), &["restore", &file(&files, "backup")]).expect(0);
-        // Backups leave tokens out.
+        // Backups before 0.3.0 leave tokens out.
         fs::copy(files.join("stopped/tokens.json"), files.join("restored/tokens.json")).unwrap();
         assert_all(release.path(), "restored");
     }

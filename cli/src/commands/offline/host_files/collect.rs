@@ -1,0 +1,115 @@
+//! Reads a host's files for a backup.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
+use starling_crdt::backup::{HOST_FILES_BYTES_MAX, HostFile};
+use starling_node::config::CONFIG_FILE;
+
+use super::{Configured, DISPLACED, TOKENS_FILE, configured, is_safe_name};
+use crate::output::note;
+
+/// The files for a backup, and those that could not be read.
+#[derive(Default)]
+pub(crate) struct Collected {
+    pub(crate) files: Vec<HostFile>,
+    pub(crate) missing: Vec<String>,
+}
+
+impl Collected {
+    /// Reads the host's files. One that cannot be read is reported and left out, because the rest is still worth saving.
+    pub(crate) fn read(directory: &Path) -> Self {
+        let mut collected = Self::default();
+        for (setting, path) in candidates(directory) {
+            let origin = path.display().to_string();
+            let used: usize = collected.files.iter().map(|file| file.bytes.len()).sum();
+            match read(&path, directory, HOST_FILES_BYTES_MAX.saturating_sub(used)) {
+                Ok(bytes) => {
+                    let mut file = HostFile::default();
+                    file.name = name_inside(directory, &path)
+                        .unwrap_or_else(|| format!("{}{DISPLACED}", setting.as_deref().unwrap_or("file")));
+                    (file.bytes, file.origin, file.setting) = (bytes, origin, setting);
+                    collected.files.push(file);
+                }
+                Err(error) => {
+                    note(&format!("the backup lacks {origin}: {error}; save it separately"));
+                    collected.missing.push(origin);
+                }
+            }
+        }
+        collected
+    }
+}
+
+/// Returns the paths of the host's files, without reading them.
+pub(crate) fn present(directory: &Path) -> Vec<String> {
+    candidates(directory).into_iter().map(|(_, path)| path.display().to_string()).collect()
+}
+
+/// Returns each file's absolute path, with the setting that names it.
+fn candidates(directory: &Path) -> Vec<(Option<String>, PathBuf)> {
+    let fixed = [CONFIG_FILE, TOKENS_FILE].map(|name| directory.join(name));
+    let fixed = fixed.into_iter().filter(|path| path.symlink_metadata().is_ok()).map(|path| (None, path));
+    let named = configured(directory).inspect_err(|failure| note(&failure.summary())).unwrap_or_default();
+    let named = named.into_iter().map(|Configured { setting, path }| (Some(setting), path));
+    fixed.chain(named).map(|(setting, path)| (setting, std::path::absolute(&path).unwrap_or(path))).collect()
+}
+
+/// Returns the name under which `path` can be restored to the same place in a data directory.
+fn name_inside(directory: &Path, path: &Path) -> Option<String> {
+    let directory = directory.canonicalize().ok()?;
+    let top =
+        path.ancestors().skip(1).find(|above| above.canonicalize().is_ok_and(|above| above == directory))?;
+    let name = path.strip_prefix(top).ok()?.to_str()?;
+    is_safe_name(name).then(|| name.to_owned())
+}
+
+/// Reads a regular file of at most `bytes_max` bytes.
+fn read(path: &Path, directory: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let resolved = path.canonicalize()?;
+    // Without `NONBLOCK`, opening a pipe would wait for a writer.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(&resolved, flags, Mode::empty())?);
+    let (found, owner) = (file.metadata()?, fs::metadata(directory)?.uid());
+    if !found.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    // The node's user controls the configuration and receives the restored files. It must not obtain root's that way.
+    let is_privileged = owner != rustix::process::geteuid().as_raw();
+    if is_privileged && found.uid() != owner && resolved.parent() != Some(&directory.canonicalize()?) {
+        return Err(io::Error::other("it does not belong to the owner of the data directory"));
+    }
+    let mut bytes = Vec::new();
+    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > bytes_max {
+        return Err(io::Error::other(format!("the host's files exceed {} MiB", HOST_FILES_BYTES_MAX >> 20)));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{chown, symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_small_regular_files_of_the_nodes_user_are_read() {
+        let (home, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (directory, outside) = (directory.path(), home.path().join("key"));
+        fs::write(&outside, "key").unwrap();
+        symlink(&outside, directory.join("link")).unwrap();
+        assert_eq!(read(&directory.join("link"), directory, 3).unwrap(), b"key");
+        assert!(read(&outside, directory, 2).is_err());
+        assert!(read(home.path(), directory, 3).is_err());
+        // Only root can give the directory to another user.
+        if rustix::process::geteuid().is_root() {
+            chown(directory, Some(65_534), None).unwrap();
+            assert!(read(&outside, directory, 3).is_err());
+            assert!(read(&directory.join("link"), directory, 3).is_err());
+        }
+    }
+}
