@@ -6,15 +6,18 @@
 //! This module only reads a snapshot of the store, so it can run alongside the replica on a space of any size. A
 //! [`Plan`] takes effect when its drafts are signed and submitted.
 
+mod first_seen;
 mod frontier;
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+pub use first_seen::{FirstSeen, first_seen};
 pub use frontier::{LateRun, late_runs};
 
 use crate::charter::{
     Accepted, Amendment, Charter, CloseInvite, Draft, Drafts, Grant, InviteState, Prefix, Revoke, Right,
-    Role, StatementBody, Succession,
+    Role, StatementBody, StatementKind, Succession,
 };
 use crate::id::{AuthorKey, StatementId};
 use crate::store::tables::{SpaceIndex, SpaceRecord};
@@ -61,7 +64,8 @@ pub struct Removal {
     pub invites: BTreeSet<StatementId>,
     /// Leave open the reusable invites by which the members joined.
     pub keep_invites: bool,
-    /// Accept neither this statement nor any that cites it.
+    /// Accept neither this statement, nor any that cites it, nor the joins by the closed invites that reached this node
+    /// after it.
     pub reject_from: Option<StatementId>,
 }
 
@@ -85,8 +89,12 @@ pub struct Plan {
     pub granted: Vec<AuthorKey>,
     /// The usable invites that stop working.
     pub closed: Vec<StatementId>,
-    /// The reusable invites that a removed key joined by and that still work.
+    /// The reusable invites that still work. A removed host may hold their secrets.
     pub left_open: Vec<StatementId>,
+    /// The revoked admins that are as senior as the issuer, and so can still revoke it in turn.
+    pub equals: Vec<AuthorKey>,
+    /// The members that stay although they may have joined after the rejected statement: this node does not know.
+    pub unordered: Vec<AuthorKey>,
     /// Number of accepted changes by the removed keys.
     pub changes: u64,
     /// Number of documents that contain those changes.
@@ -122,6 +130,26 @@ impl<'a> Planner<'a> {
         &self.charter
     }
 
+    /// Returns true if a revocation of `key` stands that is at least as senior as one by the issuer would be.
+    #[must_use]
+    pub fn is_revoked(&self, key: AuthorKey) -> bool {
+        self.charter.is_revoked_for(self.issuer, key)
+    }
+
+    /// Plans the dismissal of incidents: on every node if the issuer is an admin, and otherwise on its own.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`] if the issuer is not a member.
+    pub fn dismiss(&self, incidents: impl IntoIterator<Item = [u8; 16]>) -> Result<Plan, PlanError> {
+        if !self.charter.is_member(self.issuer) {
+            return Err(PlanError::NotAdmin);
+        }
+        let tips = self.charter.tips_for(self.issuer);
+        let mut drafts = Drafts::new(self.charter.space(), self.issuer, tips, self.time);
+        drafts.frontier(incidents.into_iter().map(Accepted::marker).collect());
+        Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
+    }
+
     /// Plans a grant. The plan is empty if the key has the right already.
     ///
     /// # Errors
@@ -144,11 +172,11 @@ impl<'a> Planner<'a> {
     /// # Errors
     /// [`PlanError`] if any of them would be void or without effect, or no admin would remain.
     pub fn remove(&self, removal: &Removal) -> Result<Plan, PlanError> {
-        let reduced = removal.reject_from.map(|from| self.without(from)).transpose()?;
+        let rejection = removal.reject_from.map(|from| self.reject(from, removal)).transpose()?;
+        let (reduced, mut unordered) =
+            rejection.map_or((None, Vec::new()), |(rest, keys)| (Some(rest), keys));
         let base = reduced.as_ref().unwrap_or(&self.charter);
-        let used = self.reusable_invites(base, removal);
-        let mut invites = removal.invites.clone();
-        invites.extend(used.iter().filter(|_| !removal.keep_invites));
+        let mut invites = self.invites_to_close(base, removal);
         let mut revoked: Vec<_> = removal.members.iter().map(|key| (*key, removal.scope.clone())).collect();
         let retired = self.retired_keys(removal);
         revoked.extend(retired.iter().map(|key| (*key, None)));
@@ -163,9 +191,12 @@ impl<'a> Planner<'a> {
         invites.retain(|id| base.invite(*id).is_some_and(|state| !state.is_closed()));
         // The issuer's own revocation goes last, because any statement after it would be void.
         revoked.sort_by_key(|(key, _)| *key == self.issuer);
-        let tips = base.tips_covering(self.issuer, invites.iter().copied());
+        let has_removals = !(invites.is_empty() && revoked.is_empty());
         let draft = |accepted| {
-            let mut drafts = Drafts::new(self.charter.space(), self.issuer, tips.clone(), self.time);
+            if !has_removals {
+                return Vec::new();
+            }
+            let mut drafts = base.drafts_citing_all(self.issuer, self.time);
             let frontier = drafts.frontier(accepted);
             for &invite in &invites {
                 drafts.push(StatementBody::CloseInvite(CloseInvite { invite }));
@@ -178,9 +209,17 @@ impl<'a> Planner<'a> {
         // Try the statements without a frontier first, to find out whose changes the frontier must list.
         let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NotAdmin)?;
         self.check(removal, &after)?;
-        let left_open =
-            used.into_iter().filter(|id| after.invite(*id).is_some_and(|state| !state.is_closed()));
-        let mut plan = Plan { left_open: left_open.collect(), ..self.plan(&after, reduced.as_ref(), draft)? };
+        let is_reusable = |state: &&InviteState| self.is_usable(state) && state.invite().uses != Some(1);
+        let left_open = after.invites().filter(is_reusable).filter(|_| !removal.members.is_empty());
+        let is_equal =
+            |key: &AuthorKey| *key != self.issuer && self.charter.are_equal_admins(self.issuer, *key);
+        unordered.retain(|key| after.is_member(*key));
+        let mut plan = Plan {
+            left_open: left_open.map(InviteState::statement).collect(),
+            equals: removal.members.iter().copied().filter(is_equal).collect(),
+            unordered,
+            ..self.plan(&after, reduced.as_ref(), draft)?
+        };
         plan.removed.extend(retired);
         plan.removed.sort();
         Ok(plan)
@@ -192,8 +231,7 @@ impl<'a> Planner<'a> {
     /// [`PlanError::NoSuccession`], or an error of the store.
     pub fn rotate(&self, successor: AuthorKey) -> Result<Plan, PlanError> {
         let draft = |accepted| {
-            let tips = self.charter.tips_for(self.issuer);
-            let mut drafts = Drafts::new(self.charter.space(), self.issuer, tips, self.time);
+            let mut drafts = self.charter.drafts_citing_all(self.issuer, self.time);
             let frontier = drafts.frontier(accepted);
             drafts.amend(Amendment::Succession(Succession { successor, frontier }));
             drafts.finish()
@@ -256,9 +294,9 @@ impl<'a> Planner<'a> {
             removed,
             granted: with_more_rights(after, &self.charter),
             closed: closed.filter(|id| after.invite(*id).is_some_and(InviteState::is_closed)).collect(),
-            left_open: Vec::new(),
             changes: frontier.changes,
             documents: frontier.documents,
+            ..Plan::default()
         })
     }
 
@@ -266,8 +304,9 @@ impl<'a> Planner<'a> {
         !state.is_closed() && !state.is_used_up() && !state.is_expired(self.time)
     }
 
-    /// Returns the invites in scope that the members or their earlier keys joined by, and whose secret still works.
-    fn reusable_invites(&self, base: &Charter, removal: &Removal) -> Vec<StatementId> {
+    /// Returns the named invites and, unless they are to be kept, those in scope that the members or their earlier keys
+    /// joined by and whose secret still works.
+    fn invites_to_close(&self, base: &Charter, removal: &Removal) -> BTreeSet<StatementId> {
         let keys: BTreeSet<AuthorKey> =
             removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
         let invites = self.charter.invites().filter(|state| !state.joined().is_disjoint(&keys));
@@ -276,19 +315,37 @@ impl<'a> Planner<'a> {
         invites
             .filter_map(|state| base.invite(state.statement()))
             .filter(is_live)
-            .filter(|state| removal.covers(state.invite().prefix.as_ref()))
+            .filter(|state| !removal.keep_invites && removal.covers(state.invite().prefix.as_ref()))
             .map(InviteState::statement)
+            .chain(removal.invites.iter().copied())
             .collect()
     }
 
-    /// The charter without one statement and everything that cites it.
-    fn without(&self, rejected: StatementId) -> Result<Charter, PlanError> {
-        self.charter.statement(rejected).ok_or(PlanError::UnknownStatement(rejected))?;
-        let mut charter = Charter::new(self.charter.genesis().clone());
-        for statement in self.charter.statements().filter(|statement| statement.id() != rejected) {
+    /// Returns the charter without the statements that a removal rejects, starting with `from`. Also returns the keys
+    /// that joined by an invite that it closes, at an unknown time relative to `from`.
+    fn reject(&self, from: StatementId, removal: &Removal) -> Result<(Charter, Vec<AuthorKey>), PlanError> {
+        self.charter.statement(from).ok_or(PlanError::UnknownStatement(from))?;
+        let (seen, closed) =
+            (first_seen(self.store, self.index)?, self.invites_to_close(&self.charter, removal));
+        let arrival = |id| seen.get(&id).map(|seen| seen.commit);
+        let concurrent = BTreeSet::from_iter(self.charter.beyond(&[from]).map(|statement| statement.id()));
+        let named: BTreeSet<_> = removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
+        let (mut charter, mut unordered) = (Charter::new(self.charter.genesis().clone()), Vec::new());
+        for statement in self.charter.statements().filter(|statement| statement.id() != from) {
+            if let StatementKind::Join(join) = statement.kind()
+                && closed.contains(&join.invite)
+                && concurrent.contains(&statement.id())
+                && !named.contains(&join.member)
+            {
+                match arrival(statement.id()).cmp(&arrival(from)) {
+                    Ordering::Greater => continue,
+                    Ordering::Equal => unordered.push(join.member),
+                    Ordering::Less => {}
+                }
+            }
             charter.restore(statement.clone());
         }
-        Ok(charter)
+        Ok((charter, unordered))
     }
 }
 

@@ -25,12 +25,14 @@ mod graph;
 mod invite;
 mod kind;
 mod label;
+mod markers;
 mod members;
 mod offline;
 mod right;
 mod standing;
 mod statement;
 mod stored;
+mod struck;
 mod ticket;
 mod verdict;
 
@@ -49,6 +51,7 @@ pub use standing::{Cutoff, Warrant};
 pub use statement::{
     CloseInvite, Grant, Invite, Join, Statement, StatementBody, StatementError, VerifiedStatement,
 };
+pub use struck::Struck;
 pub use ticket::{Ticket, TicketError};
 pub use verdict::VoidReason;
 
@@ -383,7 +386,7 @@ impl Charter {
 
     /// Returns tips whose closure includes the rights of `author` and the given invites. If there are too many tips to
     /// cite, only one statement per right gets priority, because any member can witness the same join repeatedly.
-    pub(crate) fn tips_covering(
+    fn tips_covering(
         &self,
         author: AuthorKey,
         invites: impl IntoIterator<Item = StatementId>,

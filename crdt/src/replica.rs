@@ -27,7 +27,7 @@
 //! - `input` and `effect` are the inputs and outputs of release 0.1, whose enums cannot grow. `event` wraps them in
 //!   extensible enums, `command` adds local requests, and `cause` adds reasons for a refusal. `compat` is the entry
 //!   point of 0.1.
-//! - `status` defines the status types, and `report` fills them in. `options` holds the settings.
+//! - `status` and `recovery` define the status types, and `report` fills them in. `options` holds the settings.
 
 mod authority;
 mod cause;
@@ -43,6 +43,7 @@ mod input;
 mod maintenance;
 mod members;
 mod options;
+mod recovery;
 mod report;
 mod space;
 mod spaces;
@@ -64,13 +65,14 @@ pub use event::{Action, Event};
 pub use input::*;
 pub use maintenance::purge::finish_leaving;
 pub use options::Options;
+pub use recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
 pub use status::*;
 pub use sync::compare::outcome::*;
 
 use self::core::Core;
 use self::step::Step;
 use crate::gossip::Screener;
-use crate::id::AuthorKey;
+use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::planted::is_planted;
 use crate::store::tables::{META_KEY, MetaRecord};
@@ -347,6 +349,11 @@ impl<S: Store> Replica<S> {
     pub fn begin_run(&mut self, nonce: u32) {
         let last_commit = self.core.last_commit();
         self.core.timeline.begin_run(last_commit, nonce);
+    }
+
+    /// Like [`Command::AwaitSync`], for a stored space. Call it after opening, so that it precedes every peer's request.
+    pub fn await_sync(&mut self, space: SpaceId, awaited: AwaitedSync) {
+        self.core.spaces.entry(space).and_modify(|space| space.first_sync.expect(awaited));
     }
 
     /// Takes the slow document loads, to run on other threads. After the first call, the shell must call this after

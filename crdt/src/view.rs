@@ -14,6 +14,7 @@
 
 mod built;
 mod cache;
+mod hidden;
 mod kept_out;
 mod large;
 mod peek;
@@ -26,6 +27,7 @@ mod writer;
 pub use built::BuiltView;
 pub(crate) use built::{Effort, Refreshed, Size};
 pub use cache::{Built, ViewCache};
+pub use hidden::HiddenChange;
 pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;

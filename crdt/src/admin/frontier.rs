@@ -46,6 +46,8 @@ pub struct LateRun {
 ///
 /// An actor is affected if its author is in `removed` or a new removal limits its warrant. For each document that an
 /// affected actor wrote, the frontier has the last visible change of every actor, so that it is causally closed.
+/// An unaffected actor's entry only pins its changes. It is omitted if an earlier revocation has the same entry, or
+/// every revocation would list all the hosts that were replaced before.
 ///
 /// `reduced` is the charter without the statements that the plan rejects. A change that is in quarantine only because
 /// of such a statement counts as visible.
@@ -75,7 +77,7 @@ pub(super) fn accepted(
         Ok(record::<QuarantineRecord>(&row, "quarantine record")?.code.as_deref() == Some(REVOKED)
             && cutoff.is_none_or(|cutoff| chunk.seq <= cutoff.seq))
     };
-    let mut frontier = Frontier::default();
+    let (mut frontier, pinned) = (Frontier::default(), after.pinned(prior_len));
     let mut with_quarantine = BTreeSet::new();
     walk_prefix(store, Table::Quarantine, &index.all(), |key, _| {
         with_quarantine.extend(named_key(key).map(|(name, _)| name.to_owned()));
@@ -94,9 +96,10 @@ pub(super) fn accepted(
         if changes > 0 {
             frontier.changes += changes;
             frontier.documents += 1;
-            frontier
-                .entries
-                .extend(tips.iter().map(|(actor, tip)| Accepted::new(name, *actor, tip.seq, tip.hash)));
+            frontier.entries.extend(tips.iter().filter_map(|(actor, tip)| {
+                let entry = Accepted::new(name, *actor, tip.seq, tip.hash);
+                (affected.contains_key(actor) || !pinned.contains(&entry.identity())).then_some(entry)
+            }));
         }
         Ok(())
     })?;

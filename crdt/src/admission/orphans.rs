@@ -100,6 +100,16 @@ impl Orphans {
         self.take(Waiting::Change(change), |delta| delta.space == space && delta.document == *document)
     }
 
+    /// The waiting deltas of one document.
+    pub(crate) fn of_document(
+        &self,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> impl Iterator<Item = &Delta> {
+        let deltas = self.by_arrival.values().map(|(_, orphan)| orphan.delta.delta());
+        deltas.filter(move |delta| delta.space == space && delta.document == *document)
+    }
+
     fn take(&mut self, arrived: Waiting, is_selected: impl Fn(&Delta) -> bool) -> Vec<Orphan> {
         let waiting = self.waiting.range((arrived, 0)..=(arrived, u64::MAX)).map(|(_, number)| *number);
         let is_selected = |number: &u64| {

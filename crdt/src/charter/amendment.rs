@@ -82,6 +82,11 @@ impl Accepted {
         Self { item: ItemKey::of(document, actor), seq, hash: std::array::from_fn(|at| hash.0[at]) }
     }
 
+    /// A sortable form of the whole entry.
+    pub(crate) fn identity(&self) -> (ItemKey, u64, [u8; 16]) {
+        (self.item, self.seq, self.hash)
+    }
+
     /// Returns true if the actor's branch in `history` contains this exact change.
     pub(crate) fn is_in(&self, history: &DocumentHistory, actor: Actor) -> bool {
         history

@@ -17,6 +17,7 @@
 //! affect the query.
 
 mod carry;
+mod seniority;
 mod strata;
 
 use std::borrow::Cow;

@@ -72,7 +72,8 @@ impl Charter {
             || (statement.is_join_of(from) && !self.graph.awaits_join(from))
     }
 
-    /// Returns true for a removal that only a member may deliver, so that removed keys cannot exhaust [`REMOVALS_MAX`].
+    /// Returns true for a removal that only a member may deliver, so that removed keys cannot exhaust [`REMOVALS_MAX`]
+    /// or undo the replacement of an offline key.
     ///
     /// The bound must not apply between members: two that had reached it with different statements would never
     /// converge.
@@ -83,8 +84,10 @@ impl Charter {
         }
         let is_own_and_struck =
             |at: &usize| self.graph.statement(*at).issuer == issuer && !self.authority.stands(*at);
-        // The key's own admission was struck, or it has already issued too many successions or struck removals.
-        !self.authority.has_standing_admission(issuer)
+        // A replaced admin key has probably leaked, and one backdated removal would void its replacement.
+        self.is_retired_offline_key(issuer)
+            // The key's own admission was struck, or it has already issued too many successions or struck removals.
+            || !self.authority.has_standing_admission(issuer)
             || self.authority.successions_of(issuer) >= SUCCESSIONS_OF_KEY_MAX
             || self.authority.removals().filter(is_own_and_struck).count() >= STRUCK_REMOVALS_OF_KEY_MAX
     }

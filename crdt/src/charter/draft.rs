@@ -98,6 +98,12 @@ impl Drafts {
         previous
     }
 
+    /// Makes the next statement cite `tips` too. They must fit in [`TIPS_MAX`].
+    pub(super) fn cite(&mut self, tips: &[StatementId]) {
+        self.tips.extend(tips);
+        self.tips.sort();
+    }
+
     /// The statements, in order.
     #[must_use]
     pub fn finish(self) -> Vec<Draft> {

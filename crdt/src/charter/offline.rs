@@ -13,6 +13,9 @@ use crate::id::{AuthorKey, StatementId};
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
 pub const OFFLINE_KEY_NAME: &str = "(offline key)";
 
+/// Maximum number of statements that precede a join in an introduction. Each secret takes two.
+const INTRODUCTION_STATEMENTS_MAX: usize = 16;
+
 pub(super) fn marked_by(statement: &VerifiedStatement) -> Option<AuthorKey> {
     let StatementKind::Grant(Grant { member, prefix: None, name: Some(name), .. }) = statement.kind() else {
         return None;
@@ -40,13 +43,28 @@ impl Charter {
         self.invites().any(|state| self.is_member(state.invite().invite_key))
     }
 
-    /// The latest join of `member` that was approved with a bootstrap secret's own key.
-    pub(crate) fn self_approved_join(&self, member: AuthorKey) -> Option<StatementId> {
-        let joins = self.statements().filter(|statement| match statement.kind() {
-            StatementKind::Join(join) => join.member == member && join.invite_key == statement.issuer,
-            _ => false,
-        });
-        joins.last().map(|statement| statement.id())
+    /// The statements with which `member` proves its membership to a stranger, in causal order: its latest join that
+    /// was approved with a bootstrap secret's own key, after the latest statements that issued such secrets. A secret
+    /// that was issued without a node reaches the fleet only this way. They name no other host.
+    pub(crate) fn introduction(&self, member: AuthorKey) -> Vec<StatementId> {
+        let is_own_join = |at: &usize| {
+            let statement = self.graph.statement(*at);
+            matches!(statement.kind(), StatementKind::Join(join) if join.member == member && join.invite_key == statement.issuer)
+        };
+        let Some(join) = (0..self.len()).rev().find(is_own_join) else { return Vec::new() };
+        let past = self.graph.closure_bits(self.graph.parents(join));
+        let issues_secret = |at: &usize| {
+            let statement = self.graph.statement(*at);
+            let is_secrets_invite = matches!(statement.kind(), StatementKind::Invite(invite) if self.is_offline_key(invite.invite_key));
+            past.contains(*at) && (is_secrets_invite || marked_by(statement).is_some())
+        };
+        let secrets = Vec::from_iter((0..join).rev().filter(issues_secret).take(INTRODUCTION_STATEMENTS_MAX));
+        secrets.into_iter().rev().chain([join]).map(|at| self.graph.statement(at).id()).collect()
+    }
+
+    /// Returns true if `key` is an offline key that has been rotated or revoked.
+    pub(crate) fn is_retired_offline_key(&self, key: AuthorKey) -> bool {
+        self.is_removed(key) && self.is_offline_key(key)
     }
 
     /// The members that run a node, ordered by key.

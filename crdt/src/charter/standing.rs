@@ -63,6 +63,36 @@ impl Charter {
         revocations.filter_map(|at| self.accepted(at, item)).max_by_key(|pin| (pin.seq, pin.hash))
     }
 
+    /// The changes that standing revocations among the first `prior_len` statements pin in every document.
+    pub(crate) fn pinned(&self, prior_len: usize) -> BTreeSet<(ItemKey, u64, [u8; 16])> {
+        let pins_all = |at: &usize| {
+            *at < prior_len
+                && self.authority.stands(*at)
+                && matches!(self.graph.statement(*at).kind(), StatementKind::Revoke(revoke) if revoke.scope.is_none())
+        };
+        let parts = self.frontiers.iter().filter(|(at, _)| pins_all(at)).flat_map(|(_, parts)| parts);
+        parts.flat_map(|part| self.entries(*part)).map(Accepted::identity).collect()
+    }
+
+    /// Returns true if any revocation stands.
+    pub(crate) fn has_revocation(&self) -> bool {
+        let mut standing = self.authority.removals().filter(|at| self.authority.stands(*at));
+        standing.any(|at| matches!(self.graph.statement(at).kind(), StatementKind::Revoke(_)))
+    }
+
+    /// Returns true if another revocation of `key` by `issuer` would add nothing: one from an equally or more senior
+    /// admin stands.
+    pub(crate) fn is_revoked_for(&self, issuer: AuthorKey, key: AuthorKey) -> bool {
+        let removal = self.removal_of(key).map(VerifiedStatement::kind);
+        matches!(removal, Some(StatementKind::Revoke(revoke)) if revoke.member == key)
+            && !self.authority.outranks_removals_of(issuer, key)
+    }
+
+    /// Returns true if both keys are admins of the same seniority.
+    pub(crate) fn are_equal_admins(&self, one: AuthorKey, other: AuthorKey) -> bool {
+        self.authority.are_equal_admins(one, other)
+    }
+
     /// Returns true if any title of `warrant` is limited by a removal that is not among the first `prior_len` statements.
     pub(crate) fn limits(&self, warrant: &Warrant, prior_len: usize) -> bool {
         // Pretend that older removals accept every change and newer ones none. A limit of 0 then comes from a newer
@@ -120,7 +150,13 @@ impl Charter {
 
     /// Returns the statements that prove to a removed key that it was removed, and nothing later, in causal order.
     pub(crate) fn proof_of_removal(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
-        let past = self.graph.closure_bits(&self.ending_removals(key));
+        let mut removals = self.ending_removals(key);
+        let known = Vec::from_iter(self.authority.links_of(key).chain(removals.iter().copied()));
+        if !self.authority.live_within(self.authority.given(key), &self.graph.closure(&known)).is_empty() {
+            // The key was removed by a conflict between removals, such as two rotations of one key.
+            removals.extend(self.authority.removals().filter(|at| self.authority.stands(*at)));
+        }
+        let past = self.graph.closure_bits(&removals);
         let statements = self.graph.statements().enumerate();
         statements.filter(move |(at, _)| past.contains(*at)).map(|(_, statement)| statement.id())
     }

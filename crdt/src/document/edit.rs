@@ -375,6 +375,12 @@ impl Document {
 }
 
 impl Document {
+    /// Adds a change without operations on top of all heads.
+    pub(crate) fn commit_empty(&mut self, commit: Commit<'_>) -> Result<LocalChange, EditError> {
+        let commit = checked(commit, &Edit::Remove)?;
+        self.add_empty(&build_change(Vec::new(), commit, self.index.heads(), &self.index))
+    }
+
     /// Translates a revert into the equivalent put or deletion.
     fn revert_edit(&self, to: &[ChangeHash]) -> Result<Edit, EditError> {
         self.check_heads(to)?;

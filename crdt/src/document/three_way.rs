@@ -19,11 +19,23 @@ pub(crate) fn apply_difference(
     onto: Option<&Json>,
     clashes: &mut BTreeSet<Pointer>,
 ) -> Option<Json> {
-    Merger { clashes }.value(&Pointer::root(), from, to, onto)
+    Merger { clashes, overwrites: false }.value(&Pointer::root(), from, to, onto)
+}
+
+/// Like [`apply_difference`], but the difference wins where both have changed one value. Only missing elements of lists
+/// and texts clash.
+pub(super) fn overwrite_with_difference(
+    from: &Json,
+    to: &Json,
+    onto: &Json,
+    clashes: &mut BTreeSet<Pointer>,
+) -> Option<Json> {
+    Merger { clashes, overwrites: true }.value(&Pointer::root(), Some(from), Some(to), Some(onto))
 }
 
 struct Merger<'a> {
     clashes: &'a mut BTreeSet<Pointer>,
+    overwrites: bool,
 }
 
 impl Merger<'_> {
@@ -62,6 +74,7 @@ impl Merger<'_> {
             (Some(Json::Text(from)), Some(Json::Text(to)), Some(Json::Text(onto))) => {
                 Some(Json::Text(self.text(at, [from, to, onto].map(|text| text.chars().collect()))))
             }
+            _ if self.overwrites => return to.cloned(),
             _ => None,
         };
         merged.or_else(|| {
@@ -184,14 +197,14 @@ fn pair_elements(hunk: Hunk) -> Vec<Hunk> {
 }
 
 /// The positions of an old sequence's elements in a new one.
-struct Alignment {
+pub(super) struct Alignment {
     /// `None` for an element that was removed or replaced.
-    positions: Vec<Option<usize>>,
+    pub(super) positions: Vec<Option<usize>>,
     new_length: usize,
 }
 
 impl Alignment {
-    fn new(hunks: &[Hunk], old_length: usize, new_length: usize) -> Self {
+    pub(super) fn new(hunks: &[Hunk], old_length: usize, new_length: usize) -> Self {
         let (mut positions, mut next) = (Vec::with_capacity(old_length), 0);
         for Hunk { old, new } in hunks {
             positions.extend((next..next + old.start - positions.len()).map(Some));
@@ -203,7 +216,7 @@ impl Alignment {
     }
 
     /// The new positions between the nearest remaining neighbours of a range of old elements.
-    fn gap(&self, old: &Range<usize>) -> Range<usize> {
+    pub(super) fn gap(&self, old: &Range<usize>) -> Range<usize> {
         let start = self.positions[..old.start].iter().rev().flatten().next().map_or(0, |before| before + 1);
         start..self.positions[old.end..].iter().flatten().next().copied().unwrap_or(self.new_length)
     }

@@ -1,5 +1,8 @@
 //! Local requests about one space, added since 0.1.
 
+use std::collections::BTreeSet;
+
+use super::AwaitedSync;
 use crate::charter::{Draft, VerifiedStatement};
 use crate::entry::Put;
 use crate::id::{ChangeHash, DocumentName};
@@ -12,13 +15,27 @@ pub enum Command {
     Submit(Vec<VerifiedStatement>),
     /// Signs drafts with this node's key and submits them.
     Issue(Vec<Draft>),
-    /// Restores a change that a removal excluded, with its dependencies, by writing an empty change on top.
+    /// Like [`Command::ReadmitAll`] for one change and its dependencies. Fails if the change is not hidden.
     Readmit {
         /// The document.
         document: DocumentName,
         /// The quarantined change.
         change: ChangeHash,
     },
+    /// Restores valid changes that a removal or a fork hides, and ignores the others. It may restore only some, so
+    /// repeat it for as long as [`Reader::hidden`](crate::view::Reader::hidden) lists fewer.
+    ReadmitAll {
+        /// The document.
+        document: DocumentName,
+        /// The quarantined changes.
+        changes: BTreeSet<ChangeHash>,
+    },
+    /// Marks this node's copy as possibly out of date, until [`Action::Synced`](super::Action::Synced).
+    AwaitSync(AwaitedSync),
+    /// Declares this node's copy up to date without a sync.
+    AssumeSynced,
+    /// Emits [`Action::Recovery`](super::Action::Recovery) before the reply.
+    Recovery,
     /// Lists the removed keys, as [`Reply::Members`](super::Reply::Members).
     FormerMembers,
     /// Creates, refreshes or removes this node's expiring entry.

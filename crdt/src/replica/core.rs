@@ -156,7 +156,7 @@ impl Core {
                 space.presence.resume(old.presence);
                 (space.views, space.routes) = (old.views, old.routes);
                 space.views.reload();
-                space.join_refused = old.join_refused;
+                (space.join_refused, space.first_sync) = (old.join_refused, old.first_sync);
                 space.members_changed(now.monotonic);
             } else {
                 // The space survived a failed attempt to leave it. Restore its connected peers from the sync state.
@@ -236,7 +236,7 @@ impl Core {
     pub(super) fn quota_refusal(&self, space: SpaceId) -> Option<Refusal> {
         let (space, most) = (self.spaces.get(&space)?, self.options.space_bytes_max?);
         (space.quota_state(Some(most)) == QuotaState::Exhausted)
-            .then_some(Refusal::SpaceFull { bytes: space.bytes, most })
+            .then_some(Refusal::SpaceFull { bytes: space.quota_bytes(), most })
     }
 
     pub(super) fn space(&self, space: SpaceId) -> Result<&Space, Refusal> {

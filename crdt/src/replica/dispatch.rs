@@ -4,7 +4,7 @@ use super::command::Command;
 use super::core::Core;
 use super::documents::increments::Work;
 use super::effect::{Effect, Refusal, Reply, Verdict};
-use super::event::Event;
+use super::event::{Action, Event};
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
 use super::sync::compare::CompareRequest;
@@ -168,7 +168,13 @@ impl Core {
                     drafts.into_iter().map(|draft| draft.sign(&self.identity)).collect();
                 self.submit(step, space, signed.map_err(IssueError::from)?)?;
             }
-            Command::Readmit { document, change } => self.readmit(step, space, document, change)?,
+            Command::Readmit { document, change } => self.readmit(step, space, &document, change)?,
+            Command::ReadmitAll { document, changes } => {
+                self.readmit_all(step, space, &document, &changes)?
+            }
+            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.expect(awaited),
+            Command::AssumeSynced => self.spaces.require_mut(space)?.first_sync.finish(),
+            Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
             Command::PutEntry(put) => {
                 self.check_write_permission(space, &put.name)?;
                 self.entries.put(step, &self.identity, self.spaces.require(space)?, put)?;

@@ -126,6 +126,10 @@ pub enum Action {
         /// The entry now visible under the name, if any.
         entry: Option<Entry>,
     },
+    /// The space has completed its first sync of this run, or needs none.
+    Synced(SpaceId),
+    /// The result of [`Command::Recovery`].
+    Recovery(SpaceId, super::Recovery),
     /// Connect to a member, through a relay if necessary. The only expected result is [`Input::PeerUp`].
     Reach {
         /// The member.

@@ -6,11 +6,12 @@ use super::documents::cache::Documents;
 use super::effect::Refusal;
 use super::members::peers::Peers;
 use super::options::Options;
+use super::recovery::{Incident, IncidentKind, Recovery};
 use super::space::Space;
 use super::spaces::Spaces;
 use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
 use super::sync::sessions::Connected;
-use crate::charter::{Label, Member, StatementKind};
+use crate::charter::{InviteState, Label, Member, StatementKind};
 use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Progress, Reason, Sighting, State};
 use crate::time::Moment;
@@ -54,7 +55,7 @@ impl Reporter<'_> {
             members: space.charter.nodes().count(),
             documents: space.documents,
             changes: space.changes,
-            bytes: space.bytes,
+            bytes: if self.options.space_bytes_max.is_some() { space.quota_bytes() } else { space.bytes },
             bytes_max: self.options.space_bytes_max,
             fingerprint: space.items.fingerprint(),
             large: self.documents.large().of(space.index),
@@ -75,6 +76,26 @@ impl Reporter<'_> {
             _ => format!("by {by}, together with the key that admitted it"),
         };
         Some(format!("revoked {how} (statement {:.12})", removal.id()))
+    }
+
+    pub(super) fn recovery(&self, id: SpaceId) -> Result<Recovery, Refusal> {
+        let space = self.spaces.require(id)?;
+        let mut incidents = space.review.findings.incidents();
+        incidents.extend(space.charter.struck().map(|(statement, struck)| Incident {
+            id: std::array::from_fn(|at| statement.0[at]),
+            kind: IncidentKind::Struck(statement, struck),
+        }));
+        if !incidents.is_empty() {
+            let dismissed = space.charter.dismissed(self.own);
+            incidents.retain(|incident| !dismissed.contains(&incident.id));
+        }
+        Ok(Recovery {
+            incidents,
+            withholds: space.first_sync.withholds(),
+            is_own_seed: self.peers.policy().seeds().any(|(_, peer)| peer == Some(self.own)),
+            is_alone: space.charter.nodes().all(|member| member.key == self.own)
+                && space.charter.invites().all(InviteState::is_closed),
+        })
     }
 
     /// Reports a space's members, sorted by key.

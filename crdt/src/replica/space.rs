@@ -11,8 +11,10 @@ use super::authority::review::state::Review;
 use super::documents::stale_base::SpareActors;
 use super::members::views::schedule::ViewSchedule;
 use super::sync::confirm::routes::Routes;
+use super::sync::first_sync::FirstSync;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
+
 use crate::gossip::Screener;
 use crate::history::{Items, Source, Summary};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
@@ -40,6 +42,7 @@ pub(super) struct Space {
     pub(super) key: GossipKey,
     pub(super) review: Review,
     pub(super) forks: Forks,
+    pub(super) first_sync: FirstSync,
     pub(super) topic: Topic,
     pub(super) charter: Charter,
     pub(super) items: Items,
@@ -138,6 +141,7 @@ impl Space {
 
             review: Review::default(),
             forks: Forks::default(),
+            first_sync: FirstSync::default(),
             key: GossipKey::new(key),
             charter: Charter::new(genesis),
             items: Items::new(id),
@@ -261,9 +265,22 @@ impl Space {
         }
     }
 
+    /// Returns the bytes that count against the quota. Late changes in quarantine have a budget of their own.
+    pub(super) fn quota_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.review.findings.late_bytes())
+    }
+
+    /// Returns true if documents may be sent to the member `peer`. A member on 0.1.0 cannot read a revocation, and
+    /// would pass them on to the revoked host.
+    pub(super) fn serves(&self, peer: AuthorKey) -> bool {
+        let heartbeat = self.presence.member(peer).and_then(|sighting| sighting.beacon.as_ref());
+        let is_old = heartbeat.is_some_and(|last| last.facts.version.as_str().starts_with("0.1."));
+        !(self.first_sync.withholds() || (is_old && self.charter.has_revocation()))
+    }
+
     /// Compares the space's size with the quota `bytes_max`.
     pub(super) fn quota_state(&self, bytes_max: Option<u64>) -> QuotaState {
-        if bytes_max.is_some_and(|limit| self.bytes >= limit) {
+        if bytes_max.is_some_and(|limit| self.quota_bytes() >= limit) {
             QuotaState::Exhausted
         } else {
             QuotaState::Available
@@ -296,6 +313,7 @@ impl Space {
         let progress = self.progress();
         if progress.fingerprint == fingerprint {
             self.presence.on_progress(now, peer, progress);
+            self.first_sync.on_equal_items();
         }
     }
 

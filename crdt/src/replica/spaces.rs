@@ -22,6 +22,10 @@ impl Spaces {
         self.get(&id).ok_or(Refusal::UnknownSpace(id))
     }
 
+    pub(super) fn require_mut(&mut self, id: SpaceId) -> Result<&mut Space, Refusal> {
+        self.get_mut(&id).ok_or(Refusal::UnknownSpace(id))
+    }
+
     /// Returns the space if `peer` is a member of it.
     pub(super) fn shared_with(&self, peer: AuthorKey, id: SpaceId) -> Option<&Space> {
         self.get(&id).filter(|space| space.charter.is_member(peer))

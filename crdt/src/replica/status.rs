@@ -57,7 +57,8 @@ pub struct SpaceReport {
     pub documents: u64,
     /// Number of changes admitted to history.
     pub changes: u64,
-    /// Size of the stored changes in bytes, according to the document records.
+    /// Size of the stored changes in bytes, according to the document records. With a quota, only those that count
+    /// against it.
     pub bytes: u64,
     /// The quota in bytes, if any.
     pub bytes_max: Option<u64>,

@@ -4,6 +4,7 @@
 
 use super::core::{Core, SyncParts};
 use super::step::Step;
+use super::sync::first_sync;
 use crate::time::Moment;
 
 impl Core {
@@ -20,6 +21,10 @@ impl Core {
         }
         self.peers.tick(step, &mut self.rng);
         self.server.tick(step, &self.spaces, &mut self.peers);
+        if first_sync::tick(step, self.identity.key(), &mut self.spaces, &mut self.anti_entropy, &self.peers)
+        {
+            self.sessions().sync_all_soon();
+        }
         self.sessions().reset_idle_backoff(now);
         step.attempt(|step| self.sessions().start_due(step));
         self.wait_tick(step);

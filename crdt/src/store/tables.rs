@@ -145,6 +145,11 @@ impl QuarantineRecord {
         matches!(self.code.as_deref(), Some(FORKED | REISSUED | NOT_REISSUED))
     }
 
+    /// Returns true if the change is valid and its edit is not shown, so that `readmit` can restore it.
+    pub(crate) fn is_readmissible(&self) -> bool {
+        matches!(self.code.as_deref(), Some(REVOKED | FORKED | NOT_REISSUED))
+    }
+
     /// Returns true if a fork or a removal excludes the change, rather than validation.
     pub(crate) fn is_overruled(&self) -> bool {
         self.is_forked() || self.code.as_deref() == Some(REVOKED)
@@ -159,7 +164,7 @@ pub const RESTS_ON_QUARANTINED: &str = "rests on a quarantined change";
 pub const REVOKED: &str = "revoked";
 /// Quarantine code of a change that lies on a forked branch or depends on one.
 pub const FORKED: &str = "forked";
-/// Replaces [`FORKED`] on the author's node once it has written the edit again.
+/// Replaces [`FORKED`] once the edit has been written again.
 pub const REISSUED: &str = "reissued";
 /// Replaces [`FORKED`] on the author's node if it cannot write the edit again.
 pub const NOT_REISSUED: &str = "not-reissued";
@@ -187,6 +192,12 @@ pub(crate) struct EvictedRecord {
 /// Turns a key or prefix of [`Table::Quarantine`] into that of an [`EvictedRecord`].
 pub(crate) fn evicted_key(quarantine_key: &[u8]) -> Vec<u8> {
     [b"evicted/".as_slice(), quarantine_key].concat()
+}
+
+/// Turns a key or prefix of [`Table::Statements`] into that of a [`FirstSeen`](crate::admin::FirstSeen) in
+/// [`Table::Meta`].
+pub(crate) fn first_seen_key(statement_key: &[u8]) -> Vec<u8> {
+    [b"first-seen/".as_slice(), statement_key].concat()
 }
 
 /// Two signed deltas of one actor that disagree: proof of equivocation.

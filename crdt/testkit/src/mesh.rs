@@ -67,7 +67,7 @@ const LATENCY: u64 = 2_000;
 
 impl Mesh {
     pub fn new(count: u8, seed: u64) -> Self {
-        let nodes = (0..count).map(|index| Node::open(index, 0, None, None)).collect();
+        let nodes = (0..count).map(|index| Node::open(index, 0, None, None, node::VERSION)).collect();
         Self {
             rogues: BTreeMap::new(),
             rogue_latency: LATENCY,
@@ -196,6 +196,8 @@ impl Mesh {
                     _ = self.nodes[index].entries.insert(name.to_string())
                 }
                 Action::Entry { name, .. } => _ = self.nodes[index].entries.remove(name.as_str()),
+                Action::Synced(space) => _ = self.nodes[index].synced.insert(*space),
+                Action::Recovery(_, report) => self.nodes[index].recovery = report.clone(),
                 _ => {}
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::replica::{LocalRequest, Reply};
+use starling_crdt::replica::{Incident, IncidentKind, LocalRequest, Reply};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::{Made, Rogue, put};
 
@@ -49,6 +49,20 @@ impl Scene {
             .unwrap();
     }
 
+    fn append(&mut self, node: usize, item: &str) -> ChangeHash {
+        let insert = Edit::Insert { pointer: "/l/-".parse().unwrap(), value: Json::parse(item).unwrap() };
+        self.mesh.write(node, self.space, "doc", insert).unwrap().heads[0]
+    }
+
+    /// The numbers of changes in a node's incidents.
+    fn hidden(&mut self, node: usize) -> Vec<u64> {
+        let changes = |incident: Incident| match incident.kind {
+            IncidentKind::Cut(affected) => affected.changes,
+            other => panic!("{other:?}"),
+        };
+        self.mesh.recovery(node, self.space).incidents.into_iter().map(changes).collect()
+    }
+
     fn link(&mut self, a: usize, b: usize) {
         self.mesh.cut.remove(&(a, b));
         self.mesh.connect(a, b);
@@ -89,20 +103,62 @@ fn both_branches_are_cut_and_honest_edits_count_once() {
 }
 
 #[test]
-fn a_list_edit_stays_in_quarantine_with_its_value() {
+fn list_and_text_edits_of_several_authors_return_in_their_order() {
+    let mut scene = Scene::new(1);
+    scene.feed(0, "a");
+    scene.feed(2, "b");
+    scene.mesh.set(0, scene.space, "doc", "/t", r#"{"$text":"ab"}"#);
+    scene.append(0, "1");
+    scene.append(0, r#"{"id":2,"q":1}"#);
+    scene.link(0, 1);
+    for (node, at, insert) in [(1, 2, "c"), (0, 3, " d"), (1, 0, "é")] {
+        let splice =
+            Edit::Splice { pointer: "/t".parse().unwrap(), at, delete: 0, insert: insert.to_owned() };
+        scene.mesh.write(node, scene.space, "doc", splice).unwrap();
+        scene.append(node, "7");
+        scene.mesh.run(Duration::from_secs(1));
+    }
+    scene.mesh.set(1, scene.space, "doc", "/l/1/q", "5");
+    scene.mesh.write(1, scene.space, "doc", Edit::Unset { pointer: "/l/0".parse().unwrap() }).unwrap();
+    scene.mesh.run(Duration::from_secs(1));
+    scene.ends_as(r#"{"l":[{"id":2,"q":5},7,7,7],"n":{"$counter":0},"t":{"$text":"éabc d"}}"#);
+    scene.mesh.run(Duration::from_secs(1));
+    assert_eq!(scene.hidden(0), [1], "only the forked change is still hidden");
+}
+
+#[test]
+fn more_edits_than_one_pass_takes_all_return() {
     let mut scene = Scene::new(1);
     scene.feed(0, "a");
     scene.feed(1, "b");
-    let insert = Edit::Insert { pointer: "/l/0".parse().unwrap(), value: Json::String("milk".into()) };
-    scene.mesh.write(0, scene.space, "doc", insert).unwrap();
-    scene.add(0, 1);
-    scene.ends_as(r#"{"l":[],"n":{"$counter":1}}"#);
-    let kept = scene.mesh.quarantined(0, scene.space, "doc");
-    assert_eq!(
-        Vec::from_iter(kept.iter().flat_map(|kept| kept.code.as_deref())),
-        ["forked", "not-reissued", "reissued"]
+    (0..260).for_each(|_| scene.add(0, 1));
+    scene.link(0, 1);
+    scene.mesh.assert_shown(&[0, 1], scene.space, "doc", Some(r#"{"l":[],"n":{"$counter":260}}"#));
+}
+
+#[test]
+fn readmit_restores_an_absent_authors_edits_once_even_if_it_returns() {
+    let mut scene = Scene::new(5);
+    scene.feed(1, "a");
+    scene.feed(2, "b");
+    scene.append(1, r#"{"id":1,"q":1}"#);
+    scene.add(1, 10);
+    scene.link(0, 1);
+    scene.mesh.set(0, scene.space, "doc", "/l/0/q", "2");
+    scene.append(0, "3");
+    scene.mesh.partition(&[0], &[1]);
+    scene.link(0, 2);
+    scene.mesh.assert_shown(&[0, 2], scene.space, "doc", Some(r#"{"l":[3],"n":{"$counter":0}}"#));
+    assert_eq!(scene.hidden(0), [4]);
+    assert_eq!([scene.mesh.readmit_all(0, scene.space), scene.mesh.readmit_all(0, scene.space)], [4, 0]);
+    assert_eq!(scene.hidden(0), [0; 0]);
+    let (restored, _) = scene.mesh.document(0, scene.space, "doc").unwrap();
+    assert!(
+        [r#""a":1"#, r#"{"id":1,"q":2}"#, "3", r#""$counter":10}"#]
+            .iter()
+            .all(|part| restored.contains(part))
     );
-    assert!(kept[1].reason.ends_with(r#"insert "milk" into /l"#), "{}", kept[1].reason);
+    scene.ends_as(&restored);
 }
 
 #[test]
@@ -166,19 +222,28 @@ fn an_original_that_a_pin_brings_back_does_not_count_beside_its_reissue() {
 }
 
 #[test]
-fn a_list_edit_stays_in_quarantine_when_a_pin_drops_its_branch() {
+fn an_edit_that_cannot_return_stays_in_quarantine_when_a_pin_drops_its_branch() {
     let mut scene = Scene::new(0);
     scene.feed(0, "abc");
-    scene.feed(1, "x");
-    let insert = Edit::Insert { pointer: "/l/0".parse().unwrap(), value: Json::String("milk".into()) };
-    scene.mesh.write(1, scene.space, "doc", insert).unwrap();
+    scene.feed(2, "x");
+    scene.append(2, r#"{"id":1}"#);
+    scene.link(1, 2);
+    scene.mesh.partition(&[1], &[2]);
+    scene.mesh.set(1, scene.space, "doc", "/l/0/name", r#""milk""#);
     scene.mesh.revoke(0, scene.space, 3).unwrap();
-    scene.ends_as(r#"{"a":1,"b":1,"c":1,"l":[],"n":{"$counter":0}}"#);
+    scene.link(0, 1);
+    scene.mesh.assert_shown(
+        &[0, 1],
+        scene.space,
+        "doc",
+        Some(r#"{"a":1,"b":1,"c":1,"l":[],"n":{"$counter":0}}"#),
+    );
+    assert_eq!(scene.hidden(1), [1]);
     let node = &scene.mesh.nodes[1];
     let found = node.reader.kept_out(scene.space, None, None).unwrap().unwrap();
     let kept = found.changes.last().unwrap();
     assert_eq!((kept.code.as_deref(), kept.writer.author), (Some("not-reissued"), node.key));
-    assert!(kept.reason.ends_with(r#"insert "milk" into /l"#), "{}", kept.reason);
+    assert!(kept.reason.ends_with(r#"set /l/0/name to "milk""#), "{}", kept.reason);
     assert_eq!(node.reader.kept_out(scene.space, None, Some(&found.document)).unwrap(), None);
 }
 
@@ -187,10 +252,9 @@ fn a_cut_version_can_be_read_on_a_node_that_did_not_write_it() {
     let mut scene = Scene::new(1);
     scene.feed(1, "a");
     scene.feed(2, "b");
-    let insert = Edit::Insert { pointer: "/l/0".parse().unwrap(), value: Json::String("milk".into()) };
-    let lost = scene.mesh.write(1, scene.space, "doc", insert).unwrap().heads[0].to_string();
+    let lost = scene.append(1, r#""milk""#).to_string();
     scene.link(0, 1);
-    scene.ends_as(r#"{"l":[],"n":{"$counter":0}}"#);
+    scene.ends_as(r#"{"l":["milk"],"n":{"$counter":0}}"#);
     let read = |digits: &str| {
         let name = "doc".parse().unwrap();
         let version =

@@ -30,6 +30,7 @@ mod old_rules;
 mod online_repair;
 mod out_of_space;
 mod protocol_golden;
+mod recovery;
 mod relayed;
 mod replicas;
 mod restarts;

@@ -18,10 +18,10 @@ use starling_crdt::store::tables::SpaceIndex;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
 
-const SETTLE: Duration = Duration::from_secs(20);
+pub const SETTLE: Duration = Duration::from_secs(20);
 
 /// `members` writers founded by node 0, further nodes outside, and the reusable ticket.
-fn fleet(members: usize, nodes: u8) -> (Mesh, SpaceId, Ticket) {
+pub fn fleet(members: usize, nodes: u8) -> (Mesh, SpaceId, Ticket) {
     let mut mesh = Mesh::new(nodes, 1);
     let space = mesh.create_space(0);
     let ticket = mesh.invite(0, space, Role::Writer);
@@ -30,19 +30,19 @@ fn fleet(members: usize, nodes: u8) -> (Mesh, SpaceId, Ticket) {
     (mesh, space, ticket)
 }
 
-fn join(mesh: &mut Mesh, index: usize, ticket: &Ticket) {
+pub fn join(mesh: &mut Mesh, index: usize, ticket: &Ticket) {
     mesh.request(index, LocalRequest::Join { ticket: Box::new(ticket.clone()) }).unwrap();
     mesh.run(Duration::from_secs(5));
 }
 
-fn heal(mesh: &mut Mesh) {
+pub fn heal(mesh: &mut Mesh) {
     mesh.run(SETTLE);
     mesh.heal();
     mesh.run(SETTLE);
 }
 
 /// Returns the members according to node `index`.
-fn members(mesh: &Mesh, index: usize, space: SpaceId) -> Vec<usize> {
+pub fn members(mesh: &Mesh, index: usize, space: SpaceId) -> Vec<usize> {
     let charter = mesh.charter(index, space);
     (0..mesh.nodes.len()).filter(|other| charter.is_member(mesh.nodes[*other].key)).collect()
 }
@@ -57,7 +57,7 @@ fn readers(mesh: &mut Mesh, index: usize, space: SpaceId) -> Vec<usize> {
 }
 
 /// Node 2 writes before and after its revocation, which has reached neither it nor node 1.
-fn stolen() -> (Mesh, SpaceId) {
+pub fn stolen() -> (Mesh, SpaceId) {
     let (mut mesh, space, _) = fleet(3, 3);
     mesh.put(2, space, "price", r#"{"eur":5}"#);
     mesh.put(2, space, "stock", "{}");

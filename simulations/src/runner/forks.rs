@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::id::ChangeHash;
 use starling_crdt::store::Table;
-use starling_crdt::store::tables::{NOT_REISSUED, QuarantineRecord, REISSUED, record};
+use starling_crdt::store::tables::{QuarantineRecord, REISSUED, record};
 
 use super::run::{Agenda, Run};
-use super::workload::{PlannedEdit, PlannedWrite};
+use super::workload::PlannedWrite;
 use crate::oracle::chunk::Hash;
 use crate::properties::authority::{Breach, FORKS};
 use crate::world::founding::document_name;
@@ -97,10 +97,6 @@ impl Run<'_> {
         let key = self.oracle.space_index().quarantined(&document_name(write.document), ChangeHash(hash));
         let row = self.world.node(write.node).reader()?.store().value(Table::Quarantine, &key).ok()??;
         let row: QuarantineRecord = record(&row, "quarantine record").ok()?;
-        Some(match write.what {
-            PlannedEdit::Map(_) | PlannedEdit::Counter(_) => row.code? == REISSUED,
-            PlannedEdit::List => row.reason.contains(&write.value(self.scenario.workload.value.0)),
-            PlannedEdit::Text => [REISSUED, NOT_REISSUED].contains(&row.code?.as_str()),
-        })
+        Some(row.code? == REISSUED)
     }
 }

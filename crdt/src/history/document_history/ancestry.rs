@@ -32,6 +32,27 @@ impl DocumentHistory {
         self.nodes.get(hash).map(|node| (node.max_op, node.deletes))
     }
 
+    /// Size of a change in bytes; 0 if it is not loaded.
+    pub(crate) fn bytes_of(&self, hash: &ChangeHash) -> u64 {
+        self.nodes.get(hash).map_or(0, |node| node.bytes.into())
+    }
+
+    /// Returns true if a shown change has no effect other than to depend on one change.
+    pub(crate) fn is_endorsement(&self, hash: &ChangeHash) -> bool {
+        let Some(node) = self.nodes.get(hash).filter(|node| node.ops == 0) else { return false };
+        let repeats_deletion = |endorsed| self.nodes.get(endorsed).is_some_and(|endorsed| endorsed.deletes);
+        matches!(&node.dependencies[..], [endorsed] if !node.deletes || repeats_deletion(endorsed))
+            && self.shows(hash)
+            && !self.reissues.contains_key(hash)
+    }
+
+    /// The changes among these that no other of them depends on.
+    pub(crate) fn heads_of(&self, hashes: &BTreeSet<ChangeHash>) -> Vec<ChangeHash> {
+        let dependencies =
+            hashes.iter().filter_map(|hash| self.nodes.get(hash)).flat_map(|node| &node.dependencies);
+        hashes.difference(&self.ancestors(dependencies.copied())).copied().collect()
+    }
+
     /// These changes and everything they depend on.
     pub(crate) fn ancestors(&self, roots: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
         let (mut to_visit, mut found) = (Vec::from_iter(roots), BTreeSet::new());

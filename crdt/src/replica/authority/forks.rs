@@ -14,20 +14,24 @@
 //! A new proof is sent to every connected member. A member that missed it receives it after sending a change that the
 //! proof cuts. Anti-entropy ensures that this happens: this node's items omit cut changes, so it requests them.
 
+pub(crate) mod authorship;
 mod evict;
 mod reissue;
 mod replay;
 pub(crate) mod state;
 
+use std::collections::BTreeSet;
+
 use self::state::StoredProof;
 use crate::codec;
 use crate::delta::VerifiedDelta;
+use crate::document::Fit;
 use crate::exchange::notice::Notice;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
 use crate::proof::{ForkProof, ProvenFork, VerifiedFork};
 use crate::replica::core::{Core, store_error};
-use crate::replica::effect::{Counted, Note};
+use crate::replica::effect::{Counted, Note, Refusal};
 use crate::replica::step::Step;
 use crate::store::tables::{ForkRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
@@ -68,7 +72,7 @@ impl Core {
         });
         let bytes = (space.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
         // A proof can be much larger than the change it contradicts, so proofs are limited to the unused quota.
-        let bytes_left = self.options.space_bytes_max.map(|limit| limit.saturating_sub(space.bytes));
+        let bytes_left = self.options.space_bytes_max.map(|limit| limit.saturating_sub(space.quota_bytes()));
         if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && bytes_left.is_some_and(|bytes_left| bytes > bytes_left) {
             step.count(Counted::Refused("proofs_full"), 1);
             return Ok(false);
@@ -134,7 +138,12 @@ impl Core {
         if is_rival && tip < delta.last_seq() && space.pin(document, actor).is_some_and(|pin| tip < pin.seq) {
             space.forks.schedule_recovery(self.now, document, [actor]);
         }
-        if is_cut || delta.chunks().iter().any(|chunk| history.reissues().contains_key(&chunk.hash)) {
+        let has_reissue = delta.chunks().iter().any(|chunk| history.reissues().contains_key(&chunk.hash));
+        if has_reissue && delta.author() != self.identity.key() {
+            // One of this node's edits may be waiting for it.
+            space.forks.schedule_recovery(self.now, document, []);
+        }
+        if is_cut || has_reissue {
             self.mark_for_review(step, id, document);
         }
     }
@@ -166,14 +175,37 @@ impl Core {
                 self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
                 continue;
             }
-            let recovered =
-                self.reissue(step, id, &document).and_then(|()| self.evict(step, id, &document, &losers));
+            let recovered = self.recover(step, id, &document, losers);
             if let Err(refusal) = recovered {
                 self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
                 return Err(store_error(refusal));
             }
-            self.sessions().resync_document(now, id, &document);
         }
+        Ok(())
+    }
+
+    fn recover(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        losers: BTreeSet<Actor>,
+    ) -> Result<(), Refusal> {
+        let now = self.now;
+        let space = self.spaces.require_mut(id)?;
+        if space.first_sync.is_awaited() {
+            // This node may have re-issued the edits after its backup was made.
+            space.forks.schedule_recovery(now, document, losers);
+            return Ok(());
+        }
+        let keeps_order = space.forks.waits_for_order(now, document);
+        if self.reissue(step, id, document, if keeps_order { Fit::Same } else { Fit::Shifted })?.has_more {
+            self.spaces.require_mut(id)?.forks.schedule_recovery(now, document, losers);
+            return Ok(());
+        }
+        self.spaces.require_mut(id)?.forks.stop_waiting(document);
+        self.evict(step, id, document, &losers)?;
+        self.sessions().resync_document(now, id, document);
         Ok(())
     }
 
@@ -182,7 +214,8 @@ impl Core {
         let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
         let mut due = Vec::new();
         space.forks.unsent.retain(|peer, unsent| {
-            let Some(queued) = self.notices.queued(*peer).filter(|_| space.charter.is_member(*peer)) else {
+            let may_send = space.charter.is_member(*peer) && !space.first_sync.withholds();
+            let Some(queued) = self.notices.queued(*peer).filter(|_| may_send) else {
                 return false;
             };
             if queued == 0 {

@@ -1,9 +1,10 @@
-//! Readmission of changes that a revocation excluded, and the single-use actors that readmission and fork recovery
+//! Readmission of changes that a removal or a fork hides, and the single-use actors that readmission and fork recovery
 //! write with.
 //!
-//! To readmit a change, this node writes an empty change that depends on it. A review keeps every late change that a
-//! change in the view depends on.
+//! To readmit a late change, this node *endorses* it: it writes an empty change that depends on it. A review keeps
+//! every late change that a change in the view depends on. A cut change cannot return, so its edit is re-issued.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 use automerge::{ActorId, Change, ExpandedChange};
@@ -13,34 +14,71 @@ use crate::delta::VerifiedDelta;
 use crate::gossip::ScreenedDelta;
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
+use crate::replica::authority::review::quarantine_rows;
 use crate::replica::core::Core;
 use crate::replica::documents::receive::DeltaOutcome;
 use crate::replica::effect::Refusal;
 use crate::replica::step::Step;
-use crate::store::tables::{QuarantineRecord, REVOKED, record};
-use crate::store::{StoreRead, Table};
+use crate::store::tables::QuarantineRecord;
 
 impl Core {
     pub(crate) fn readmit(
         &mut self,
         step: &mut Step<'_>,
         id: SpaceId,
-        document: DocumentName,
+        document: &DocumentName,
         change: ChangeHash,
     ) -> Result<(), Refusal> {
-        self.check_write_permission(id, &document)?;
-        self.quota_refusal(id).map_or(Ok(()), Err)?;
-        self.load_history_for(step, (id, &document), &[], &[change])?;
-        self.review_if_due(step, id, &document)?;
-        let row = step
-            .transaction
-            .value(Table::Quarantine, &self.space(id)?.index.quarantined(&document, change))?;
-        let row: Option<QuarantineRecord> = row.map(|row| record(&row, "quarantine record")).transpose()?;
-        if row.and_then(|row| row.code).as_deref() != Some(REVOKED) {
-            return Err(Refusal::NotAllowed { action: "readmit a change that no removal excludes" });
+        if !self.readmissible(step, id, document)?.contains_key(&change) {
+            return Err(Refusal::NotAllowed { action: "readmit a change that no removal or fork hides" });
         }
+        let changes = self.loaded_history(id, document)?.ancestors([change]);
+        self.readmit_all(step, id, document, &changes)
+    }
+
+    pub(crate) fn readmit_all(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        changes: &BTreeSet<ChangeHash>,
+    ) -> Result<(), Refusal> {
+        let rows = self.readmissible(step, id, document)?;
+        let hidden = changes.iter().copied().filter(|change| rows.contains_key(change));
+        let (cut, late): (BTreeSet<_>, BTreeSet<_>) = hidden.partition(|change| rows[change].is_forked());
+        if late.is_empty() && !cut.is_empty() {
+            return self.reissue_readmitted(step, id, document, &cut);
+        }
+        for head in self.loaded_history(id, document)?.heads_of(&late) {
+            self.endorse(step, id, document, head)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that this node may write a document, reviews it and returns the rows of its hidden changes.
+    fn readmissible(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+    ) -> Result<BTreeMap<ChangeHash, QuarantineRecord>, Refusal> {
+        self.check_write_permission(id, document)?;
+        self.quota_refusal(id).map_or(Ok(()), Err)?;
+        self.review(step, id, document)?;
+        let mut rows = quarantine_rows(&step.transaction, self.space(id)?.index, document)?;
+        rows.retain(|_, row| row.is_readmissible());
+        Ok(rows)
+    }
+
+    fn endorse(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        change: ChangeHash,
+    ) -> Result<(), Refusal> {
         let (max_op, deletes) =
-            self.loaded_history(id, &document)?.end_of(&change).ok_or(Refusal::Internal)?;
+            self.loaded_history(id, document)?.end_of(&change).ok_or(Refusal::Internal)?;
         let incarnation = self.single_use_actor(id)?;
         let endorsement = Change::from(ExpandedChange {
             operations: Vec::new(),
@@ -55,7 +93,7 @@ impl Core {
             extra_bytes: Vec::new(),
             author: None,
         });
-        self.write_single_use(step, document, &incarnation, endorsement.raw_bytes().to_vec())
+        self.write_single_use(step, document.clone(), &incarnation, endorsement.raw_bytes().to_vec())
     }
 
     /// Creates an actor for changes that build on only part of the view. The regular actor's changes must build on all

@@ -11,6 +11,7 @@
 //! change, and by the *sweep*, a background scan of the space after its removals change.
 
 mod evaluate;
+mod findings;
 pub(crate) mod state;
 mod sweep;
 
@@ -24,7 +25,7 @@ use crate::replica::core::{Core, store_error};
 use crate::replica::effect::{Counted, Note, Refusal};
 use crate::replica::space::Space;
 use crate::replica::step::{Step, Touch};
-use crate::store::tables::{FORKED, QuarantineRecord, REVOKED, SpaceIndex, record, walk_prefix};
+use crate::store::tables::{FORKED, QuarantineRecord, REISSUED, REVOKED, SpaceIndex, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
@@ -43,6 +44,8 @@ pub(crate) enum Exclusion {
     Revoked(StatementId),
     /// The change is on a cut branch or depends on one.
     Forked,
+    /// Like `Forked`, and its edit has been written again.
+    Reissued,
 }
 
 impl Exclusion {
@@ -51,6 +54,7 @@ impl Exclusion {
             Self::Forked => {
                 (FORKED, "it lies on a forked branch, or depends on a change that does".to_owned())
             }
+            Self::Reissued => (REISSUED, "cut off by a fork and written again".to_owned()),
             Self::Revoked(removal) => {
                 (REVOKED, format!("statement {removal:.12} ended its author's right and did not accept it"))
             }
@@ -150,17 +154,19 @@ impl Core {
         let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
         let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
         let Exclusions { excluded, withheld, losers } =
-            space.evaluate(&step.transaction, document, history)?;
+            space.evaluate(&step.transaction, document, history, self.identity.key())?;
         if is_forked {
             space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
             if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
                 space.forks.schedule_recovery(self.now, document, losers);
             }
         }
-        if excluded.is_empty() && history.excluded().is_empty() {
-            return Ok(());
+        if !(excluded.is_empty() && history.excluded().is_empty()) {
+            self.exclude(step, id, document, &excluded)?;
         }
-        self.exclude(step, id, document, &excluded)
+        let space = self.spaces.require_mut(id)?;
+        let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
+        Ok(space.record_findings(&step.transaction, document, history, &excluded)?)
     }
 
     /// Sets the quarantine to `excluded`, the invalid changes and the descendants of both.
@@ -186,7 +192,8 @@ impl Core {
             row.since = old.as_ref().map_or(Some(step.now.wall), |old| old.since);
             // Keep a row that records a validation failure or the outcome of a re-issue.
             let stays = |old: &QuarantineRecord| {
-                is_invalid(old) || *old == row || (old.is_forked() && row.is_forked())
+                let is_newly_reissued = old.is_readmissible() && !row.is_readmissible();
+                is_invalid(old) || *old == row || (old.is_forked() && row.is_forked() && !is_newly_reissued)
             };
             if !old.as_ref().is_some_and(stays) {
                 step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);

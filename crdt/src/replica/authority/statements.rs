@@ -4,8 +4,9 @@
 //! A correctly signed statement is *void* if the charter's rules give it no effect.
 
 use super::gossip_key::{KeyMismatch, KeyOffer};
+use crate::admin::FirstSeen;
 use crate::budget::{Offence, Usage};
-use crate::charter::{InsertError, Inserted, IssueError, VerifiedStatement, VoidReason};
+use crate::charter::{InsertError, Inserted, IssueError, StatementKind, VerifiedStatement, VoidReason};
 use crate::exchange::Response;
 use crate::gossip::{Frame, ScreenedStatement, statement_offence};
 use crate::id::{AuthorKey, SpaceId};
@@ -14,6 +15,7 @@ use crate::replica::effect::{Counted, Effect, Note, Refusal, Verdict};
 use crate::replica::step::Step;
 use crate::replica::sync::server::busy;
 use crate::seal::EpochKey;
+use crate::store::tables::first_seen_key;
 use crate::store::{StoreError, Table};
 
 impl Core {
@@ -32,6 +34,12 @@ impl Core {
                 return Err(IssueError::Void(VoidReason::CitesVoid).into());
             }
             charter.check(&statement).map_err(IssueError::from)?;
+            if charter.is_retired_offline_key(statement.issuer)
+                && charter.is_excess_removal(&statement)
+                && charter.statement(statement.id()).is_none()
+            {
+                return Err(IssueError::Void(VoidReason::NotAdmin).into());
+            }
             let payload = Frame::Statement(statement.to_bytes().into()).seal(&key);
             if self.insert_statement(step, id, statement)? != Inserted::Known {
                 step.effects.push(Effect::Publish { topic, payload });
@@ -146,14 +154,13 @@ impl Core {
         let Inserted::New { effective, void } = &inserted else {
             return Ok(inserted);
         };
-        for id in effective {
-            if let Some(statement) = space.charter.statement(*id) {
-                step.transaction.put_bytes(
-                    Table::Statements,
-                    space.index.statement(*id),
-                    statement.to_bytes(),
-                );
+        for statement in effective.iter().filter_map(|id| space.charter.statement(*id)) {
+            let key = space.index.statement(statement.id());
+            if !space.first_sync.is_awaited() && !matches!(statement.kind(), StatementKind::Frontier(_)) {
+                let seen = FirstSeen { commit: step.commit, time: step.now.wall };
+                step.transaction.put(Table::Meta, first_seen_key(&key), &seen);
             }
+            step.transaction.put_bytes(Table::Statements, key, statement.to_bytes());
         }
         if effective.is_empty() {
             for (_, reason) in void {

@@ -41,7 +41,9 @@ impl Entries {
             Rejection::TooManyPuts => RefusalCause::TooManyEntryPuts.into(),
             Rejection::Invalid | Rejection::Untimely | Rejection::Stale => Refusal::Internal,
         })?;
-        step.effects.push(Effect::Publish { topic: space.topic, payload });
+        if !space.first_sync.withholds() {
+            step.effects.push(Effect::Publish { topic: space.topic, payload });
+        }
         Ok(())
     }
 
@@ -95,7 +97,7 @@ impl Entries {
     pub(crate) fn tick(&mut self, now: Now, spaces: &Spaces, outbox: &mut Outbox) {
         for (id, entries) in &mut self.0 {
             if let Some(space) = spaces.get(id) {
-                entries.tick(now, &space.charter, outbox);
+                entries.tick(now, space, outbox);
             }
         }
     }

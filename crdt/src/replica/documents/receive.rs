@@ -53,8 +53,13 @@ impl Core {
         let replayed = space
             .and_then(|id| self.spaces.get(&id))
             .is_some_and(|space| space.is_replayed(step.now.wall, &frame));
+        let withholds =
+            space.and_then(|id| self.spaces.get(&id)).is_some_and(|space| space.first_sync.withholds());
         let verdict = match (space, frame) {
             (None, _) => Verdict::Ignore,
+            (Some(_), ScreenedFrame::Delta(_) | ScreenedFrame::Announcement(_)) if withholds => {
+                Verdict::Ignore
+            }
             (Some(space), ScreenedFrame::Refused(Refused::Sealed(_)))
                 if self.on_key_mismatch(space, from) =>
             {

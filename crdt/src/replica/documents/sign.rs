@@ -69,6 +69,9 @@ impl Space {
         delta: &VerifiedDelta,
         incarnation: Option<Incarnation>,
     ) {
+        if self.first_sync.withholds() {
+            return;
+        }
         let frame = Frame::Delta { incarnation, delta: delta.delta().clone() };
         let mut payload = frame.seal(self.key.current());
         if payload.len() > GOSSIP_BYTES_MAX

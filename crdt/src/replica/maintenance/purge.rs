@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use crate::replica::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
-use crate::store::tables::{LEAVING_PREFIX, SpaceIndex, Transaction, evicted_key, leaving_key, walk_prefix};
+use crate::store::tables::{
+    LEAVING_PREFIX, SpaceIndex, Transaction, evicted_key, first_seen_key, leaving_key, walk_prefix,
+};
 use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::time::Moment;
 
@@ -94,7 +96,7 @@ fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<b
     transaction.make_room();
     let mut remaining = ROWS_REMOVED_MAX;
     let own = Table::OF_SPACES.into_iter().map(|table| (table, index.all()));
-    let meta = [cache::space_prefix(index), evicted_key(&index.all())];
+    let meta = [cache::space_prefix(index), evicted_key(&index.all()), first_seen_key(&index.all())];
     for (table, prefix) in own.chain(meta.map(|prefix| (Table::Meta, prefix))) {
         remaining -= remove_page(transaction, table, &prefix, remaining)?;
         if remaining == 0 {

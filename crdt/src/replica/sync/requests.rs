@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use minicbor::bytes::ByteVec;
 
+use super::first_sync::Freshness;
 use super::server::queue::Fetch;
 use super::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused};
 use super::sessions::greetings::greetings_for;
@@ -169,7 +170,8 @@ impl Core {
                 Response::Done
             }
             Request::Look(Look { space, items }) => {
-                let (space, position) = (self.spaces.shared_with(peer, space), self.position_of(step));
+                let space = self.spaces.shared_with(peer, space).filter(|space| space.serves(peer));
+                let position = self.position_of(step);
                 Server::look(now, &mut self.peers, peer, space, position, &items).unwrap_or_else(busy)
             }
             Request::Confirm { space, documents, items } => {
@@ -190,6 +192,14 @@ impl Core {
             .filter(|space| self.spaces.shared_with(peer, *space).is_some())
             .collect();
         common.iter().for_each(|space| self.record_greeting(step, *space, peer));
+        let ends_wait = |greeting: &Greeting| {
+            let space = tags.get(&greeting.tag).and_then(|id| self.spaces.shared_with(peer, *id));
+            space.is_some_and(|space| space.first_sync.is_awaited())
+                && Freshness::of(greetings, greeting.tag) == Freshness::Current
+        };
+        if greetings.iter().take(SPACES_MAX).any(ends_wait) {
+            self.sessions().sync_soon(step.now.monotonic, peer);
+        }
         Response::Hello(greetings_for(
             self.identity.key(),
             peer,

@@ -242,6 +242,7 @@ impl Core {
             }
         }
         self.sessions().plan_statements(key, &theirs);
+        self.sessions().plan_first_syncs(key, &theirs, greetings);
         self.sessions().plan_reconciliations(step.now.monotonic, key, &theirs);
     }
 
@@ -278,7 +279,8 @@ impl Core {
                         self.anti_entropy.record_refused_item(step.now.monotonic, key, (space, item), seq);
                     }
                 }
-                Ok(DeltaOutcome::Whole | DeltaOutcome::Waiting | DeltaOutcome::Deferred) => {}
+                Ok(DeltaOutcome::Deferred) => self.anti_entropy.leave_incomplete(key, space),
+                Ok(DeltaOutcome::Whole | DeltaOutcome::Waiting) => {}
                 // One unreadable document must not stop the others from syncing.
                 Err(error) => step.note(Note::StoreFault { error }),
             }

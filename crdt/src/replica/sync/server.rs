@@ -16,7 +16,7 @@ use crate::budget::{OverBudget, Usage};
 use crate::exchange::{
     ItemName, RefusalCode, Response, Standing, Tiles, answer_ranges, encode_message, items_asked,
 };
-use crate::history::ItemKey;
+use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, Position, StatementId};
 use crate::limits::{COMPARED_ITEMS_MAX, EXCHANGE_CHUNK_BYTES, STATEMENT_TIPS_TOLD_MAX};
 use crate::replica::effect::{Counted, Effect, Note};
@@ -76,8 +76,11 @@ impl Server {
         ranges: &Tiles,
     ) -> Result<Response, OverBudget> {
         self.check_budget(now, peer)?;
-        self.charge(now, peers, peer, items_asked(&space.items, ranges) as u64 * ITEM_COST)?;
-        Ok(Response::Ranges(answer_ranges(&space.items, salt, ranges)))
+        // A refusal would abort the peer's session, and with it the sync of other spaces.
+        let none = Items::new(space.id);
+        let items = if space.serves(peer) { &space.items } else { &none };
+        self.charge(now, peers, peer, items_asked(items, ranges) as u64 * ITEM_COST)?;
+        Ok(Response::Ranges(answer_ranges(items, salt, ranges)))
     }
 
     /// Answers a comparison with this node's state and the names of `items`.
@@ -128,7 +131,8 @@ impl Server {
         self.check_budget(now, fetch.peer)?;
         // The peer may have been removed while the fetch was queued.
         let Some(space) = spaces.shared_with(fetch.peer, fetch.space) else { return Ok(not_admitted()) };
-        let (chunk, faults) = deltas(step, space, &fetch.wants, fetch.bytes_max);
+        let wants = if space.serves(fetch.peer) { &fetch.wants[..] } else { &[] };
+        let (chunk, faults) = deltas(step, space, wants, fetch.bytes_max);
         faults.into_iter().for_each(|error| step.note(Note::StoreFault { error }));
         self.charge(now, peers, fetch.peer, (chunk.bytes + chunk.oversized_bytes) as u64)?;
         step.count(Counted::ServedBytes, chunk.bytes as u64);

@@ -43,6 +43,7 @@ use crate::replica::options::Options;
 use crate::replica::space::QuotaState;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
+use crate::replica::sync::first_sync::Freshness;
 use crate::store::StoreError;
 use crate::time::Moment;
 
@@ -142,6 +143,8 @@ pub(crate) struct AntiEntropy {
     backoff: StoreBackoff,
     /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
     last_fingerprint: u64,
+    /// The sessions of this step that may complete the first sync of a space.
+    completed: Vec<(SpaceId, AuthorKey, Freshness)>,
 }
 
 /// The parts of the replica that sync sessions use.
@@ -167,9 +170,13 @@ impl AntiEntropy {
     /// Discards state that may derive from a failed commit, and records the peers whose data was lost with it.
     pub(crate) fn reload(&mut self, lost_from: impl Iterator<Item = AuthorKey>) {
         // Every field is named, so that a new one cannot be missed. Requests in flight still get their responses.
-        let Self { peers, backoff, fetching: _, last_request_id: _, last_fingerprint: _ } = self;
+        let Self { peers, backoff, completed, fetching: _, last_request_id: _, last_fingerprint: _ } = self;
         backoff.record_lost(lost_from);
-        peers.values_mut().for_each(|peer| peer.stalls.clear());
+        completed.clear();
+        for peer in peers.values_mut() {
+            peer.stalls.clear();
+            peer.first_syncs.clear();
+        }
     }
 
     /// Starts or extends the backoff after a store failure.
@@ -229,6 +236,17 @@ impl AntiEntropy {
     pub(crate) fn introduce_again(&mut self, key: AuthorKey) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.introduced.clear();
+        }
+    }
+
+    pub(crate) fn take_completed(&mut self) -> Vec<(SpaceId, AuthorKey, Freshness)> {
+        std::mem::take(&mut self.completed)
+    }
+
+    /// Records that the current session with a peer leaves some of a space's changes unfetched.
+    pub(crate) fn leave_incomplete(&mut self, key: AuthorKey, space: SpaceId) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.first_syncs.remove(&space);
         }
     }
 
@@ -316,6 +334,12 @@ impl<'a> Sessions<'a> {
     pub(crate) fn sync_soon(&mut self, now: Moment, peer: AuthorKey) {
         let at = now + between(self.context.rng, SYNC_SOON.0, SYNC_SOON.1);
         self.sync_by(peer, at);
+    }
+
+    pub(crate) fn sync_all_soon(&mut self) {
+        for peer in Vec::from_iter(self.state.peers.keys().copied()) {
+            self.sync_soon(self.context.now, peer);
+        }
     }
 
     pub(crate) fn sync_later(&mut self, now: Moment, peer: AuthorKey) {
@@ -433,6 +457,7 @@ impl<'a> Sessions<'a> {
         if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| should_yield && peer.running) {
             // Requeue behind the waiting peers. The next session reconciles again.
             peer.tasks.clear();
+            peer.first_syncs.clear();
             peer.due = step.now.monotonic;
         }
         while let Some(task) = self.state.peers.get_mut(&key).and_then(Peer::take_task) {
@@ -458,6 +483,13 @@ impl<'a> Sessions<'a> {
             peer.pace.clear_losses();
             peer.is_first_session = false;
             peer.expire_deferrals();
+            for (space, theirs) in std::mem::take(&mut peer.first_syncs) {
+                // Items that were left to another peer arrive with that peer's session.
+                let next_fetch = self.state.fetching.range((space, ItemKey::LOWEST)..).next();
+                if next_fetch.is_none_or(|((fetched, _), _)| *fetched != space) {
+                    self.state.completed.push((space, key, theirs));
+                }
+            }
             // Keep an earlier sync that was requested during this session.
             peer.due = peer.due.min(step.now.monotonic + pause);
         }

@@ -3,7 +3,7 @@
 use starling_crdt::admin::{Plan, PlanError, Planner, Removal};
 use starling_crdt::charter::{Charter, Grant, Role};
 use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::replica::Command;
+use starling_crdt::replica::{Command, Recovery};
 use starling_crdt::view::KeptOut;
 
 use super::Mesh;
@@ -41,6 +41,27 @@ impl Mesh {
     pub fn grant(&mut self, admin: usize, space: SpaceId, member: usize, role: Role) {
         let grant = Grant { member: self.nodes[member].key, role, prefix: None, name: None };
         self.administer(admin, space, |planner| planner.grant(grant)).unwrap();
+    }
+
+    pub fn recovery(&mut self, index: usize, space: SpaceId) -> Recovery {
+        self.command(index, space, Command::Recovery).unwrap();
+        self.nodes[index].recovery.clone()
+    }
+
+    /// Restores all hidden changes that can be, and returns their number.
+    pub fn readmit_all(&mut self, index: usize, space: SpaceId) -> usize {
+        let (mut restored, mut after) = (0, None);
+        while let Some(name) = self.nodes[index].reader.next_quarantined(space, "", after.as_ref()).unwrap() {
+            let hidden = |mesh: &Self| mesh.nodes[index].reader.hidden(space, &name, |_| true).unwrap();
+            let before = hidden(self);
+            let changes = before.iter().map(|hidden| hidden.change).collect();
+            self.command(index, space, Command::ReadmitAll { document: name.clone(), changes }).unwrap();
+            match before.len() - hidden(self).len() {
+                0 => after = Some(name),
+                count => restored += count,
+            }
+        }
+        restored
     }
 
     pub fn quarantined(&self, index: usize, space: SpaceId, name: &str) -> Vec<KeptOut> {

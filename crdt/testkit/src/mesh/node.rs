@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::charter::{Label, VerifiedStatement};
 use starling_crdt::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
-use starling_crdt::replica::{Effect, Event, Options, Refusal, Replica, Reply};
+use starling_crdt::replica::{Effect, Event, Options, Recovery, Refusal, Replica, Reply};
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
 use starling_crdt::store::{MemoryStore, Store, StoreRead, Table, WriteBatch};
@@ -24,6 +24,9 @@ pub struct Node {
     pub exchanged: Exchanged,
     /// The expiring entries it shows.
     pub entries: BTreeSet<String>,
+    /// The spaces that have completed a sync in this run.
+    pub synced: BTreeSet<SpaceId>,
+    pub(super) recovery: Recovery,
     pub key: AuthorKey,
     pub(super) store: Failing,
     pub(super) seed: u8,
@@ -40,6 +43,9 @@ pub struct Exchanged {
     pub answers: usize,
     pub bytes: usize,
 }
+
+/// The version label of a node.
+pub(super) const VERSION: &str = "test";
 
 /// The gossip encryption key of the mesh's spaces.
 pub const EPOCH: [u8; 32] = [9; 32];
@@ -68,6 +74,7 @@ impl Node {
         starts: u8,
         stored: Option<(Failing, u64)>,
         space_bytes_max: Option<u64>,
+        version: &str,
     ) -> Self {
         let identity = Identity::from_seed(&[seed + 1; 32]);
         let (store, at) =
@@ -79,7 +86,7 @@ impl Node {
         });
         let options = Options {
             name: Label::new(format!("node-{seed}")).unwrap(),
-            version: Label::new("test").unwrap(),
+            version: Label::new(version).unwrap(),
             seeds: Vec::new(),
             space_bytes_max,
         };
@@ -103,6 +110,8 @@ impl Node {
             effects: Vec::new(),
             exchanged: Exchanged::default(),
             entries: BTreeSet::new(),
+            synced: BTreeSet::new(),
+            recovery: Recovery::default(),
             key,
             store,
             seed,
@@ -152,11 +161,21 @@ impl Mesh {
     pub fn restart_with_clock_reset(&mut self, index: usize) {
         self.restart(index);
         let old = &self.nodes[index];
-        self.nodes[index] = Node::open(old.seed, old.starts, Some((old.store.clone(), 1_000_000)), None);
+        self.nodes[index] =
+            Node::open(old.seed, old.starts, Some((old.store.clone(), 1_000_000)), None, VERSION);
     }
 
     /// Restarts a node with a quota of `space_bytes_max` per space.
     pub fn restart_with_quota(&mut self, index: usize, space_bytes_max: Option<u64>) {
+        self.reopen(index, space_bytes_max, VERSION);
+    }
+
+    /// Restarts a node with another version label.
+    pub fn restart_as(&mut self, index: usize, version: &str) {
+        self.reopen(index, None, version);
+    }
+
+    fn reopen(&mut self, index: usize, space_bytes_max: Option<u64>, version: &str) {
         for other in 0..self.nodes.len() {
             self.disconnect(index, other);
         }
@@ -164,6 +183,6 @@ impl Mesh {
         self.held.retain(|(node, _), _| *node != index);
         let old = &self.nodes[index];
         let (seed, starts, store) = (old.seed, old.starts + 1, old.store.clone());
-        self.nodes[index] = Node::open(seed, starts, Some((store, self.now)), space_bytes_max);
+        self.nodes[index] = Node::open(seed, starts, Some((store, self.now)), space_bytes_max, version);
     }
 }

@@ -1,18 +1,22 @@
-//! Re-issues this node's edits that another author's fork cut off (rule 13 of `docs/charter-rules.md`).
+//! Re-issues edits that a fork cut off (rule 13 of `docs/charter-rules.md`).
 //!
-//! A local change is *lost* if a fork put it in quarantine, usually because it depends on a cut change. A *re-issue* is
-//! a new change that repeats the edit without that dependency, and names the original in its commit message. For
-//! example, this node sets `/a` on top of change X, and X is then cut. The node sets `/a` again on top of X's surviving
+//! A change is *lost* if a fork put it in quarantine, usually because it depends on a cut change. A *re-issue* is a new
+//! change that repeats the edit without that dependency, and names the original in its commit message. For example,
+//! this node sets `/a` on top of change X, and X is then cut. The node sets `/a` again on top of X's surviving
 //! ancestors.
 //!
-//! Each lost change is handled once. Its quarantine row records the outcome and the values it wrote.
+//! A node re-issues its own edits by itself, unless the fork is its own. `readmit` re-issues anybody's.
+//!
+//! An edit of a list or text may refer to elements from another author's lost change. It then waits for that change's
+//! re-issue: briefly if only the order of elements depends on it, and indefinitely if it removes or alters them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::replay::{self, LostChange};
-use crate::document::{Commit, Document, RULES, fits};
+use super::authorship::Authorship;
+use super::replay::{Outcome, Replay};
+use crate::document::{Commit, Document, Fit, RULES, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
-use crate::id::{ChangeHash, DocumentName, SpaceId};
+use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::planted::is_planted;
 use crate::replica::authority::review::quarantine_rows;
 use crate::replica::core::Core;
@@ -21,81 +25,141 @@ use crate::replica::step::Step;
 use crate::store::Table;
 use crate::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED};
 
+/// Maximum number of edits that one pass re-issues, so that a step stays short.
+const PASS_CHANGES_MAX: usize = 256;
+
 type Hashes = BTreeSet<ChangeHash>;
 
-/// A document's changes, classified by author.
+/// The lost changes to re-issue in one pass. They have one author, whose edits are replayed in order on one base.
+struct Pass<'a> {
+    /// The author's keys.
+    keys: BTreeSet<AuthorKey>,
+    /// The changes that an operator has readmitted, of any author. Empty for an automatic re-issue.
+    readmitted: &'a Hashes,
+    /// The worst fit that is written while another author's earlier edit is still lost.
+    fit_max: Fit,
+}
+
+/// The result of a pass.
 #[derive(Default)]
-struct Authorship {
-    /// Changes by this node's key or its predecessors that no removal excludes.
-    own: Hashes,
-    /// Changes by authors with a proven fork in the document, and changes past a removal's cutoff.
-    suspect: Hashes,
+pub(super) struct Progress {
+    reissued: usize,
+    /// True if a later pass has more to do, even without news from other nodes.
+    pub(super) has_more: bool,
 }
 
 impl Core {
+    /// Re-issues this node's own lost edits. `fit_max` is as in [`Pass`].
     pub(super) fn reissue(
         &mut self,
         step: &mut Step<'_>,
         id: SpaceId,
         document: &DocumentName,
+        fit_max: Fit,
+    ) -> Result<Progress, Refusal> {
+        let keys = self.space(id)?.charter.lineage(self.identity.key());
+        self.reissue_pass(step, id, document, &Pass { keys, readmitted: &Hashes::new(), fit_max })
+    }
+
+    /// Re-issues some of the `readmitted` lost changes, and at least one if any can be.
+    pub(in crate::replica::authority) fn reissue_readmitted(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        readmitted: &Hashes,
     ) -> Result<(), Refusal> {
+        let (authorship, own) = (self.authorship(step, id, document)?, self.identity.key());
+        let mut authors: BTreeSet<_> = readmitted.iter().filter_map(|hash| authorship.author(hash)).collect();
+        // Other nodes do not trust an equivocator's re-issues of their edits, and would write them a second time.
+        authors.retain(|author| *author == own || !authorship.equivocators.contains(&own));
+        for fit_max in [Fit::Same, Fit::Shifted] {
+            for author in &authors {
+                let pass = Pass { keys: BTreeSet::from([*author]), readmitted, fit_max };
+                if self.reissue_pass(step, id, document, &pass)?.reissued > 0 {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn reissue_pass(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        pass: &Pass<'_>,
+    ) -> Result<Progress, Refusal> {
         self.review(step, id, document)?;
-        let index = self.space(id)?.index;
-        let rows = quarantine_rows(&step.transaction, index, document)?;
-        let Authorship { own, suspect } = self.authorship(step, id, document)?;
-        let is_lost =
-            |hash: &ChangeHash| rows.get(hash).is_some_and(|row| row.code.as_deref() == Some(FORKED));
-        let lost: Hashes = own.iter().copied().filter(is_lost).collect();
+        let (index, mut progress) = (self.space(id)?.index, Progress::default());
+        let mut rows = quarantine_rows(&step.transaction, index, document)?;
+        rows.retain(|_, row| row.is_forked() && row.is_readmissible());
+        let authorship = self.authorship(step, id, document)?;
+        let is_trusted = |hash: &ChangeHash| pass.readmitted.contains(hash) || !authorship.is_suspect(hash);
+        let is_selected = |hash: &ChangeHash| {
+            authorship.author(hash).is_some_and(|author| pass.keys.contains(&author))
+                && (pass.readmitted.contains(hash)
+                    || (pass.readmitted.is_empty() && !authorship.late.contains(hash)))
+        };
+        let may_write = self.check_write_permission(id, document).is_ok();
+        let history = self.loaded_history(id, document)?;
+        let (lost, others): (Hashes, Hashes) = rows.keys().copied().partition(is_selected);
         // Re-issuing builds the whole history. If that is too large, the edits stay in quarantine.
-        if lost.is_empty()
-            || !fits(self.loaded_history(id, document)?.shown())
-            || is_planted("forget-cut-edits")
-        {
-            return Ok(());
+        if lost.is_empty() || !fits(history.shown()) || is_planted("forget-cut-edits") {
+            return Ok(progress);
         }
         let tips = frontier(&step.transaction, index, document)?;
         let changes = changes_up_to(&step.transaction, index, document, &tips, &BTreeMap::new(), &|_| false)?;
-        let may_write = self.check_write_permission(id, document).is_ok();
+        let after_others = history.descendants(others.into_iter().filter(is_trusted));
+        let overwriters: Hashes = history.excluded().difference(&lost).copied().filter(is_trusted).collect();
+        let full = build(&changes, &history.ancestors(overwriters.union(&lost).copied()));
+        let base = build(&changes, &base(history, &changes, &lost, &authorship));
+        let mut replay = Replay::new(full, base, &changes, &overwriters);
         let incarnation = self.single_use_actor(id)?;
-        let history = self.loaded_history(id, document)?;
-        // A node restored from a backup may find re-issues that it wrote after the backup was taken.
-        let reissues = history.reissues().iter().filter(|(reissue, _)| own.contains(*reissue));
-        let already_reissued: Hashes = reissues.flat_map(|(_, originals)| originals).copied().collect();
-        let honest: Hashes = history.excluded().difference(&suspect).chain(&lost).copied().collect();
-        let edits = replay::lost_edits(
-            &build(&changes, &history.ancestors(honest.iter().copied())),
-            history,
-            &changes,
-            &honest,
-            &lost,
-        );
-        let mut base = build(&changes, &base(history, &changes, &lost, &suspect));
         let commit = Commit {
             actor: incarnation.actor(),
             time_seconds: step.now.wall.0.div_euclid(1_000),
             message: None,
         };
-        for edit in edits {
-            let (change, mut new_changes) = (edit.hash, Vec::new());
-            let is_reissued = already_reissued.contains(&change)
-                || (may_write
-                    && !suspect.contains(&change)
-                    && edit.replay(&mut base, commit, &mut new_changes).is_some());
-            for change in new_changes {
-                self.write_single_use(step, document.clone(), &incarnation, change)?;
+        for change in changes.iter().filter(|change| lost.contains(&change.chunk.hash)) {
+            let hash = change.chunk.hash;
+            if progress.reissued == PASS_CHANGES_MAX {
+                progress.has_more = true;
+                break;
             }
-            let row = outcome(&edit, if is_reissued { REISSUED } else { NOT_REISSUED }, rows.get(&change));
-            step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);
-            if !is_reissued {
+            let fit_max = if after_others.contains(&hash) { pass.fit_max } else { Fit::Partial };
+            let outcome = match may_write && is_trusted(&hash) {
+                true => replay.apply(change, self.loaded_history(id, document)?, commit, fit_max),
+                false => Outcome::Failed,
+            };
+            let code = match outcome {
+                Outcome::Written(new_changes) => {
+                    for new in new_changes {
+                        self.write_single_use(step, document.clone(), &incarnation, new)?;
+                    }
+                    progress.reissued += 1;
+                    REISSUED
+                }
+                Outcome::Waits if fit_max == Fit::Same => {
+                    progress.has_more = true;
+                    continue;
+                }
+                _ if rows.get(&hash).is_some_and(|row| row.code.as_deref() != Some(FORKED)) => continue,
+                Outcome::Waits | Outcome::Failed => NOT_REISSUED,
+            };
+            let row = outcome_row(&replay.describe(change), code, rows.get(&hash));
+            step.transaction.put(Table::Quarantine, index.quarantined(document, hash), &row);
+            if code == NOT_REISSUED {
                 step.note(Note::Quarantined {
                     space: id,
                     document: document.clone(),
-                    change,
+                    change: hash,
                     reason: row.reason,
                 });
             }
         }
-        Ok(())
+        Ok(progress)
     }
 
     fn authorship(
@@ -104,46 +168,36 @@ impl Core {
         id: SpaceId,
         document: &DocumentName,
     ) -> Result<Authorship, Refusal> {
-        let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
+        let space = self.spaces.require_mut(id)?;
         let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
-        let (keys, suspects) =
-            (space.charter.lineage(self.identity.key()), space.equivocators(&step.transaction, document)?);
-        let mut found = Authorship::default();
-        for (actor, last) in history.actors() {
-            let author = space.author(&step.transaction, actor)?;
-            let accepted_seq =
-                space.cutoff(&step.transaction, document, actor)?.map_or(last, |cutoff| cutoff.seq.min(last));
-            found.suspect.extend(
-                history.chain_after(actor, if suspects.contains(&author) { 0 } else { accepted_seq }),
-            );
-            if keys.contains(&author) {
-                found.own.extend(history.chain_after(actor, 0).zip(0..accepted_seq).map(|(hash, _)| hash));
-            }
-        }
-        Ok(found)
+        Ok(space.authorship(&step.transaction, document, history)?)
     }
 }
 
 /// Returns the changes on which lost edits are replayed: their ancestors that are still in the view, plus re-issues of
 /// their ancestors.
 ///
-/// If a re-issue has itself been lost, all `suspect` changes are omitted. Otherwise an attacker could make this node
+/// If a re-issue has itself been lost, all suspect changes are omitted. Otherwise an attacker could make this node
 /// re-issue an edit indefinitely by proving ever earlier forks.
-fn base(history: &DocumentHistory, changes: &[StoredChange], lost: &Hashes, suspect: &Hashes) -> Hashes {
+fn base(
+    history: &DocumentHistory,
+    changes: &[StoredChange],
+    lost: &Hashes,
+    authorship: &Authorship,
+) -> Hashes {
     let (mut causal_past, reissues) = (history.ancestors(lost.iter().copied()), history.reissues());
     let originals: Hashes =
         causal_past.iter().filter_map(|hash| reissues.get(hash)).flatten().copied().collect();
     causal_past.extend(originals);
+    let repeats_past = |named: &[ChangeHash]| named.first().is_some_and(|first| causal_past.contains(first));
+    let repeats = reissues.iter().filter(|(hash, named)| history.shows(hash) && repeats_past(named));
+    let repeats = history.ancestors(repeats.map(|(hash, _)| *hash));
     let is_repeated = lost.iter().any(|hash| reissues.contains_key(hash));
     let mut base = Hashes::new();
     for StoredChange { chunk, .. } in changes {
-        let is_in_causal_past = causal_past.contains(&chunk.hash)
-            || reissues
-                .get(&chunk.hash)
-                .and_then(|named| named.first())
-                .is_some_and(|first| causal_past.contains(first));
-        let is_safe = history.shows(&chunk.hash) && !(is_repeated && suspect.contains(&chunk.hash));
-        if is_in_causal_past && is_safe && chunk.dependencies.iter().all(|hash| base.contains(hash)) {
+        let is_wanted = causal_past.contains(&chunk.hash) || repeats.contains(&chunk.hash);
+        let is_safe = history.shows(&chunk.hash) && !(is_repeated && authorship.is_suspect(&chunk.hash));
+        if is_wanted && is_safe && chunk.dependencies.iter().all(|hash| base.contains(hash)) {
             base.insert(chunk.hash);
         }
     }
@@ -157,10 +211,10 @@ fn build(changes: &[StoredChange], wanted: &Hashes) -> Document {
     document
 }
 
-fn outcome(edit: &LostChange, code: &str, old: Option<&QuarantineRecord>) -> QuarantineRecord {
+fn outcome_row(values: &str, code: &str, old: Option<&QuarantineRecord>) -> QuarantineRecord {
     let result = if code == REISSUED { "written again" } else { "not written again" };
     QuarantineRecord {
-        reason: format!("cut off by a fork and {result}: {}", edit.values),
+        reason: format!("cut off by a fork and {result}: {values}"),
         code: Some(code.into()),
         since: old.and_then(|old| old.since),
         rules: Some(RULES),

@@ -1,11 +1,11 @@
-//! Extracts the operations of a change that a fork cut off, and replays them on another base.
+//! Replays changes that a fork cut off on another base.
 //!
-//! Map fields, counters and deletion are replayed by path. List and text positions are meaningless on another base, so
-//! a change that uses one is not replayed at all.
+//! The edit of a change is the difference between the document before and after it. Places that a later cut change
+//! overwrote are left out, because that change's author writes them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::document::{Annotation, Commit, Deed, Document, Edit, Json, Pointer, Telling, Told};
+use crate::document::{Annotation, Commit, Deed, Document, Edit, Fit, Json, Pointer, Telling, Told, reapply};
 use crate::history::{DocumentHistory, StoredChange, reissue_message};
 use crate::id::ChangeHash;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
@@ -13,82 +13,146 @@ use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 /// Maximum length, in characters, of the values described in a quarantine row.
 const VALUES_CHARS_MAX: usize = 64 * 1024;
 
-/// A change by this node that a fork cut off.
-pub(super) struct LostChange {
-    pub(super) hash: ChangeHash,
-    /// Human-readable description of its operations.
-    pub(super) values: String,
-    /// Commit message of the re-issue. It names this change and any changes that this change re-issued.
-    message: String,
-    /// Its merge tag, such as `~set`.
-    tag: String,
-    annotation: Annotation,
-    /// The operations that no honest change has overwritten, or `None` if some could not be read. A deletion is a
-    /// removal of the root.
-    operations: Option<Vec<Told>>,
+pub(super) enum Outcome {
+    /// These new changes repeat the edit. There is at least one.
+    Written(Vec<Vec<u8>>),
+    /// The base differs too much from what the author had seen.
+    Waits,
+    /// The edit cannot be made on this base.
+    Failed,
 }
 
-/// Returns the `lost` changes in causal order, without the operations that a later change in `honest` overwrote.
-///
-/// `honest` holds the lost changes and the other quarantined changes, except those of equivocators and those past a
-/// cutoff. `full_document` is a document that contains all of them.
-pub(super) fn lost_edits(
-    full_document: &Document,
-    history: &DocumentHistory,
-    changes: &[StoredChange],
-    honest: &BTreeSet<ChangeHash>,
-    lost: &BTreeSet<ChangeHash>,
-) -> Vec<LostChange> {
-    let (mut edits, mut overwriters) = (Vec::new(), BTreeMap::<Vec<String>, Vec<ChangeHash>>::new());
-    for change in changes.iter().filter(|change| honest.contains(&change.chunk.hash)) {
-        let (hash, described) = (change.chunk.hash, read_operations(full_document, change));
-        if !lost.contains(&hash) {
-            for operation in described
-                .told
-                .iter()
-                .filter(|operation| !operation.gone && matches!(operation.deed, Deed::Set(_) | Deed::Remove))
-            {
-                overwriters.entry(operation.pointer.steps().to_vec()).or_default().push(hash);
-            }
-            continue;
-        }
-        let earlier = history.reissues().get(&hash).into_iter().flatten().copied();
-        let tag = change
-            .chunk
-            .message
-            .as_deref()
-            .and_then(|message| message.lines().next_back()?.split(' ').next());
-        edits.push(LostChange {
-            hash,
-            values: describe(&described),
-            message: reissue_message(earlier.chain([hash])),
-            tag: tag.filter(|tag| tag.starts_with('~')).unwrap_or("~op").to_owned(),
-            annotation: Annotation::of(&change.chunk),
-            operations: (described.omitted == 0
-                && (!described.told.is_empty() || Annotation::is_carrier(&change.chunk)))
-            .then_some(described.told),
-        });
-    }
-    // Drop each lost operation at or below a path that a causally later change set or removed.
-    for (path, overwriters) in overwriters {
-        let is_below = |operation: &Told| operation.pointer.steps().starts_with(&path);
-        if edits.iter().flat_map(|edit| edit.operations.iter().flatten()).any(is_below) {
-            let overwritten = history.ancestors(overwriters);
-            let edits = edits.iter_mut().filter(|edit| overwritten.contains(&edit.hash));
-            for LostChange { operations, values, .. } in edits {
-                for operation in operations
-                    .iter_mut()
-                    .flat_map(|operations| operations.extract_if(.., |operation| is_below(operation)))
-                {
-                    values.push_str(&format!(
-                        "; left out {}, which another cut change overwrote",
-                        operation.pointer
-                    ));
+pub(super) struct Replay {
+    /// The document with the lost changes and their overwriters.
+    full: Document,
+    /// The document that the edits are made on.
+    base: Document,
+    /// The changes that set or removed each place.
+    overwriters: BTreeMap<Pointer, Vec<ChangeHash>>,
+    /// The causal past of a place's overwriters, computed on first use.
+    overwritten: BTreeMap<Pointer, BTreeSet<ChangeHash>>,
+}
+
+impl Replay {
+    pub(super) fn new(
+        full: Document,
+        base: Document,
+        changes: &[StoredChange],
+        overwriters: &BTreeSet<ChangeHash>,
+    ) -> Self {
+        let mut by_place = BTreeMap::<Pointer, Vec<ChangeHash>>::new();
+        for change in changes.iter().filter(|change| overwriters.contains(&change.chunk.hash)) {
+            for Told { pointer, deed, gone } in read_operations(&full, change).told {
+                if !gone && matches!(deed, Deed::Set(_) | Deed::Remove) {
+                    by_place.entry(pointer).or_default().push(change.chunk.hash);
                 }
             }
         }
+        Self { full, base, overwriters: by_place, overwritten: BTreeMap::new() }
     }
-    edits
+
+    /// A human-readable description of a change's operations.
+    pub(super) fn describe(&self, change: &StoredChange) -> String {
+        describe(&read_operations(&self.full, change))
+    }
+
+    /// Replays a change on the base, entirely or not at all.
+    pub(super) fn apply(
+        &mut self,
+        change: &StoredChange,
+        history: &DocumentHistory,
+        commit: Commit<'_>,
+        fit_max: Fit,
+    ) -> Outcome {
+        let (edits, ends_deleted) = match self.edits(change, history) {
+            _ if change.chunk.deletes() => (Vec::new(), true),
+            _ if self.full.is_deleted(None) && self.is_overwritten(history, change, &Pointer::root()) => {
+                (Vec::new(), true)
+            }
+            Some((edits, fit)) if fit <= fit_max => {
+                let recreates = self.full.is_deleted(Some(&change.chunk.dependencies));
+                let stays_deleted = edits.is_empty() && self.base.is_deleted(None) && !recreates;
+                (edits, stays_deleted)
+            }
+            Some(_) => return Outcome::Waits,
+            None => return Outcome::Failed,
+        };
+        let earlier = history.reissues().get(&change.chunk.hash).into_iter().flatten().copied();
+        let (names, annotation) =
+            (reissue_message(earlier.chain([change.chunk.hash])), Annotation::of(&change.chunk));
+        // Keep the annotation if it fits, so that the re-issue is undone with its unit.
+        let message = |tag: &str| {
+            let annotated = format!("{names}\n{}", annotation.tagged(tag));
+            if annotated.len() <= CHANGE_MESSAGE_BYTES_MAX { annotated } else { format!("{names}\n{tag}") }
+        };
+        let before = (edits.len() != 1).then(|| self.base.clone());
+        let written = self.write(&edits, ends_deleted, commit, message);
+        if let Some(before) = before.filter(|_| written.is_none()) {
+            self.base = before;
+        }
+        written.map_or(Outcome::Failed, Outcome::Written)
+    }
+
+    fn write(
+        &mut self,
+        edits: &[(Edit, &str)],
+        ends_deleted: bool,
+        commit: Commit<'_>,
+        message: impl Fn(&str) -> String,
+    ) -> Option<Vec<Vec<u8>>> {
+        let mut written = Vec::new();
+        for (edit, tag) in edits {
+            written.extend(
+                self.base.edit(Commit { message: Some(&message(tag)), ..commit }, edit).ok()?.changes,
+            );
+        }
+        if written.is_empty() {
+            // An empty change tells the other nodes that nothing is missing. A deletion's message cannot.
+            written.push(self.base.commit_empty(Commit { message: Some(&message("~op")), ..commit }).ok()?);
+            if ends_deleted {
+                written.extend(self.base.edit(commit, &Edit::Remove).ok()?.changes);
+            }
+        }
+        Some(written.into_iter().map(|change| change.bytes).collect())
+    }
+
+    /// Returns the edits that repeat a change on the base, each with its merge tag.
+    fn edits<'c>(
+        &mut self,
+        change: &'c StoredChange,
+        history: &DocumentHistory,
+    ) -> Option<(Vec<(Edit, &'c str)>, Fit)> {
+        let chunk = &change.chunk;
+        self.full.contains(&chunk.hash).then_some(())?;
+        // Reading only the one root field that the change touches keeps this fast in a large document.
+        let Telling { told, omitted } = read_operations(&self.full, change);
+        let fields =
+            BTreeSet::from_iter(told.iter().map(|told| told.pointer.steps().first().filter(|_| !told.gone)));
+        let field = fields.first().copied().flatten().filter(|_| fields.len() == 1 && omitted == 0);
+        let read = |document: &Document, heads: Option<&[ChangeHash]>| {
+            let is_absent =
+                heads.map_or(document.changes() == 0, <[_]>::is_empty) || document.is_deleted(heads);
+            match field {
+                _ if is_absent => Some(Json::Map(BTreeMap::new())),
+                None => document.read(None, heads).ok(),
+                Some(field) => {
+                    let value = document.read(Some(&Pointer::root().child(field)), heads).ok();
+                    Some(Json::Map(value.map(|value| (field.clone(), value)).into_iter().collect()))
+                }
+            }
+        };
+        let from = read(&self.full, Some(&chunk.dependencies))?;
+        let (to, onto) = (read(&self.full, Some(&[chunk.hash]))?, read(&self.base, None)?);
+        let tag = chunk.message.as_deref().and_then(|message| message.lines().next_back()?.split(' ').next());
+        let tag = tag.filter(|tag| tag.starts_with('~')).unwrap_or("~op");
+        reapply([&from, &to, &onto], tag, &mut |place| self.is_overwritten(history, change, place))
+    }
+
+    fn is_overwritten(&mut self, history: &DocumentHistory, change: &StoredChange, place: &Pointer) -> bool {
+        let Some(overwriters) = self.overwriters.get(place) else { return false };
+        let past = self.overwritten.entry(place.clone());
+        past.or_insert_with(|| history.ancestors(overwriters.iter().copied())).contains(&change.chunk.hash)
+    }
 }
 
 fn read_operations(full_document: &Document, change: &StoredChange) -> Telling {
@@ -101,67 +165,6 @@ fn read_operations(full_document: &Document, change: &StoredChange) -> Telling {
     let read =
         full_document.contains(&change.chunk.hash).then(|| full_document.tell(&[&change.bytes]).ok()?.pop());
     read.flatten().unwrap_or(Telling { told: Vec::new(), omitted: change.chunk.ops as usize })
-}
-
-impl LostChange {
-    /// Replays the change on `base` and appends the new changes to `new_changes`. Returns `None` unless every operation was
-    /// replayed.
-    pub(super) fn replay(
-        &self,
-        base: &mut Document,
-        commit: Commit<'_>,
-        new_changes: &mut Vec<Vec<u8>>,
-    ) -> Option<()> {
-        let operations = self.operations.as_ref()?;
-        operations.iter().try_for_each(|operation| self.edits(base, operation).map(drop))?;
-        for operation in operations {
-            for (edit, tag) in self.edits(base, operation)? {
-                // Keep the annotation if it fits, so that the re-issue is undone with its unit.
-                let annotated = format!("{}\n{}", self.message, self.annotation.tagged(tag));
-                let fits = annotated.len() <= CHANGE_MESSAGE_BYTES_MAX;
-                let message = if fits { annotated } else { format!("{}\n{tag}", self.message) };
-                let edited = base.edit(Commit { message: Some(&message), ..commit }, &edit).ok()?;
-                new_changes.extend(edited.changes.into_iter().map(|change| change.bytes));
-            }
-        }
-        Some(())
-    }
-
-    /// Returns the edits that replay one operation, each with its merge tag.
-    fn edits(&self, base: &Document, operation: &Told) -> Option<Vec<(Edit, &str)>> {
-        let exists = base.changes() > 0 && !base.is_deleted(None);
-        let read = |pointer: &Pointer| base.read(Some(pointer), None).ok().filter(|_| exists);
-        let (mut edits, mut parent) = (Vec::new(), Pointer::root());
-        for pair in operation.pointer.steps().windows(2) {
-            parent = parent.child(&pair[0]);
-            match read(&parent) {
-                Some(Json::Map(_)) => {}
-                // A numeric step may have been a list index.
-                None if pair[1].parse::<usize>().is_err() => {
-                    edits.push((
-                        Edit::Set { pointer: parent.clone(), value: Json::Map(BTreeMap::new()) },
-                        "~set",
-                    ));
-                }
-                _ => return None,
-            }
-        }
-        let pointer = operation.pointer.clone();
-        edits.push(match (&operation.deed, read(&pointer)) {
-            _ if operation.gone => return None,
-            (Deed::Remove, None) => return Some(Vec::new()),
-            (Deed::Remove, Some(_)) if pointer.is_root() => (Edit::Remove, "~op"),
-            (Deed::Remove, Some(_)) => (Edit::Unset { pointer }, "~op"),
-            (Deed::Set(Json::Counter(by)), Some(Json::Counter(_))) if self.tag == "~inc" => {
-                (Edit::Increment { pointer, by: *by }, "~op")
-            }
-            (Deed::Set(value), _) => (Edit::Set { pointer, value: value.clone() }, self.tag.as_str()),
-            (Deed::Increment(by), None) => (Edit::Increment { pointer, by: *by }, "~inc"),
-            (Deed::Increment(by), Some(Json::Counter(_))) => (Edit::Increment { pointer, by: *by }, "~op"),
-            _ => return None,
-        });
-        Some(edits)
-    }
 }
 
 fn describe(described: &Telling) -> String {

@@ -11,6 +11,9 @@ use crate::time::{Moment, WallTime};
 
 /// Delay before edits are re-issued, so that the proof can spread and an earlier fork can be found.
 const RECOVERY_DELAY: Duration = Duration::from_secs(3);
+/// Time for which an insertion waits for other authors to re-issue the elements before it, so that their order is kept.
+/// If too long, the edit is hidden for that long whenever one of those authors is away.
+const ORDER_WAIT: Duration = Duration::from_secs(12);
 /// Maximum number of unsent proofs per peer. The peer gets any others when it next sends a change that they cut.
 const UNSENT_PROOFS_MAX: usize = 1_024;
 
@@ -21,9 +24,10 @@ pub(crate) struct Forks {
     pub(super) unsent: BTreeMap<AuthorKey, BTreeSet<(DocumentName, Actor)>>,
     /// Documents with a new proof, which must be synced with every peer again.
     pub(super) newly_forked: BTreeSet<DocumentName>,
-    /// Documents to recover, each with the actors whose local branch is not the pinned one.
-    recovering: BTreeMap<DocumentName, BTreeSet<Actor>>,
-    recover_at: Option<Moment>,
+    /// Documents to recover, each with the time to do so and the actors whose local branch is not the pinned one.
+    recovering: BTreeMap<DocumentName, (Moment, BTreeSet<Actor>)>,
+    /// The end of [`ORDER_WAIT`] for each document in recovery.
+    order_deadlines: BTreeMap<DocumentName, Moment>,
 }
 
 impl Forks {
@@ -66,19 +70,28 @@ impl Forks {
         document: &DocumentName,
         losers: impl IntoIterator<Item = Actor>,
     ) {
-        self.recovering.entry(document.clone()).or_default().extend(losers);
-        self.recover_at.get_or_insert(now + RECOVERY_DELAY);
+        let (_, known) =
+            self.recovering.entry(document.clone()).or_insert((now + RECOVERY_DELAY, BTreeSet::new()));
+        known.extend(losers);
+    }
+
+    /// Returns true for the first [`ORDER_WAIT`] of a document's recovery.
+    pub(super) fn waits_for_order(&mut self, now: Moment, document: &DocumentName) -> bool {
+        now < *self.order_deadlines.entry(document.clone()).or_insert(now + ORDER_WAIT)
+    }
+
+    pub(super) fn stop_waiting(&mut self, document: &DocumentName) {
+        self.order_deadlines.remove(document);
     }
 
     pub(super) fn take_due(&mut self, now: Moment) -> Option<(DocumentName, BTreeSet<Actor>)> {
-        self.recover_at.filter(|at| *at <= now)?;
-        let due = self.recovering.pop_first();
-        self.recover_at.take_if(|_| self.recovering.is_empty());
-        due
+        let next = self.recovering.iter().min_by_key(|(_, (at, _))| *at).filter(|(_, (at, _))| *at <= now);
+        let document = next?.0.clone();
+        self.recovering.remove_entry(&document).map(|(document, (_, losers))| (document, losers))
     }
 
     pub(super) fn wakeup(&self) -> Option<Moment> {
-        self.recover_at
+        self.recovering.values().map(|(at, _)| *at).min()
     }
 }
 

@@ -26,6 +26,7 @@ impl Space {
         store: &dyn StoreRead,
         document: &DocumentName,
         history: &DocumentHistory,
+        own: AuthorKey,
     ) -> Result<Exclusions, StoreError> {
         let mut late = BTreeMap::new();
         for (actor, _) in history.actors().filter(|_| !is_planted("keep-revoked-changes")) {
@@ -74,7 +75,15 @@ impl Space {
                 &excluding(&cut),
             )?);
         }
-        Ok(Exclusions { excluded: excluding(&cut), withheld: history.descendants(cut), losers })
+        let mut excluded = excluding(&cut);
+        if self.forks.affects(document) && !history.reissues().is_empty() {
+            for original in self.authorship(store, document, history)?.reissued(&self.charter, history, own) {
+                if let Some(exclusion @ Exclusion::Forked) = excluded.get_mut(&original) {
+                    *exclusion = Exclusion::Reissued;
+                }
+            }
+        }
+        Ok(Exclusions { excluded, withheld: history.descendants(cut), losers })
     }
 
     /// Returns the changes in `kept_by_pin` (those kept only by a pin) that their authors have already re-issued.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::findings::Findings;
 use crate::charter::Warrant;
 use crate::history::ItemKey;
 use crate::id::{Actor, DocumentName};
@@ -35,12 +36,15 @@ pub(crate) struct Review {
     /// Documents found by the last page of the sweep and not yet reviewed.
     pub(crate) queue: BTreeSet<DocumentName>,
     retry_at: Option<Moment>,
+    pub(crate) findings: Findings,
 }
 
 impl Review {
     /// Clears the cached warrants and starts a new sweep.
     pub(crate) fn restart(&mut self) {
         self.warrants.clear();
+        // The sweep would miss a document whose late changes are no longer late.
+        self.queue.extend(self.findings.documents().cloned());
         self.cursor = Some(Cursor::Items(ItemKey::LOWEST));
         self.retry_at = None;
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::state::Cursor;
 use crate::charter::Cutoff;
+use crate::delta::Delta;
 use crate::history::ItemKey;
 use crate::id::{Actor, DocumentName};
 use crate::replica::space::Space;
@@ -35,6 +36,20 @@ impl Space {
         }
         let warrant = self.review.warrant(actor).flatten();
         Ok(warrant.and_then(|warrant| self.charter.cutoff(&warrant, document, ItemKey::of(document, actor))))
+    }
+
+    /// Returns true if a removal accepts none of a delta's changes.
+    pub(crate) fn is_late(&mut self, store: &dyn StoreRead, delta: &Delta) -> Result<bool, StoreError> {
+        let writer = self.writer(delta.actor).and_then(|writer| writer.unstored.as_ref());
+        let cutoff = match writer {
+            // `cutoff` would cache that no removal limits an actor whose incarnation it cannot find.
+            Some(new) => self.charter.warrant(new.author(), new.tips()).ok().and_then(|warrant| {
+                self.charter.cutoff(&warrant, &delta.document, ItemKey::of(&delta.document, delta.actor))
+            }),
+            None if self.incarnation(store, delta.actor)?.is_none() => None,
+            None => self.cutoff(store, &delta.document, delta.actor)?,
+        };
+        Ok(cutoff.is_some_and(|cutoff| cutoff.seq < delta.first_seq))
     }
 
     pub(super) fn scan(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {

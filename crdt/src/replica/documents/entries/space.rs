@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::charter::Charter;
 use crate::entry::{Digest, SlotKey, Table};
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
+use crate::replica::space::Space;
 use crate::replica::sync::notices::Outbox;
 use crate::time::{Moment, Now};
 
@@ -70,7 +70,8 @@ impl SpaceEntries {
         }
     }
 
-    pub(super) fn tick(&mut self, now: Now, charter: &Charter, outbox: &mut Outbox) {
+    pub(super) fn tick(&mut self, now: Now, space: &Space, outbox: &mut Outbox) {
+        let charter = &space.charter;
         if std::mem::replace(&mut self.charter, charter.fingerprint()) != self.charter {
             self.table.retain(|(name, author)| charter.may_write(*author, name));
         }
@@ -80,7 +81,11 @@ impl SpaceEntries {
             // Build pages on demand, so that they use no memory in the queue and their remaining lifetimes are current.
             let page = (neighbour.transfer.is_some() && outbox.is_queue_empty(*peer))
                 .then(|| neighbour.page(now.monotonic, charter.space(), &self.table));
-            for notice in digest.into_iter().chain(page.flatten()).filter(|_| charter.is_member(*peer)) {
+            for notice in digest
+                .into_iter()
+                .chain(page.flatten())
+                .filter(|_| charter.is_member(*peer) && space.serves(*peer))
+            {
                 outbox.push(*peer, notice);
             }
         }

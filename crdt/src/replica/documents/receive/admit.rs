@@ -13,7 +13,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::effect::Counted;
-use crate::replica::space::Writer;
+use crate::replica::space::{Space, Writer};
 use crate::replica::step::Step;
 use crate::store::StoreError;
 
@@ -98,6 +98,14 @@ impl Core {
         if self.quota_refusal(space).is_some() {
             return self.check_over_quota(step, from, &delta);
         }
+        let is_unneeded = self.needs_no_late_changes(step, &delta)?;
+        if is_unneeded
+            && let Some(held) = self.spaces.get_mut(&space)
+            && held.is_late(&step.transaction, delta.delta())?
+        {
+            step.count(Counted::Refused("late_full"), 1);
+            return Ok(DeltaOutcome::AuthorsFault);
+        }
         self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
         let Admission { admitted, out_of_view, has_admitted_prefix, stopped_by } =
             self.admit_changes(space, &delta);
@@ -112,10 +120,28 @@ impl Core {
             None => Ok(DeltaOutcome::Whole),
             Some(Misfit::Missing(missing)) => {
                 let first = missing.first().copied().unwrap_or(ChangeHash([0; 32]));
+                if is_unneeded {
+                    // The dependency may be a late change that was rejected.
+                    self.sessions().resync_document(step.now.monotonic, space, &document);
+                }
                 Ok(self.hold(step, Waiting::Change(first), from, delta))
             }
             Some(misfit) => self.misfit(step, from, &delta, has_admitted_prefix, misfit),
         }
+    }
+
+    /// Returns true if quarantined late changes have used up their budget, which equals the quota, and no other change
+    /// to the delta's document waits for a dependency.
+    fn needs_no_late_changes(&mut self, step: &Step<'_>, delta: &VerifiedDelta) -> Result<bool, StoreError> {
+        let (sent, budget) = (delta.delta(), self.options.space_bytes_max.unwrap_or(u64::MAX));
+        let is_full = |space: &&mut Space| space.review.findings.late_bytes() >= budget;
+        let Some(space) = self.spaces.get_mut(&sent.space).filter(is_full) else { return Ok(false) };
+        for waiting in self.documents.orphans().of_document(sent.space, &sent.document) {
+            if !space.is_late(&step.transaction, waiting)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Handles a change that can never be admitted. `has_admitted_prefix` is true if earlier changes of the delta are in history.

@@ -19,6 +19,7 @@ impl Sessions<'_> {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         peer.running = false;
         peer.tasks.clear();
+        peer.first_syncs.clear();
         let doubled = RETRY_DELAY * 2_u32.pow(peer.failures.min(RETRY_DOUBLINGS_MAX));
         peer.failures = peer.failures.saturating_add(1);
         let delay = retry.map_or(doubled, |retry| retry.clamp(BUSY_DELAY.0, BUSY_DELAY.1));
@@ -45,6 +46,9 @@ impl Sessions<'_> {
             return;
         }
         let is_complete = reconciliation.is_complete();
+        if !is_complete {
+            self.state.leave_incomplete(key, space);
+        }
         let Reconciliation { wants, offers, forked, .. } = *reconciliation;
         let now = step.now.monotonic;
         let forked: Vec<_> =

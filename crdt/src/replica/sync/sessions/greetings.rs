@@ -12,6 +12,7 @@ use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::jitter::between;
 use crate::replica::space::Space;
+use crate::replica::sync::first_sync::Freshness;
 use crate::time::Moment;
 
 impl Sessions<'_> {
@@ -42,11 +43,12 @@ impl Sessions<'_> {
                     peer.tasks.push_back(Task::Push { space: space.id, ids });
                     peer.tasks.push_back(Task::Hello);
                 }
-                // Nodes that approved their own joins do not know each other. A stranger is sent only this join.
+                // Nodes that approved their own joins do not know each other. A stranger is sent only an introduction.
                 None if !space.charter.is_member(key) && !peer.introduced.contains(&space.id) => {
-                    if let Some(join) = space.charter.self_approved_join(own) {
+                    let ids = space.charter.introduction(own);
+                    if !ids.is_empty() {
                         peer.introduced.insert(space.id);
-                        peer.tasks.push_back(Task::Push { space: space.id, ids: [join].into() });
+                        peer.tasks.push_back(Task::Push { space: space.id, ids: ids.into() });
                         peer.tasks.push_back(Task::Hello);
                     }
                 }
@@ -63,6 +65,21 @@ impl Sessions<'_> {
                 peer.pushed.remove(&space);
             });
             self.sync_soon(self.context.now, key);
+        }
+    }
+
+    /// Records the spaces whose first sync the current session may complete.
+    pub(crate) fn plan_first_syncs(
+        &mut self,
+        key: AuthorKey,
+        theirs: &BTreeMap<SpaceId, Greeting>,
+        greetings: &[Greeting],
+    ) {
+        let Some(peer) = self.state.peers.get_mut(&key) else { return };
+        for (id, greeting) in theirs {
+            if self.context.spaces.get(id).is_some_and(|space| !space.first_sync.is_done()) {
+                peer.first_syncs.insert(*id, Freshness::of(greetings, greeting.tag));
+            }
         }
     }
 
@@ -90,32 +107,39 @@ impl Sessions<'_> {
         }
         let own = self.context.identity.key();
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
-        for space in equal {
-            peer.stalls.remove(&space);
+        for space in &equal {
+            peer.stalls.remove(space);
         }
         // Both sides start a session on connect. In that first session the node with the lower key reconciles
-        // immediately, and the other waits.
-        if !peer.is_first_session || own < key {
+        // immediately, and the other waits unless it awaits a sync.
+        let is_awaited = |id| self.context.spaces.get(id).is_some_and(|space| space.first_sync.is_awaited());
+        if !peer.is_first_session || own < key || theirs.keys().any(is_awaited) {
             peer.tasks.extend(tasks);
         } else if !tasks.is_empty() {
+            peer.first_syncs.retain(|space, _| equal.contains(space));
             let due = now + between(self.context.rng, SYNC_LATER.1, SYNC_LATER.1 * 2);
             peer.due = peer.due.min(due);
         }
     }
 }
 
-/// Builds the greetings for `peer`, one for each of `spaces` in which this node is a member.
+/// Builds the greetings for `peer`: one for each of `spaces` in which this node is a member, and then one for each of
+/// those that awaits a sync.
 pub(crate) fn greetings_for<'s>(
     own: AuthorKey,
     peer: AuthorKey,
     spaces: impl Iterator<Item = &'s Space>,
 ) -> Vec<Greeting> {
-    let shared = spaces.filter(|space| space.charter.is_member(own));
-    shared
-        .map(|space| Greeting {
-            tag: greeting_tag(space.id, own, peer),
+    let (mut greetings, mut awaiting) = (Vec::new(), Vec::new());
+    for space in spaces.filter(|space| space.charter.is_member(own)) {
+        let tag = greeting_tag(space.id, own, peer);
+        greetings.push(Greeting {
+            tag,
             statements: space.charter.fingerprint(),
             items: space.items.fingerprint(),
-        })
-        .collect()
+        });
+        awaiting.extend(space.first_sync.greeting(tag));
+    }
+    greetings.append(&mut awaiting);
+    greetings
 }

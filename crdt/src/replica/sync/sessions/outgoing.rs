@@ -52,7 +52,11 @@ impl Sessions<'_> {
             | Task::Fetch { space, .. }
             | Task::FetchAgain { space, .. }
             | Task::Round { space, .. }
-                if self.context.spaces.get(&space).is_some_and(|space| !space.charter.syncs_with(peer)) =>
+                if self
+                    .context
+                    .spaces
+                    .get(&space)
+                    .is_some_and(|space| space.first_sync.withholds() || !space.charter.syncs_with(peer)) =>
             {
                 None
             }

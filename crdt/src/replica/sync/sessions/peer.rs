@@ -10,6 +10,7 @@ use crate::address::Address;
 use crate::history::ItemKey;
 use crate::id::SpaceId;
 use crate::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
+use crate::replica::sync::first_sync::Freshness;
 use crate::time::Moment;
 
 /// Maximum number of offered items queued for fetching, per peer and space. The next reconciliation finds the rest.
@@ -64,6 +65,8 @@ pub(crate) struct Peer {
     pub(super) stalls: BTreeMap<SpaceId, Stall>,
     /// True until the first session on this connection completes. The peer starts one at the same time.
     pub(super) is_first_session: bool,
+    /// Spaces without a sync in this run that the current session covers, with the freshness of the peer's copy.
+    pub(super) first_syncs: BTreeMap<SpaceId, Freshness>,
 }
 
 impl Peer {
@@ -92,6 +95,7 @@ impl Peer {
             deferred: BTreeMap::new(),
             stalls: BTreeMap::new(),
             is_first_session: true,
+            first_syncs: BTreeMap::new(),
         }
     }
 
@@ -170,6 +174,7 @@ impl Peer {
         self.pushed.remove(&space);
         self.introduced.remove(&space);
         self.stalls.remove(&space);
+        self.first_syncs.remove(&space);
         self.refused.retain(|(space_id, _), _| *space_id != space);
         self.deferred.retain(|(space_id, _), _| *space_id != space);
     }

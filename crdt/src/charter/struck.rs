@@ -1,0 +1,50 @@
+//! Struck statements whose loss still matters: a membership that is gone, or a removal that is undone.
+
+use super::{Charter, InviteState, StatementKind, covers};
+use crate::id::{AuthorKey, StatementId};
+
+/// The lasting effect of a struck statement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Struck {
+    /// This key lacks the right that a grant, join or rotation gave it.
+    Membership(AuthorKey),
+    /// This revoked key is a member again.
+    Revocation(AuthorKey),
+    /// This closed invite is open again.
+    Close(StatementId),
+}
+
+impl Charter {
+    /// Lists the struck statements that no later grant, join or removal has settled.
+    pub(crate) fn struck(&self) -> impl Iterator<Item = (StatementId, Struck)> {
+        let positions = 0..if self.revision() > 0 { self.len() } else { 0 };
+        positions.filter_map(|at| Some((self.graph.statement(at).id(), self.effect_of_striking(at)?)))
+    }
+
+    fn effect_of_striking(&self, at: usize) -> Option<Struck> {
+        let (key, has_right) = match self.graph.statement(at).kind() {
+            _ if self.authority.gives(at) => return None,
+            StatementKind::Grant(grant) => {
+                (grant.member, covers(&self.rights_of(grant.member), grant.role, grant.prefix.as_ref()))
+            }
+            StatementKind::Join(join) => (join.member, self.has_joined(join.member, join.invite)),
+            StatementKind::Succession(next) => (next.successor, self.is_member(next.successor)),
+            _ if self.authority.stands(at) => return None,
+            StatementKind::Revoke(revoke) => {
+                let is_back = self.authority.has_title_within(revoke.member, revoke.scope.as_ref());
+                return is_back.then_some(Struck::Revocation(revoke.member));
+            }
+            StatementKind::CloseInvite(close) => {
+                let is_closed = self.invite(close.invite).is_none_or(InviteState::is_closed);
+                return (!is_closed).then_some(Struck::Close(close.invite));
+            }
+            StatementKind::Invite(_) | StatementKind::Frontier(_) => return None,
+        };
+        // A key that was revoked by name, or admitted again and then retired, is out on purpose.
+        let is_settled = has_right
+            || (!self.is_member(key)
+                && (self.authority.is_revoked(key) || self.authority.has_standing_admission(key)));
+        (!is_settled).then_some(Struck::Membership(key))
+    }
+}

@@ -1,0 +1,70 @@
+//! Reports on what an operator must know after a revocation, fork, restore or replacement.
+//!
+//! An *incident* is work that is hidden, or a decision that was reversed. It lasts until it is repaired or dismissed.
+
+use std::collections::BTreeSet;
+
+use crate::charter::Struck;
+use crate::id::{AuthorKey, DocumentName, StatementId};
+
+/// The reason why a node's copy of a space may be out of date. The default is a node that has just joined.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct AwaitedSync {
+    /// The store was restored or copied.
+    pub is_restored: bool,
+    /// The key of the bootstrap secret that this node's secret replaced, if that was issued without a node.
+    pub replaced_key: Option<AuthorKey>,
+}
+
+/// The reply to [`Command::Recovery`](super::Command::Recovery).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The incidents that have not been dismissed.
+    pub incidents: Vec<Incident>,
+    /// The node exchanges no documents, because its charter may lack a revocation.
+    pub withholds: bool,
+    /// One of the node's seeds leads to the node itself.
+    pub is_own_seed: bool,
+    /// The space has no other node and no open invite.
+    pub is_alone: bool,
+}
+
+/// Hidden work or a reversed decision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Incident {
+    /// Equal on all nodes that hold the same changes. It changes when the incident grows.
+    pub id: [u8; 16],
+    /// The event.
+    pub kind: IncidentKind,
+}
+
+/// The kinds of [`Incident`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IncidentKind {
+    /// A removal did not accept these valid changes, so they are not shown.
+    Excluded(StatementId, Affected),
+    /// A fork cut off these valid changes to one document, and nobody has written them again.
+    Cut(Affected),
+    /// A removal did not accept these changes, but they are shown because a member built on them.
+    Kept(StatementId, Affected),
+    /// A removal struck this statement.
+    Struck(StatementId, Struck),
+}
+
+/// The changes in an [`Incident`].
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Affected {
+    /// Number of changes.
+    pub changes: u64,
+    /// Number of documents.
+    pub documents: u64,
+    /// The first of the documents, by name.
+    pub first_document: Option<DocumentName>,
+    /// The authors.
+    pub authors: BTreeSet<AuthorKey>,
+}
