@@ -11,6 +11,7 @@ pub(crate) mod completions;
 pub(crate) mod conflicts;
 pub(crate) mod demo;
 pub(crate) mod diff;
+pub(crate) mod dismiss;
 pub(crate) mod doctor;
 pub(crate) mod edit;
 pub(crate) mod export;

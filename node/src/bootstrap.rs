@@ -3,6 +3,9 @@
 //! A secret is a reusable writer ticket whose invite key has also been granted the writer role, so each host can use
 //! that key to approve its own join. The file has a version line, the ticket, and the space's statements in base64,
 //! separated by white space. The ticket's checksum and the statements' signatures detect damage.
+//!
+//! A secret that was issued from another one, without a node, has version 2 and names that secret's invite before its
+//! ticket. Its statements may lack revocations, so an older release, which would not withhold documents, must refuse it.
 
 mod issuer;
 
@@ -11,6 +14,7 @@ use std::{fs::File, io::Read as _, path::Path};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use starling_crdt::{
     charter::{Charter, JoinRequest, Label, Role, Ticket, VerifiedStatement},
+    id::{AuthorKey, StatementId},
     identity::Identity,
     time::WallTime,
 };
@@ -20,6 +24,7 @@ pub use issuer::Issuer;
 
 const HEADER: &str = "starling-bootstrap-";
 const VERSION: &str = "1";
+const VERSION_REPLACING: &str = "2";
 
 /// Far above a real secret, which takes about 1 kB for each member at the time it is issued.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -28,6 +33,8 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub struct Bootstrap {
     ticket: Ticket,
     charter: Charter,
+    /// The invite of the secret that this one was issued from.
+    replaces: Option<StatementId>,
 }
 
 impl Bootstrap {
@@ -45,8 +52,9 @@ impl Bootstrap {
         const DAMAGED: &str = "is incomplete or damaged; copy it again";
         let mut words = text.split_whitespace();
         let first = words.next().unwrap_or_default();
-        match first.strip_prefix(HEADER) {
-            Some(VERSION) => {}
+        let replaces = match first.strip_prefix(HEADER) {
+            Some(VERSION) => None,
+            Some(VERSION_REPLACING) => Some(words.next().and_then(|id| id.parse().ok()).ok_or(DAMAGED)?),
             Some(_) => return Err("has an unknown format version; upgrade this node"),
             None if first.starts_with("starling-ticket") => {
                 return Err("is a ticket; pass its text to --join instead");
@@ -54,26 +62,40 @@ impl Bootstrap {
             None => {
                 return Err("is not a bootstrap secret; use the file `bootstrap` from `starling space init`");
             }
-        }
+        };
         let ticket = Ticket::parse(words.next().ok_or(DAMAGED)?).map_err(|_| DAMAGED)?;
         let charter = decode_charter(&ticket, words).ok_or(DAMAGED)?;
         let key = ticket.invite_identity().key();
         let invite = charter.invite(ticket.invite).ok_or(DAMAGED)?.invite();
-        let is_valid = invite.invite_key == key && invite.role == Role::Writer && charter.is_member(key);
-        if is_valid { Ok(Self { ticket, charter }) } else { Err(DAMAGED) }
+        let is_valid = invite.invite_key == key
+            && invite.role == Role::Writer
+            && charter.is_member(key)
+            && replaces.is_none_or(|old| old != ticket.invite && charter.invite(old).is_some());
+        if is_valid { Ok(Self { ticket, charter, replaces }) } else { Err(DAMAGED) }
     }
 
     /// The contents of the file.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let statements = Vec::from_iter(self.charter.statements().map(encode_statement)).join("\n");
-        Zeroizing::new(format!("{HEADER}{VERSION}\n{}\n{statements}\n", *self.ticket.to_text()))
+        let version = self.replaces.map_or(VERSION.to_owned(), |old| format!("{VERSION_REPLACING}\n{old}"));
+        Zeroizing::new(format!("{HEADER}{version}\n{}\n{statements}\n", *self.ticket.to_text()))
     }
 
     /// The ticket inside, which names the space and the invite.
     #[must_use]
     pub fn ticket(&self) -> &Ticket {
         &self.ticket
+    }
+
+    /// Returns true unless this is the secret that was created with its space. The fleet may then exist already.
+    pub(crate) fn is_reissued(&self) -> bool {
+        self.charter.invites().count() > 1 || self.charter.nodes().next().is_some()
+    }
+
+    /// The key of the secret that this one was issued from, without a node.
+    pub(crate) fn replaced_key(&self) -> Option<AuthorKey> {
+        Some(self.charter.invite(self.replaces?)?.invite().invite_key)
     }
 
     /// Returns the secret's statements plus a join for `host`, approved with the ticket's own invite key. No join is
@@ -124,6 +146,22 @@ mod tests {
             );
         }
         assert_eq!(merged.nodes().count(), 3);
+    }
+
+    #[test]
+    fn a_secret_issued_from_another_names_it_and_needs_the_admin_key() {
+        let (old, admin) = (Bootstrap::parse(&secret()).expect("a secret"), Identity::from_seed(&[1; 32]));
+        let issue = |admin| {
+            Issuer::from_secret(Bootstrap::parse(&old.to_text()).expect("a secret"), admin).bootstrap()
+        };
+        let text = issue(&admin).expect("a secret").to_text();
+        let new = Bootstrap::parse(&text).expect("a secret");
+        assert_eq!(new.replaced_key(), Some(old.ticket.invite_identity().key()));
+        assert!(new.is_reissued() && !old.is_reissued() && text.starts_with("starling-bootstrap-2\n"));
+        assert!(
+            Bootstrap::parse(&text.replacen(&old.ticket.invite.to_string(), &"0".repeat(64), 1)).is_err()
+        );
+        assert!(issue(&Identity::from_seed(&[2; 32])).is_err());
     }
 
     #[test]

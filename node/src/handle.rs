@@ -13,6 +13,7 @@ use crate::driver::{Inbox, Shared};
 use crate::entries::LiveEntries;
 use crate::metrics::Metrics;
 use crate::network::{PeerBytes, TrafficByPeer};
+use crate::recovery::RecoveryReports;
 
 /// Maximum commits a watcher may lag behind before it must catch up from the store.
 const CHANGES_BUFFERED: usize = 128;
@@ -54,6 +55,7 @@ pub struct NodeHandle {
     reader: Reader,
     changes: broadcast::Sender<Arc<Vec<DocumentChange>>>,
     entries: Arc<LiveEntries>,
+    recovery: Arc<RecoveryReports>,
     clock: Clock,
     metrics: Metrics,
     traffic: TrafficByPeer,
@@ -74,6 +76,7 @@ impl NodeHandle {
             key,
             inbox,
             entries,
+            recovery: Arc::default(),
             shared,
             reader,
             changes,
@@ -169,6 +172,10 @@ impl NodeHandle {
 
     pub(crate) fn entries(&self) -> &LiveEntries {
         &self.entries
+    }
+
+    pub(crate) fn recovery(&self) -> &RecoveryReports {
+        &self.recovery
     }
 
     /// The node's metrics.

@@ -114,7 +114,16 @@ impl Http {
 
     /// Serves the node until shutdown is requested and requests in progress have ended.
     pub async fn serve(self, handle: NodeHandle, metrics: Metrics, clock: Clock, shutdown: Shutdown) {
-        let service = Service::new(handle, Host::new(&self.config, metrics.clone(), clock, shutdown.clone()));
+        let service = Service::new(
+            handle,
+            Host::new(
+                &self.config,
+                crate::sync_record::SyncRecord::default(),
+                metrics.clone(),
+                clock,
+                shutdown.clone(),
+            ),
+        );
         self.run(service, metrics, shutdown).await;
     }
 

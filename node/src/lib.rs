@@ -16,10 +16,12 @@ pub mod inspect;
 pub mod metrics;
 pub mod network;
 pub mod node;
+mod recovery;
 mod runtime;
 pub mod service;
 pub mod shutdown;
 mod store_lock;
+pub mod sync_record;
 pub mod telemetry;
 mod warnings;
 

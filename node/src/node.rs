@@ -7,10 +7,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use starling_crdt::address::Address;
-use starling_crdt::charter::{Charter, Label, Ticket, TicketError};
+use starling_crdt::charter::{Label, Ticket, TicketError};
 use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::replica::{LocalRequest, Options, Replica};
-use starling_crdt::store::StoreError;
+use starling_crdt::store::{Store, StoreError};
 use starling_crdt::view::Reader;
 use starling_store::{OpenError, StoreOptions};
 use zeroize::Zeroizing;
@@ -28,12 +28,15 @@ use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
 use crate::store_lock::{self, DirectoryLock};
+use crate::sync_record::{Reason, SyncRecord};
 use crate::telemetry::LogLevel;
 
 pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
 
 /// Timeout for the replica thread to exit. With one second for the network, shutdown stays within five.
 const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time for writing the sync record during a shutdown.
+const SYNC_RECORD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum wait for listeners at startup. The node runs without those that do not come up.
 const ADDRESSES_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -258,6 +261,7 @@ impl NodeBuilder {
         replica.bound_documents(documents_bytes);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
+        let sync_record = open_sync_record(&config.data_dir, &reader, secret.as_ref(), &mut replica);
         let shared = Shared::default();
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock);
@@ -272,7 +276,7 @@ impl NodeBuilder {
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
             .map_err(|source| StartError::System { what: "thread", source })?;
         let (stop_service, stopping) = shutdown::channel();
-        let host = Host::new(config, handle.metrics().clone(), clock, stopping);
+        let host = Host::new(config, sync_record, handle.metrics().clone(), clock, stopping);
         let service = Service::new(handle.clone(), host);
         let node = Node {
             handle,
@@ -284,24 +288,15 @@ impl NodeBuilder {
             stop_service,
             _directory: directory,
         };
-        node.await_addresses(config.listen.len()).await;
+        tokio::join!(node.await_addresses(config.listen.len()), node.service.save_sync_record());
         for ticket in tickets {
-            node.service.expect_first_sync(ticket.genesis.space_id()).map_err(AskError::Refused)?;
+            let space = ticket.genesis.space_id();
+            node.service.expect_first_sync(space).map_err(AskError::Refused)?;
             node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
+            node.service.await_sync(space).await.map_err(|_| AskError::Stopped)?;
         }
         if let Some((ticket, statements)) = admission {
-            if is_closed_to_newcomer(&node.handle, ticket) {
-                tracing::warn!(
-                    event = "bootstrap_closed",
-                    "the bootstrap secret is closed and cannot admit this node's key; copy back the \
-                     original identity.pem, or use a current secret"
-                );
-            } else {
-                node.service
-                    .bootstrap(ticket, statements)
-                    .await
-                    .map_err(|error| unusable(error.to_string()))?;
-            }
+            node.service.bootstrap(ticket, statements).await.map_err(|error| unusable(error.to_string()))?;
             tokio::spawn(dial_seed_hosts(
                 node.service(),
                 node.network.clone(),
@@ -379,6 +374,7 @@ impl Node {
     /// [`NodeDied`] if a component failed. A service manager should restart the node.
     pub async fn run(self, mut shutdown: Shutdown) -> Result<(), NodeDied> {
         let metrics = self.handle.metrics().clone();
+        let service = self.service.clone();
         let mut serving = tokio::spawn(self.http.run(self.service, metrics, shutdown.clone()));
         let mut replica = tokio::task::spawn_blocking(move || self.replica.join());
         let end = wait_for_stop(&mut shutdown, &mut serving, &mut replica, self.network.ended()).await;
@@ -410,7 +406,10 @@ impl Node {
         }
         self.inbox.0.close();
         let ended = match tokio::time::timeout(REPLICA_STOP_TIMEOUT, replica).await {
-            Ok(Ok(Ok(()))) => Ok(()),
+            Ok(Ok(Ok(()))) => {
+                tokio::time::timeout(SYNC_RECORD_TIMEOUT, service.save_sync_record()).await.ok();
+                Ok(())
+            }
             Ok(_) => {
                 tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
                 Err(NodeDied)
@@ -429,19 +428,23 @@ impl Node {
     }
 }
 
-/// Returns true if the stored charter has closed the ticket and has never admitted this node, as after a restore without
-/// the identity. A join would be struck at once, and the new key would count as revoked.
-fn is_closed_to_newcomer(node: &NodeHandle, ticket: &Ticket) -> bool {
-    let (reader, own) = (node.reader(), node.key());
-    let charter = || {
-        let record = reader.space(ticket.genesis.space_id()).ok()?;
-        Charter::load(&*reader.store().snapshot().ok()?, &record).ok()
-    };
-    charter().is_some_and(|charter| {
-        charter.invite(ticket.invite).is_some_and(|invite| invite.is_closed())
-            && !charter.is_member(own)
-            && !charter.is_removed(own)
-    })
+/// Reads the sync record, and tells the replica which of its spaces await a sync before any peer can ask.
+fn open_sync_record<S: Store>(
+    directory: &Path,
+    reader: &Reader,
+    secret: Option<&Bootstrap>,
+    replica: &mut Replica<S>,
+) -> SyncRecord {
+    let record = SyncRecord::open(directory, reader);
+    if let Some(secret) = secret {
+        let space = secret.ticket().genesis.space_id();
+        record.begin(space, if secret.is_reissued() { Reason::Joined } else { Reason::Bootstrapped });
+        if let Some(key) = secret.replaced_key() {
+            record.note_replaced(space, key);
+        }
+    }
+    record.awaited().into_iter().for_each(|(space, (_, awaited))| replica.await_sync(space, awaited));
+    record
 }
 
 /// Dials hosts behind the seed names that are not known members of `space`, until the node stops.

@@ -18,6 +18,7 @@ mod documents;
 mod dot_segments;
 mod entries;
 mod error;
+mod first_sync;
 mod health;
 mod host;
 mod limits;

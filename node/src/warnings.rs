@@ -3,6 +3,8 @@
 //! The kinds come from the API's table. Warnings are sorted by urgency, and each includes the measurements that
 //! triggered it. The caller collects the state.
 
+mod recovery;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ use starling_crdt::{
     view::LongDocument,
     view::{Built, KeptOutCounts},
 };
+
+pub(crate) use self::recovery::{RecoverySnapshot, warning_for};
 
 /// Free bytes on the store's file system below which `status` warns. A busy node writes a few hundred megabytes a day.
 pub(crate) const FREE_LOW_BYTES: u64 = 256 * 1024 * 1024;
@@ -71,6 +75,7 @@ pub(crate) struct SpaceSnapshot {
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
     pub(crate) long: Vec<LongDocument>,
+    pub(crate) recovery: RecoverySnapshot,
 }
 
 /// Either copy may hold writes that no other node has, so each must sync before anything is replaced.
@@ -132,6 +137,12 @@ impl NodeSnapshot {
                 continue;
             }
             warnings.extend(not_joined(&space.report));
+            let flag = if self.spaces.len() > 1 {
+                format!(" --space {:.12}", space.report.id)
+            } else {
+                String::new()
+            };
+            warnings.extend(space.recovery.warnings(&space.report, &flag));
             warnings.extend(filling(&space.report));
             warnings.extend(quarantine(space));
             warnings.extend(self.unsafe_names(space));

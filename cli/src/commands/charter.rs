@@ -16,9 +16,14 @@ use crate::output::Output;
 ///
 /// Piped columns: statement, time, signer, kind, state, description.
 #[derive(Debug, Args)]
-pub(crate) struct CharterArgs {}
+pub(crate) struct CharterArgs {
+    /// Order the entries by their arrival on this node, and show that time instead of the signer's. It is empty for
+    /// those that came with the node's first sync.
+    #[arg(long)]
+    by_arrival: bool,
+}
 
-pub(crate) async fn run(global: &Global, out: &mut Output) -> Outcome {
+pub(crate) async fn run(global: &Global, args: CharterArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let (space, mut query) = (session.space().await?, CharterQuery::default());
     let mut log = session.client.charter(&space, &query).await?;
@@ -28,6 +33,9 @@ pub(crate) async fn run(global: &Global, out: &mut Output) -> Outcome {
         log.items.extend(page.items);
         log.next = page.next;
     }
+    if args.by_arrival {
+        log.items.sort_by(|one, other| one.first_seen.cmp(&other.first_seen));
+    }
     if out.is_json() {
         out.json(&log)?;
         return Ok(Exit::Done);
@@ -36,7 +44,7 @@ pub(crate) async fn run(global: &Global, out: &mut Output) -> Outcome {
         let state = if entry.stands { "stands" } else { "struck" }.to_owned();
         vec![
             out.id(&entry.statement),
-            entry.claimed_time.unwrap_or_default(),
+            if args.by_arrival { entry.first_seen } else { entry.claimed_time }.unwrap_or_default(),
             entry.issuer_name,
             entry.kind,
             state,

@@ -50,7 +50,7 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
     request.force = args.force;
     let mut change = session.client.grant(&space, &request).await?;
     if let Some(key) = key.filter(|_| !args.dry_run) {
-        key.submit(&session, &space, &mut change, Intent::Grant(&request)).await?;
+        change.applied = key.submit(&session, &space, change.drafts.take(), Intent::Grant(&request)).await?;
     }
     if out.is_json() {
         out.json(&change)?;

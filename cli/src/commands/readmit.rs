@@ -1,31 +1,118 @@
-//! `starling readmit`: restores a change that a revocation quarantined.
+//! `starling readmit`: restores changes that a removal or a fork hides.
 
-use clap::Args;
+use std::collections::BTreeSet;
+
+use clap::{ArgGroup, Args};
 use starling_api::ExitCode as Exit;
 use starling_api::charter::{LateQuery, Readmit};
+use starling_api::recovery::{ReadmitAll, ReadmitPage, Readmitted};
 
 use crate::args::Global;
-use crate::commands::counted;
+use crate::commands::{bulk, counted};
 use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::{Output, note};
+use crate::failure::{Failure, Outcome};
+use crate::output::{Output, activity_indicator, hint, note};
 
-/// Restore a change that a revocation quarantined.
+/// Errors that are printed. The rest are only counted.
+const ERRORS_MAX: usize = 10;
+
+/// Restore changes that a revocation, a key rotation or a fork hides.
 ///
-/// This node signs an empty change on top of it, so it returns on every node, together with the changes it depends on.
-/// Its author stays revoked. `starling get DOC --at CHANGE` shows beforehand what it contains.
+/// They return on every node, together with the changes they depend on, and merge with what was written since. Their
+/// authors stay revoked. Running it again changes nothing more. `starling get DOC --at CHANGE` shows beforehand what a
+/// change contains.
+///
+/// Piped columns with --all, --author or --prefix: document, author, author's key, cause, changes.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("many").multiple(true).conflicts_with("doc"))]
 pub(crate) struct ReadmitArgs {
     /// The document's name.
-    doc: String,
+    #[arg(required_unless_present = "many", requires = "change")]
+    doc: Option<String>,
     /// The change's hash or its first digits, from `starling quarantine`.
-    change: String,
+    change: Option<String>,
+    /// Restore every hidden change, including any that a thief made.
+    #[arg(long, group = "many", conflicts_with_all = ["author", "prefix"])]
+    all: bool,
+    /// Restore the changes by this current or former member (name, key or key prefix).
+    #[arg(long, group = "many", value_name = "MEMBER")]
+    author: Option<String>,
+    /// Restore the changes to documents whose names start with this.
+    #[arg(long, group = "many", value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// Only list what would be restored.
+    #[arg(long, requires = "many", conflicts_with = "doc")]
+    dry_run: bool,
+    /// Do not ask on a terminal.
+    #[arg(long)]
+    yes: bool,
 }
 
-pub(crate) async fn run(global: &Global, args: ReadmitArgs, out: &mut Output) -> Outcome {
+pub(crate) async fn run(global: &Global, mut args: ReadmitArgs, out: &mut Output) -> Outcome {
+    bulk::check_prefix(args.prefix.as_deref())?;
     let session = Session::open(global)?;
+    match args.doc.take().zip(args.change.take()) {
+        Some((doc, change)) => one(&session, doc, change, out).await,
+        None => many(&session, args, out).await,
+    }
+}
+
+async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome {
+    let (space, mut request) = (session.space().await?, ReadmitAll::default());
+    (request.author, request.prefix, request.dry_run) = (args.author, args.prefix, args.dry_run);
+    if !args.dry_run && !args.yes {
+        bulk::confirm("restore the hidden changes on every node")?;
+    }
+    let (mut all, working) = (ReadmitPage::default(), activity_indicator("reading"));
+    loop {
+        let page = session.client.readmit_all(&space, &request).await?;
+        all.items.extend(page.items);
+        request.after = page.next;
+        if request.after.is_none() {
+            break;
+        }
+    }
+    drop(working);
+    let restored = Vec::from_iter(all.items.iter().filter(|item| item.restored > 0));
+    if out.is_json() {
+        out.json(&all)?;
+    } else if !restored.is_empty() {
+        let row = |item: &&Readmitted| {
+            let Readmitted { doc, author_name, cause, .. } = (*item).clone();
+            vec![doc, author_name, out.id(&item.author), cause, item.restored.to_string()]
+        };
+        out.rows(
+            &["document", "author", "key", "hidden by", "changes"],
+            Vec::from_iter(restored.iter().map(row)),
+        )?;
+    }
+    out.flush()?;
+    let documents = BTreeSet::from_iter(restored.iter().map(|item| &item.doc)).len() as u64;
+    let changes = counted(restored.iter().map(|item| item.restored).sum(), "change");
+    let verb = if args.dry_run { "would restore" } else { "restored" };
+    note(&format!("{verb} {changes} in {}", counted(documents, "document")));
+    if args.dry_run && documents > 0 {
+        hint(
+            "next: `starling readmit --author KEY` restores one author's; `starling quarantine` lists each change",
+        );
+    }
+    report_failures(&all.items)
+}
+
+fn report_failures(items: &[Readmitted]) -> Outcome {
+    let mut failed = Vec::from_iter(items.iter().filter_map(|item| Some((&item.doc, item.error.as_ref()?))));
+    failed.dedup_by_key(|(doc, _)| *doc);
+    let Some((_, first)) = failed.first() else { return Ok(Exit::Done) };
+    failed.iter().take(ERRORS_MAX).for_each(|(doc, problem)| note(&format!("{doc}: {problem}")));
+    let what = format!("changes to {} are still hidden", counted(failed.len() as u64, "document"));
+    Err(Failure::new(first.exit_code(), "partly-refused", what)
+        .because("see the errors above")
+        .next(first.hint.clone().unwrap_or_else(|| "fix them and run the command again".to_owned())))
+}
+
+async fn one(session: &Session, doc: String, change: String, out: &mut Output) -> Outcome {
     let mut request = Readmit::default();
-    (request.doc, request.change) = (args.doc, args.change);
+    (request.doc, request.change) = (doc, change);
     let (space, mut query) = (session.space().await?, LateQuery::default());
     query.doc = Some(request.doc.clone());
     let quarantined = async || session.client.late_changes(&space, &query).await.map(|late| late.quarantined);

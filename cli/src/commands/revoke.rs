@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::charter::{CharterChange, LateQuery, Revoke};
+use starling_api::charter::{CharterChange, KeptRun, LateChanges, LateQuery, Revoke};
 use starling_api::member::Holder;
 
 use crate::args::{Global, duration};
-use crate::commands::counted;
-use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
+use crate::commands::offline::admin_key::AdminKeyArgs;
+use crate::commands::{bulk, counted};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint, note};
@@ -19,7 +19,8 @@ use crate::output::{Output, hint, note};
 ///
 /// The changes that this node has from them stay. Any others are quarantined on every node, unless a remaining member
 /// already built on them. The gossip key is replaced, and the reusable ticket or bootstrap secret that they joined
-/// with is closed. Run it again later to see what became of their late changes.
+/// with is closed. Run it again later to see what became of their late changes. From a more senior admin, that also
+/// reinforces the revocation.
 #[derive(Debug, Args)]
 pub(crate) struct RevokeArgs {
     /// Name, key or key prefix.
@@ -34,7 +35,11 @@ pub(crate) struct RevokeArgs {
     /// Leave the ticket or bootstrap secret that they joined with open.
     #[arg(long, alias = "keep-ticket")]
     keep_invite: bool,
-    /// Also undo their grants, approvals and revocations from this entry of `starling charter` on.
+    /// Also close every other open ticket and bootstrap secret that can be used more than once.
+    #[arg(long, conflicts_with = "keep_invite")]
+    close_invites: bool,
+    /// Also undo their grants, approvals and revocations from this entry of `starling charter --by-arrival` on, and the
+    /// later joins with the closed tickets and secrets.
     #[arg(long, value_name = "STATEMENT")]
     reject_from: Option<String>,
     /// Do not ask.
@@ -52,6 +57,9 @@ pub(crate) struct RemovalArgs {
     /// Proceed although members on an older release will stall until they are upgraded.
     #[arg(long)]
     force: bool,
+    /// Proceed although this node has not synced since it joined or was restored.
+    #[arg(long)]
+    allow_stale: bool,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
@@ -68,6 +76,12 @@ pub(crate) async fn run(global: &Global, args: RevokeArgs, out: &mut Output) -> 
     (request.members, request.away_for_s) = (args.members, args.away_for.map(|time| time.as_secs()));
     (request.prefix, request.keep_invites, request.reject_from) =
         (args.prefix, args.keep_invite, args.reject_from);
+    if args.close_invites {
+        let session = Session::open(global)?;
+        let invites = session.client.invites(&session.space().await?).await?.items.into_iter();
+        let reusable = invites.filter(|item| item.state == "open" && item.uses != Some(1));
+        request.invites = reusable.map(|item| item.invite).collect();
+    }
     remove(global, request, &args.removal, if args.yes { Prompt::Skip } else { Prompt::Ask }, out).await
 }
 
@@ -82,22 +96,31 @@ pub(crate) async fn remove(
     let session = Session::open(global)?;
     let space = session.space().await?;
     (request.force, request.issuer) = (args.force, key.as_ref().map(|key| key.public()));
-    request.dry_run = args.dry_run || prompt == Prompt::Ask;
+    (request.dry_run, request.allow_stale) = (args.dry_run || prompt == Prompt::Ask, args.allow_stale);
+    let before = match key.as_ref().filter(|_| !args.dry_run) {
+        Some(key) => Some(key.charter(&session, &space).await?),
+        None => None,
+    };
     let mut change = session.client.revoke(&space, &request).await?;
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));
         confirm()?;
+        if !request.keep_invites
+            && !change.open_invites.is_empty()
+            && bulk::ask("also close the invites that stay open")? == Some(true)
+        {
+            request.invites.append(&mut change.open_invites);
+        }
         // Revoke exactly the keys that were shown, even if a member has since changed its name or gone away.
         request.members = change.members.into_iter().map(|member| member.key).collect();
         (request.away_for_s, request.dry_run) = (None, false);
         change = session.client.revoke(&space, &request).await?;
     }
-    if let Some(key) = key.filter(|_| !request.dry_run) {
+    if let Some((key, before)) = key.zip(before).filter(|_| !request.dry_run) {
         // Only the node knows which members are away.
         let away = change.members.iter().filter(|_| request.away_for_s.is_some());
         request.members.extend(away.map(|member| member.key.clone()));
-        let allowed = key.removable(&session, &space, &request).await?;
-        key.submit(&session, &space, &mut change, Intent::Remove(&allowed)).await?;
+        key.remove((&session, &space), &request, &before, &mut change).await?;
     }
     if out.is_json() {
         out.json(&change)?;
@@ -105,8 +128,8 @@ pub(crate) async fn remove(
         lines(&change, out).iter().try_for_each(|line| out.line(line))?;
     }
     out.flush()?;
-    for member in &change.members {
-        report_late_changes(&session, &space, member).await?;
+    if !change.members.is_empty() {
+        report_late_changes(&session, &space, &change.members, out).await?;
     }
     if change.applied {
         hint(
@@ -149,14 +172,29 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     }
     for id in &change.open_invites {
         lines.push(format!(
-            "invite {} stays open: anyone with its ticket can join under a new key",
+            "invite {0} stays open: anyone with its ticket can join under a new key; if the host had it, run \
+             `starling invite close {0}`",
             out.id(id)
         ));
     }
     if !change.admitted.is_empty() {
         lines.push(format!("admitted by a revoked member, and staying: {}", names(&change.admitted)));
     }
+    if !change.unordered.is_empty() {
+        let staying = Vec::from_iter(change.unordered.iter().map(who)).join(", ");
+        lines.push(format!("staying, because this node does not know whether they joined later: {staying}"));
+    }
+    if !change.equals.is_empty() {
+        lines.push(format!(
+            "warning: {} can still revoke this admin in turn; repeat the revocation from a more senior admin",
+            names(&change.equals)
+        ));
+    }
     lines.extend(outdated_line(change));
+    if !change.outdated_absent.is_empty() {
+        let absent = names(&change.outdated_absent);
+        lines.push(format!("these absent members receive no documents until they are upgraded: {absent}"));
+    }
     lines
 }
 
@@ -171,10 +209,33 @@ fn names(members: &[Holder]) -> String {
     Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ")
 }
 
-async fn report_late_changes(session: &Session, space: &str, member: &Holder) -> Result<(), Failure> {
-    let mut query = LateQuery::default();
-    query.author = Some(member.key.clone());
-    let (late, name) = (session.client.late_changes(space, &query).await?, &member.name);
+/// Reports the late changes of the members, and then those of all other removed keys: a thief can use new ones.
+async fn report_late_changes(
+    session: &Session,
+    space: &str,
+    members: &[Holder],
+    out: &Output,
+) -> Result<(), Failure> {
+    let mut others = session.client.late_changes(space, &LateQuery::default()).await?;
+    for member in members {
+        if others.kept + others.quarantined == 0 {
+            return Ok(());
+        }
+        let mut query = LateQuery::default();
+        query.author = Some(member.key.clone());
+        let late = session.client.late_changes(space, &query).await?;
+        print_late_changes(&late, &member.name, |run| run.doc.clone());
+        others.items.retain(|run| run.author != member.key);
+        others.kept = others.kept.saturating_sub(late.kept);
+        others.quarantined = others.quarantined.saturating_sub(late.quarantined);
+    }
+    print_late_changes(&others, "other removed keys", |run| {
+        format!("{}  (by {})", run.doc, out.id(&run.author))
+    });
+    Ok(())
+}
+
+fn print_late_changes(late: &LateChanges, name: &str, describe: impl Fn(&KeptRun) -> String) {
     if late.quarantined > 0 {
         note(&format!(
             "{} by {name} in quarantine; see `starling quarantine`",
@@ -186,9 +247,8 @@ async fn report_late_changes(session: &Session, space: &str, member: &Holder) ->
             "{} by {name} kept because a member built on top or readmitted them; see `starling history` of:",
             counted(late.kept, "late change")
         ));
-        late.items.iter().for_each(|run| note(&format!("  {}", run.doc)));
+        late.items.iter().for_each(|run| note(&format!("  {}", describe(run))));
     }
-    Ok(())
 }
 
 fn confirm() -> Result<(), Failure> {

@@ -32,6 +32,10 @@ enum SpaceCommand {
     Init(bootstrap::InitArgs),
     /// Issue a new bootstrap secret for an existing space.
     Bootstrap(bootstrap::BootstrapArgs),
+    /// Replace an offline admin key with a new one.
+    ///
+    /// Members stay. The tickets and bootstrap secrets that the old key issued stop working.
+    RotateAdmin(bootstrap::RotateAdminArgs),
     /// List this node's spaces.
     List,
     /// Show one space.
@@ -83,7 +87,8 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
             print_created(&space, out)?;
         }
         SpaceCommand::Init(args) => return bootstrap::init(&args, out),
-        SpaceCommand::Bootstrap(args) => return bootstrap::issue(&open()?, &args, out).await,
+        SpaceCommand::Bootstrap(args) => return bootstrap::issue(global, &args, out).await,
+        SpaceCommand::RotateAdmin(args) => return bootstrap::rotate_admin(global, &args, out).await,
         SpaceCommand::List => {
             let list = open()?.client.spaces().await?;
             if out.is_json() {

@@ -108,11 +108,33 @@ fn a_withdrawn_secret_keeps_its_hosts_and_admits_no_more() {
     replicates(&c, &a, "new-secret");
     late.kill();
     replicates(&home.start("late", "second"), &a, "second-try");
+    // A host that has not learned of the close yet still joins with the new secret.
+    home.start("unaware", "bootstrap").kill();
+    let unaware = home.start("unaware", "second");
+    connect(&unaware, &a);
+    replicates(&a, &unaware, "first-try");
 
     a.run(&["invite"]).expect(4);
     a.run(&["invite", "--admin-key", &home.path("b/identity.pem")]).expect(4);
     let ticket = as_admin(&["invite", "--role", "reader"]);
     replicates(&a, &Node::start(home.path("reader").as_ref(), &["--join", ticket.line()]), "ticket");
+}
+
+#[test]
+fn a_host_is_not_synced_until_it_reaches_its_seed() {
+    let home = Home::new();
+    let hub = home.start("hub", "bootstrap");
+    let seed = json(&hub, "status")["listen"][0].as_str().expect("an address").to_owned();
+    hub.run(&["put", "prices", "{}"]).expect(0);
+    hub.kill();
+    let secret = home.path("bootstrap");
+    let shop = monitored(home.path("shop").as_ref(), &["--bootstrap", &secret, "--join", &seed]);
+    until("the shop stops waiting for members", TIMEOUT, || probe(&shop, "/readyz?joined").0 == 200);
+    assert_eq!(probe(&shop, "/readyz?synced").0, 503);
+    assert_eq!(json(&shop, "status")["warnings"][0]["code"], "not-synced");
+    let _hub = Node::start(home.path("hub").as_ref(), &["--listen", &seed]);
+    until("the shop syncs", TIMEOUT, || probe(&shop, "/readyz?synced").0 == 200);
+    shop.run(&["get", "prices"]).expect(0);
 }
 
 #[test]
@@ -126,10 +148,12 @@ fn doctor_warns_when_hosts_have_different_secrets() {
 }
 
 #[test]
-fn a_secret_of_format_version_1_works() {
-    let home = tempfile::tempdir().expect("a directory");
-    let secret = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/starling/bootstrap-1.txt");
-    Node::start(home.path(), &["--bootstrap", secret])
-        .run(&["--space", "fixture", "put", "a", "{}"])
-        .expect(0);
+fn a_secret_of_each_format_version_works() {
+    for (version, warns) in [(1, false), (2, true)] {
+        let home = tempfile::tempdir().expect("a directory");
+        let secret = format!("{}/tests/starling/bootstrap-{version}.txt", env!("CARGO_MANIFEST_DIR"));
+        let node = Node::start(home.path(), &["--bootstrap", &secret]);
+        node.run(&["--space", "fixture", "put", "a", "{}"]).expect(0);
+        assert_eq!(json(&node, "status")["warnings"].to_string().contains("exchanges no documents"), warns);
+    }
 }

@@ -45,6 +45,7 @@ mod repairing;
 mod restoring;
 mod revoking;
 mod routes;
+mod runbooks;
 mod running;
 mod schemas;
 mod stopped;

@@ -76,6 +76,8 @@ const TALKING: &[&[&str]] = &[
     &["grant", PEER],
     &["revoke", PEER, "--yes"],
     &["readmit", "a", "0000"],
+    &["readmit", "--all"],
+    &["dismiss", "struck"],
     &["charter"],
     &["token", "create", "till"],
     &["token", "list"],

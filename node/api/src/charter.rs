@@ -27,9 +27,12 @@ pub struct Revoke {
     /// Leave open the reusable invites that the members joined with.
     #[serde(default)]
     pub keep_invites: bool,
-    /// Do not accept this statement, or later ones by the revoked members.
+    /// Do not accept this statement, later ones by the revoked members, or later joins by the closed invites.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reject_from: Option<String>,
+    /// Proceed although this node has not synced since it joined or was restored.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub allow_stale: bool,
     /// Proceed although live members run a release that would stall.
     #[serde(default)]
     pub force: bool,
@@ -86,7 +89,7 @@ pub struct CharterChange {
     pub granted: Vec<Holder>,
     /// The invites that stop working.
     pub closed_invites: Vec<String>,
-    /// Reusable invites that a revoked member joined with and that still work.
+    /// Reusable invites that still work. A revoked host may hold their secrets.
     pub open_invites: Vec<String>,
     /// Remaining members that a revoked one granted, invited or approved.
     pub admitted: Vec<Holder>,
@@ -96,6 +99,15 @@ pub struct CharterChange {
     pub accepted_documents: u64,
     /// Live members that stall until they are upgraded.
     pub outdated: Vec<Holder>,
+    /// Members that are away or have left, and stall when they return until they are upgraded.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub outdated_absent: Vec<Holder>,
+    /// Revoked admins that are as senior as the signer, and can still revoke it in turn.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub equals: Vec<Holder>,
+    /// With `reject_from`: members that stay, although they may have joined after that statement.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub unordered: Vec<Holder>,
     /// With `issuer`: the unsigned statements, in base64 and in order.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub drafts: Option<Vec<String>>,
@@ -147,6 +159,9 @@ pub struct CharterEntry {
     /// Time of issue by the issuer's clock, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub claimed_time: Option<String>,
+    /// Time at which it reached this node, in RFC 3339. Absent if it came with the node's first sync, or before 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub first_seen: Option<String>,
     /// The key that it admits or removes.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub member: Option<Holder>,
@@ -275,4 +290,7 @@ pub struct CharterExport {
     pub template: String,
     /// Every signed statement, in base64, each after those it cites.
     pub statements: Vec<String>,
+    /// True if the node has not synced since it joined or was restored, so that statements may be missing.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub stale: bool,
 }

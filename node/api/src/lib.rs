@@ -44,6 +44,7 @@ pub mod member;
 pub mod past;
 pub mod peer;
 pub mod problem;
+pub mod recovery;
 pub mod route;
 #[cfg(feature = "schema")]
 mod schema;

@@ -55,6 +55,10 @@ pub const STATEMENTS: &str = "/v1/spaces/{space}/statements";
 pub const LATE_CHANGES: &str = "/v1/spaces/{space}/late-changes";
 /// Pattern of the route that restores a quarantined change.
 pub const READMIT: &str = "/v1/spaces/{space}/readmit";
+/// Pattern of the route that restores the hidden changes of many documents.
+pub const READMISSIONS: &str = "/v1/spaces/{space}/readmissions";
+/// Pattern of the route that dismisses a warning.
+pub const DISMISSALS: &str = "/v1/spaces/{space}/dismissals";
 /// Pattern of the route that waits for replication.
 pub const WAIT: &str = "/v1/spaces/{space}/wait";
 /// Pattern of the route that compares this node with others.
@@ -117,6 +121,8 @@ pub const ALL: &[&str] = &[
     STATEMENTS,
     LATE_CHANGES,
     READMIT,
+    READMISSIONS,
+    DISMISSALS,
     WAIT,
     COMPARE,
     QUARANTINE,

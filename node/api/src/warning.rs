@@ -93,6 +93,21 @@ warnings! {
         "The author is malicious or its identity is running twice. Both branches are quarantined, with \
          the changes that depend on them.",
         "starling forks";
+    STRUCK "struck"
+        "A revocation, a closed invite or a membership was struck by a removal that did not know of it.",
+        "A revoked host has its access back, or a member has lost its own. Repeat the decision, or accept the \
+         result with `starling dismiss struck`.",
+        "starling charter";
+    HIDDEN_CHANGES "hidden-changes"
+        "Valid changes are not shown, because a revocation or key rotation did not accept them or a fork cut them off.",
+        "They may be a thief's, or confirmed work. Restore those that you want with `starling readmit`, then run \
+         `starling dismiss hidden-changes`.",
+        "starling readmit --all --dry-run";
+    LATE_CHANGES "late-changes"
+        "Changes that a removal did not accept are shown, because a member built on them.",
+        "They may be a thief's. Take back those that you do not want with `starling undo`, then run \
+         `starling dismiss late-changes`.",
+        "starling history DOC";
     UNSAFE_NAME "unsafe-name"
         "A document's name has a `.` or `..` segment.",
         "HTTP clients resolve such a name to a different path, so a script may change or delete the wrong \
@@ -116,6 +131,11 @@ warnings! {
     NOT_JOINED "not-joined"
         "No member has approved this node's join yet.",
         "This node cannot receive or write documents until a member approves its join.",
+        "starling peers add HOST";
+    NOT_SYNCED "not-synced"
+        "This node has not synced since it joined or was restored.",
+        "Its documents and member list may be out of date, and writes may conflict with newer ones. If no member \
+         has anything newer, run `starling dismiss not-synced`.",
         "starling peers add HOST";
     BUSY "busy"
         "Requests were rejected in the last ten minutes because the node was overloaded.",

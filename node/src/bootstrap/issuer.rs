@@ -1,13 +1,18 @@
 //! Issues tickets and bootstrap secrets with an admin key, outside any node.
 
+use std::path::Path;
+
 use starling_api::{
-    Code,
+    Code, Problem,
     charter::{CharterExport, Statements},
     space::{CreateInvite, Role},
 };
 use starling_crdt::{
     address::Address,
-    charter::{Charter, Genesis, Grant, Invite, Label, OFFLINE_KEY_NAME, Prefix, StatementBody, Ticket},
+    charter::{
+        Amendment, Charter, Genesis, Grant, Invite, InviteState, Label, OFFLINE_KEY_NAME, Prefix, Revoke,
+        StatementBody, Succession, Ticket, VerifiedStatement,
+    },
     id::{AuthorKey, StatementId},
     identity::Identity,
     seal::EpochKey,
@@ -29,6 +34,8 @@ pub struct Issuer<'a> {
     addresses: Vec<Address>,
     now: WallTime,
     issued: Statements,
+    /// The invite of the secret that the charter was read from.
+    replaces: Option<StatementId>,
 }
 
 impl<'a> Issuer<'a> {
@@ -38,8 +45,15 @@ impl<'a> Issuer<'a> {
         let now = Clock::start().now().wall;
         let charter = Charter::new(Genesis::new(name, now, random()?, vec![admin.key()]).map_err(internal)?);
         let gossip_key = EpochKey::from_bytes(random()?);
-        let mut issuer =
-            Self { admin, charter, gossip_key, addresses: Vec::new(), now, issued: Statements::default() };
+        let mut issuer = Self {
+            admin,
+            charter,
+            gossip_key,
+            addresses: Vec::new(),
+            now,
+            issued: Statements::default(),
+            replaces: None,
+        };
         issuer.grant_offline(admin.key(), Role::Admin)?;
         Ok(issuer)
     }
@@ -57,7 +71,55 @@ impl<'a> Issuer<'a> {
             addresses,
             now: Clock::start().now().wall,
             issued: Statements::default(),
+            replaces: None,
         })
+    }
+
+    /// Uses the charter in a bootstrap secret's file, which may have been closed since.
+    pub fn from_file(path: &Path, admin: &'a Identity) -> Result<Self, ServiceError> {
+        Ok(Self::from_secret(Bootstrap::read(path).map_err(|why| refused(Code::BadRequest, why))?, admin))
+    }
+
+    pub(super) fn from_secret(Bootstrap { ticket, charter, .. }: Bootstrap, admin: &'a Identity) -> Self {
+        Self {
+            admin,
+            charter,
+            gossip_key: ticket.epoch_key.clone(),
+            addresses: Vec::new(),
+            now: Clock::start().now().wall,
+            issued: Statements::default(),
+            replaces: Some(ticket.invite),
+        }
+    }
+
+    /// Passes the offline admin key's rights to `successor`, which then withdraws the old key's bootstrap secrets.
+    /// Returns the invites that stop working.
+    pub fn rotate(&mut self, successor: &'a Identity) -> Result<Vec<StatementId>, ServiceError> {
+        if !self.charter.is_admin(self.admin.key()) {
+            return Err(not_admin());
+        }
+        if !self.charter.is_offline_key(self.admin.key()) {
+            let problem = Problem::new(Code::NotAllowed, "this is a node's key, not an offline admin key");
+            return Err(problem.with_hint("stop that node and run `starling id rotate` on its host").into());
+        }
+        let open = self.charter.invites().filter(|state| !state.is_closed());
+        let mut closed = Vec::from_iter(open.map(InviteState::statement));
+        self.amend(Amendment::Succession(Succession { successor: successor.key(), frontier: None }))?;
+        self.admin = successor;
+        self.grant_offline(successor.key(), Role::Admin)?;
+        closed.retain(|id| self.charter.invite(*id).is_some_and(InviteState::is_closed));
+        for id in &closed {
+            let key = self.charter.invite(*id).map(|state| state.invite().invite_key);
+            let is_secret = |key: &AuthorKey| {
+                self.charter.is_offline_key(*key)
+                    && self.charter.is_member(*key)
+                    && !self.charter.is_admin(*key)
+            };
+            if let Some(member) = key.filter(is_secret) {
+                self.amend(Amendment::Revoke(Revoke { member, scope: None, frontier: None }))?;
+            }
+        }
+        Ok(closed)
     }
 
     /// Issues a ticket. It works once a node has the [issued](Self::issued) statements.
@@ -89,7 +151,7 @@ impl<'a> Issuer<'a> {
             self.invite(&CreateInvite { role: Role::Writer, prefix: None, uses: None, expires_in_s: None })?;
         ticket.addresses.clear();
         self.grant_offline(ticket.invite_identity().key(), Role::Writer)?;
-        Ok(Bootstrap { ticket, charter: self.charter.clone() })
+        Ok(Bootstrap { ticket, charter: self.charter.clone(), replaces: self.replaces })
     }
 
     /// The space's charter, with every signature checked.
@@ -110,15 +172,26 @@ impl<'a> Issuer<'a> {
     }
 
     fn issue(&mut self, body: StatementBody) -> Result<StatementId, ServiceError> {
-        let statement = self
-            .charter
-            .issue(self.admin, self.now, body)
-            .map_err(|_| refused(Code::NotAllowed, "the admin key is not an admin of this space"))?;
+        self.add(self.charter.issue(self.admin, self.now, body).map_err(|_| not_admin())?)
+    }
+
+    fn amend(&mut self, removal: Amendment) -> Result<(), ServiceError> {
+        let mut drafts = self.charter.drafts_citing_all(self.admin.key(), self.now);
+        drafts.amend(removal);
+        let mut drafts = drafts.finish().into_iter();
+        drafts.try_for_each(|draft| self.add(draft.sign(self.admin).map_err(internal)?).map(drop))
+    }
+
+    fn add(&mut self, statement: VerifiedStatement) -> Result<StatementId, ServiceError> {
         let id = statement.id();
         self.issued.statements.push(encode_statement(&statement));
         self.charter.insert(statement).map_err(|error| refused(Code::LimitReached, error.to_string()))?;
         Ok(id)
     }
+}
+
+fn not_admin() -> ServiceError {
+    refused(Code::NotAllowed, "the admin key is not an admin of this space")
 }
 
 fn random<const N: usize>() -> Result<[u8; N], ServiceError> {

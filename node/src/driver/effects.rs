@@ -73,6 +73,8 @@ impl Outlet {
             match action {
                 Action::Members(members) => self.network.set_members(&members),
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
+                Action::Synced(space) => self.handle.recovery().set_synced(space),
+                Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
                 Action::Reach { peer, addresses } => {
                     // The core retries if the queue is full.
                     self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();

@@ -4,6 +4,7 @@ use starling_api::charter::{
     CharterChange, CharterExport, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery,
     Readmit, Revoke, Statements, Submitted,
 };
+use starling_api::recovery::{Dismiss, Dismissed, ReadmitAll, ReadmitPage};
 
 use super::answer::{JsonBody, JsonResult, PathParams, QueryParams, ok};
 use crate::service::Service;
@@ -61,6 +62,22 @@ pub(super) async fn readmit(
     JsonBody(request): JsonBody<Readmit>,
 ) -> JsonResult<Readmit> {
     service.readmit(&space, request).await.map(ok)
+}
+
+pub(super) async fn readmit_all(
+    service: Service,
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<ReadmitAll>,
+) -> JsonResult<ReadmitPage> {
+    service.readmit_all(&space, request).await.map(ok)
+}
+
+pub(super) async fn dismiss(
+    service: Service,
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Dismiss>,
+) -> JsonResult<Dismissed> {
+    service.dismiss(&space, request).await.map(ok)
 }
 
 pub(super) async fn export(

@@ -53,6 +53,8 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::STATEMENTS, get(charter::export).post(charter::submit)),
         (route::LATE_CHANGES, get(charter::late_changes)),
         (route::READMIT, post(charter::readmit)),
+        (route::READMISSIONS, post(charter::readmit_all)),
+        (route::DISMISSALS, post(charter::dismiss)),
         (route::WAIT, post(spaces::wait)),
         (route::COMPARE, post(spaces::compare)),
         (route::JOIN, post(spaces::join)),

@@ -23,8 +23,15 @@ pub(super) async fn health() -> JsonResponse<Health> {
 
 pub(super) async fn ready(service: Service, RawQuery(query): RawQuery) -> JsonResult<Health> {
     // Other parameters are ignored, since some probes add their own.
-    let asks = |pair: &str| pair.split('=').next() == Some("joined") && pair != "joined=false";
-    if query.is_some_and(|query| query.split('&').any(asks)) {
+    let asks = |check: &str| {
+        let mut pairs = query.iter().flat_map(|query| query.split('&'));
+        pairs.any(|pair| {
+            pair.split_once('=').map_or(pair == check, |(name, value)| name == check && value != "false")
+        })
+    };
+    if asks("synced") {
+        service.synced().await?;
+    } else if asks("joined") {
         service.joined().await?;
     } else {
         service.ready().await?;

@@ -152,11 +152,11 @@ fn advice(code: &str) -> &'static str {
     } else if code == REVOKED {
         "review it with `starling get DOC --at CHANGE`; if it is legitimate, restore it with `starling readmit DOC CHANGE`"
     } else if code == FORKED {
-        "see `starling forks`; `starling get DOC --at CHANGE` shows the document with this change"
+        "unless it is the author of the fork, its author writes it again; otherwise review it with `starling get DOC --at CHANGE` and restore it with `starling readmit DOC CHANGE`"
     } else if code == REISSUED {
         "no action needed"
     } else if code == NOT_REISSUED {
-        "write these values again if you still need them"
+        "restore it with `starling readmit DOC CHANGE`, or write these values again"
     } else if code == DEPENDS_ON_QUARANTINED {
         "inspect the change it depends on, and write its values again if you need them"
     } else if code == LOST {

@@ -50,6 +50,7 @@ use crate::{
     handle::{AskError, NodeHandle},
     identity,
     network::PeerBytes,
+    sync_record::Reason,
 };
 use allowance::{Allowances, Permits, Resource};
 use turns::ReadPermits;
@@ -318,7 +319,10 @@ impl Backend {
     /// Records durably that the space needs a first sync, unless this node already has it. Call before joining. Blocks.
     pub(super) fn expect_first_sync(&self, space: SpaceId) -> Result<(), StoreError> {
         match self.reader().space(space) {
-            Err(ReadFault::UnknownSpace(_)) => self.host.readiness.begin(space),
+            Err(ReadFault::UnknownSpace(_)) => {
+                self.host.sync_record.begin(space, Reason::Joined);
+                self.host.readiness.begin(space, || self.save_sync_record())
+            }
             _ => Ok(()),
         }
     }
@@ -328,7 +332,7 @@ impl Backend {
         let (node, space) = (self.clone(), ticket.genesis.space_id());
         self.run_blocking(move |_| node.expect_first_sync(space)).await??;
         match self.ask(LocalRequest::Join { ticket: Box::new(ticket) }).await? {
-            Reply::Joining { space, joined } => Ok((space, joined)),
+            Reply::Joining { space, joined } => self.await_sync(space).await.map(|()| (space, joined)),
             other => Err(unexpected(&other)),
         }
     }

@@ -4,8 +4,10 @@
 //! A plan is a list of unsigned statements (*drafts*). A revocation is preceded by *frontier parts*: statements that
 //! list the revoked key's changes that remain accepted.
 
+mod dismiss;
 pub(super) mod late;
 mod log;
+mod readmit;
 
 use std::time::Duration;
 
@@ -28,14 +30,14 @@ use super::{
     Service, ServiceError,
     access::Part,
     backend::Backend,
-    refused, report,
+    first_sync, refused, report,
     roster::{PREFIX_DIGITS_MIN, Roster},
 };
 
 /// Statements given to the replica at once, so that a revocation with many frontier parts does not delay writes.
 const STEP_STATEMENTS: usize = 32;
 
-type Planned = Result<(CharterChange, Vec<Draft>), ServiceError>;
+type Planned<T = CharterChange> = Result<(T, Vec<Draft>), ServiceError>;
 
 impl Service {
     /// Revokes members and closes invites. Their changes that are visible on this node at this moment remain accepted.
@@ -46,7 +48,16 @@ impl Service {
         }
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        signing.run(node, space, move |planner, roster| plan_removal(planner, roster, &request)).await
+        let is_stale = !request.allow_stale && !request.dry_run && node.is_stale(space).await;
+        let plan =
+            move |planner: &Planner<'_>, roster: &Roster| match plan_removal(planner, roster, &request)? {
+                (_, drafts) if is_stale && !drafts.is_empty() => Err(first_sync::stale(
+                    "a removal could expel newer members and hide confirmed writes",
+                    "pass --allow-stale",
+                )),
+                planned => Ok(planned),
+            };
+        signing.change(node, space, plan).await
     }
 
     /// Gives a key a right, in addition to those it has. This also readmits a revoked key.
@@ -54,7 +65,7 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        signing.run(node, space, move |planner, roster| plan_grant(planner, roster, request)).await
+        signing.change(node, space, move |planner, roster| plan_grant(planner, roster, request)).await
     }
 
     /// Adds statements that were signed elsewhere, up to the first one that is not authorised.
@@ -86,13 +97,32 @@ struct Signing {
     dry_run: bool,
 }
 
+/// The outcome of signing a plan.
+#[derive(Default)]
+struct Signed {
+    applied: bool,
+    /// The statements for another issuer to sign.
+    drafts: Option<Vec<String>>,
+}
+
 impl Signing {
-    async fn run(
+    async fn change(
         self,
         node: &Backend,
         space: SpaceId,
         plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned + Send + 'static,
     ) -> Result<CharterChange, ServiceError> {
+        let (mut change, Signed { applied, drafts }) = self.run(node, space, plan).await?;
+        (change.applied, change.drafts) = (applied, drafts);
+        Ok(change)
+    }
+
+    async fn run<T: Send + 'static>(
+        self,
+        node: &Backend,
+        space: SpaceId,
+        plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned<T> + Send + 'static,
+    ) -> Result<(T, Signed), ServiceError> {
         let roster = Roster::load(node, space).await?;
         let (issuer, now) = (self.issuer.unwrap_or(node.key()), node.handle.clock().now().wall);
         let own = node.key();
@@ -108,21 +138,20 @@ impl Signing {
             }
             plan(&planner, &roster)
         });
-        let (mut change, drafts) = planned.await??;
+        let (summary, drafts) = planned.await??;
         if self.dry_run {
-            return Ok(change);
+            return Ok((summary, Signed::default()));
         }
         if self.issuer.is_some() {
-            change.drafts = Some(drafts.iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect());
-            return Ok(change);
+            let drafts = drafts.iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
+            return Ok((summary, Signed { applied: false, drafts: Some(drafts) }));
         }
         // Split from the end, so that the removals, which come last, share one commit. If the call is interrupted
         // before that, the frontier parts alone have no effect.
         for chunk in drafts.rchunks(STEP_STATEMENTS).rev() {
             node.command(space, Command::Issue(chunk.to_vec())).await?;
-            change.applied = true;
         }
-        Ok(change)
+        Ok((summary, Signed { applied: !drafts.is_empty(), drafts: None }))
     }
 }
 
@@ -162,10 +191,8 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
         .map(|text| find_statement(charter.ids(), "statement", text))
         .transpose()?;
     let requested_members = removal.members.clone();
-    let is_revoked =
-        |key| matches!(removed_by(charter, key), Some(StatementKind::Revoke(revoke)) if revoke.member == key);
-    // Revoke an already revoked key again only to reject some of its statements.
-    removal.members.retain(|key| request.reject_from.is_some() || !is_revoked(*key));
+    // Revoke an already revoked key again only from a more senior key, or to reject some of its statements.
+    removal.members.retain(|key| request.reject_from.is_some() || !planner.is_revoked(*key));
 
     let plan = planner.remove(&removal)?;
     let mut change = describe(&plan, roster, requested_members);
@@ -182,6 +209,8 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
     change.admitted = roster.holders(admitted.map(|member| member.key).filter(remains));
     // Ignore the members being revoked, so that they cannot block their revocation by claiming an old version.
     change.outdated = roster.holders(roster.outdated().filter(|key| remains(key) && !plan.drafts.is_empty()));
+    change.outdated_absent =
+        roster.holders(roster.outdated_absent().filter(|key| remains(key) && !plan.drafts.is_empty()));
     if change.outdated.is_empty() || request.force || request.dry_run {
         return Ok((change, plan.drafts));
     }
@@ -227,12 +256,10 @@ fn describe(
     change.granted = roster.holders(plan.granted.iter().copied());
     change.closed_invites = plan.closed.iter().map(ToString::to_string).collect();
     change.open_invites = plan.left_open.iter().map(ToString::to_string).collect();
+    change.equals = roster.holders(plan.equals.iter().copied());
+    change.unordered = roster.holders(plan.unordered.iter().copied());
     (change.accepted_changes, change.accepted_documents) = (plan.changes, plan.documents);
     change
-}
-
-fn removed_by(charter: &Charter, key: AuthorKey) -> Option<StatementKind<'_>> {
-    Some(charter.removal_of(key)?.kind())
 }
 
 /// Resolves a member's name or key. A key that was replaced by a key rotation matches only in full.

@@ -8,7 +8,7 @@ use starling_api::{
 use super::{
     Service, ServiceError,
     access::Target,
-    census,
+    census, first_sync,
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, readiness, report,
 };
@@ -81,6 +81,15 @@ impl Service {
         node.host.readiness.check(&monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces)
     }
 
+    /// Succeeds if the node has [joined](Self::joined), and no space awaits its first sync since a join or a restore.
+    /// A fleet's first host awaits none.
+    pub async fn synced(&self) -> Result<(), ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Any)?;
+        let spaces = monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces;
+        node.host.readiness.check(&spaces)?;
+        node.host.readiness.check_synced(spaces.iter().any(|space| node.awaits_sync(space.id).is_some()))
+    }
+
     /// All metrics, in the OpenMetrics text format.
     pub async fn metrics(&self) -> Result<String, ServiceError> {
         let node = self.authorize(Role::Reader, Target::Node)?;
@@ -103,6 +112,7 @@ impl Service {
             tokio::select! {
                 () = monitor::watch(node, self.stopping()) => {}
                 () = readiness::track(node) => {}
+                () = first_sync::track(node) => {}
                 () = census::run(node) => {}
             }
         }

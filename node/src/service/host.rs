@@ -5,9 +5,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{readiness::Readiness, token_store::TokenStore};
+use super::{first_sync, readiness::Readiness, token_store::TokenStore};
 use crate::{
-    clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, telemetry::LogLevel,
+    clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, sync_record::SyncRecord,
+    telemetry::LogLevel,
 };
 
 pub(crate) struct Host {
@@ -19,16 +20,27 @@ pub(crate) struct Host {
     pub(super) stopping: Shutdown,
     pub(super) tokens: Arc<TokenStore>,
     pub(super) readiness: Readiness,
+    pub(super) sync_record: SyncRecord,
+    /// True if the configuration is that of a fleet's first host.
+    pub(super) is_first: bool,
     /// Unset if the embedding program owns the logger.
     pub(super) log_level: OnceLock<LogLevel>,
 }
 
 impl Host {
-    pub(crate) fn new(config: &Config, metrics: Metrics, clock: Clock, stopping: Shutdown) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        sync_record: SyncRecord,
+        metrics: Metrics,
+        clock: Clock,
+        stopping: Shutdown,
+    ) -> Self {
         Self {
             advertise: config.advertise.clone(),
             tokens: Arc::new(TokenStore::open(&config.data_dir)),
             readiness: Readiness::open(&config.data_dir),
+            sync_record,
+            is_first: first_sync::is_first_by_configuration(config),
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
             metrics,
@@ -55,6 +67,8 @@ impl Host {
             advertise: Vec::new(),
             tokens: Arc::new(TokenStore::open(&PathBuf::new())),
             readiness: Readiness::open(&PathBuf::new()),
+            sync_record: SyncRecord::default(),
+            is_first: false,
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,
             metrics: Metrics::new(),

@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use starling_api::{Code, Problem, status::Warning, warning};
-use starling_crdt::feature::Feature;
+use starling_crdt::{feature::Feature, id::SpaceId};
 
 use super::{
     ServiceError,
     backend::Backend,
     limits::{MONITOR_PERIOD, STATUS_TIME_MAX},
+    roster::Roster,
 };
 use crate::{
     shutdown::Shutdown,
-    warnings::{NodeSnapshot, SpaceSnapshot},
+    warnings::{NodeSnapshot, RecoverySnapshot, SpaceSnapshot},
 };
 
 /// Collects the node state from which warnings are evaluated.
@@ -62,6 +63,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
                     unsafe_names,
                     long,
                     conflicted: node.conflicts.of(id),
+                    recovery: recovery_snapshot(node, id).await,
                 }))
             }
             // The node left the space in the meantime.
@@ -88,6 +90,14 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         version,
         time: node.host.clock.now().wall,
     })
+}
+
+async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
+    let (report, mut names) = (node.recovery(space).await, BTreeMap::new());
+    if !report.incidents.is_empty() {
+        names = Roster::load(node, space).await.map(|roster| roster.names()).unwrap_or_default();
+    }
+    RecoverySnapshot { report, awaits_sync: node.awaits_sync(space), names }
 }
 
 /// Applies a timeout to a request to the replica, whose thread may be blocked on a hung disk.

@@ -48,6 +48,8 @@ pub(super) struct Readiness {
     refused: Mutex<BTreeSet<SpaceId>>,
     /// Set once the node has been ready, so that joining a further space does not take it out of its load balancer.
     was_ready: AtomicBool,
+    /// The same for the stricter check.
+    was_synced: AtomicBool,
     bootstrapped: OnceLock<SpaceId>,
 }
 
@@ -62,16 +64,23 @@ impl Readiness {
             unsynced: watch::Sender::new(spaces.collect()),
             refused: Mutex::default(),
             was_ready: AtomicBool::new(false),
+            was_synced: AtomicBool::new(false),
             bootstrapped: OnceLock::new(),
         }
     }
 
-    /// Writes the space's marker file. Blocks until it is durable.
-    pub(super) fn begin(&self, space: SpaceId) -> Result<(), StoreError> {
-        data_dir::replace_file(&self.directory, &marker(space), &[]).map_err(|error| match error.kind() {
-            io::ErrorKind::StorageFull => StoreError::Full,
-            _ => StoreError::Io(format!("cannot write to {}: {error}", self.directory.display())),
-        })?;
+    /// Writes the space's marker file, and then runs `save`. Blocks until both are durable.
+    pub(super) fn begin(
+        &self,
+        space: SpaceId,
+        save: impl FnOnce() -> io::Result<()>,
+    ) -> Result<(), StoreError> {
+        data_dir::replace_file(&self.directory, &marker(space), &[]).and_then(|()| save()).map_err(
+            |error| match error.kind() {
+                io::ErrorKind::StorageFull => StoreError::Full,
+                _ => StoreError::Io(format!("cannot write to {}: {error}", self.directory.display())),
+            },
+        )?;
         self.unsynced.send_if_modified(|spaces| spaces.insert(space));
         Ok(())
     }
@@ -109,6 +118,15 @@ impl Readiness {
         };
         let hint = if spaces.iter().any(is_refused) { REFUSED_HINT } else { HINT };
         Err(Problem::new(Code::Busy, reason).while_joining().with_hint(hint).into())
+    }
+
+    /// Checks the stricter readiness, given whether any space awaits a sync. Call it after [`Self::check`] has passed.
+    pub(super) fn check_synced(&self, awaits_sync: bool) -> Result<(), ServiceError> {
+        if self.was_synced.fetch_or(!awaits_sync, Ordering::Relaxed) || !awaits_sync {
+            return Ok(());
+        }
+        let problem = Problem::new(Code::Busy, "this node has not synced since it joined or was restored");
+        Err(problem.with_hint(HINT).into())
     }
 
     /// Adds a note and a hint to an error whose likely cause is an unfinished join. The error code stays the same.

@@ -86,13 +86,20 @@ impl Roster {
 
     /// The live members whose release predates removals (0.2).
     pub(super) fn outdated(&self) -> impl Iterator<Item = AuthorKey> {
-        let is_old = |report: &&MemberReport| {
-            report
-                .last_word
-                .as_ref()
-                .is_some_and(|heartbeat| !Feature::RELEASE_0_2.is_supported_by(&heartbeat.version))
-        };
-        self.0.values().filter(|report| is_live(report)).filter(is_old).map(|report| report.member.key)
+        self.on_old_release().filter(|report| is_live(report)).map(|report| report.member.key)
+    }
+
+    /// Like [`Self::outdated`], for the members that are away or have left.
+    pub(super) fn outdated_absent(&self) -> impl Iterator<Item = AuthorKey> {
+        let is_absent = |report: &&MemberReport| !is_live(report) && !report.member.rights.is_empty();
+        self.on_old_release().filter(is_absent).map(|report| report.member.key)
+    }
+
+    fn on_old_release(&self) -> impl Iterator<Item = &MemberReport> {
+        self.0.values().filter(|report| {
+            let heartbeat = report.last_word.as_ref();
+            heartbeat.is_some_and(|heartbeat| !Feature::RELEASE_0_2.is_supported_by(&heartbeat.version))
+        })
     }
 }
 

@@ -61,6 +61,8 @@ impl Service {
         let members = node.members(id).await?;
         let holders = node.leave_space(id, (!query.force).then_some(LEAVE_TIME_MAX)).await?;
         node.host.readiness.finish(id);
+        node.handle.recovery().forget(id);
+        node.host.sync_record.forget(id);
         let holders = holders.into_iter().map(|key| report::holder(key, &members)).collect();
         let left = SpaceLeft {
             id: id.to_string(),

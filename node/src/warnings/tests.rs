@@ -63,6 +63,7 @@ fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         unsafe_names: Vec::new(),
         conflicted: 0,
         long: Vec::new(),
+        recovery: RecoverySnapshot::default(),
     }
 }
 

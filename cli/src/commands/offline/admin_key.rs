@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use starling_api::charter::{CharterChange, Grant, Revoke, Statements};
-use starling_crdt::charter::{Draft, Prefix, StatementKind, VerifiedStatement};
+use starling_crdt::charter::{Charter, Draft, Prefix, StatementKind, VerifiedStatement};
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::Issuer;
 use starling_node::identity;
@@ -34,6 +34,7 @@ pub(crate) struct AdminKey(pub(super) Identity);
 pub(crate) enum Intent<'a> {
     Remove(&'a Removable),
     Grant(&'a Grant),
+    Dismiss,
 }
 
 impl AdminKeyArgs {
@@ -54,53 +55,76 @@ impl AdminKey {
         self.0.key().to_string()
     }
 
-    /// Computes the keys and invites that this key may remove for a request.
-    pub(crate) async fn removable(
-        &self,
-        session: &Session,
-        space: &str,
-        request: &Revoke,
-    ) -> Result<Removable, Failure> {
+    /// Fetches the node's charter, and checks every signature in it.
+    pub(crate) async fn charter(&self, session: &Session, space: &str) -> Result<Charter, Failure> {
         let export = session.client.export_charter(space).await?;
-        Ok(Removable::of(Issuer::from_export(&export, &self.0)?.charter(), request))
+        Ok(Issuer::from_export(&export, &self.0)?.charter().clone())
     }
 
-    /// Signs the drafts in `change` and submits them.
+    /// Signs and submits the drafts of a removal. `before` is the charter from before they were prepared.
+    pub(crate) async fn remove(
+        &self,
+        (session, space): (&Session, &str),
+        request: &Revoke,
+        before: &Charter,
+        change: &mut CharterChange,
+    ) -> Result<(), Failure> {
+        let charter = self.charter(session, space).await?;
+        let allowed = Removable::of(&charter, request);
+        let signed = self.sign_all(change.drafts.take(), Intent::Remove(&allowed))?;
+        allowed
+            .check_effect([before, &charter], &signed, request, change)
+            .map_err(|why| unverified().because(why))?;
+        change.applied = submit(session, space, &signed).await?;
+        Ok(())
+    }
+
+    /// Signs and submits drafts. Returns false if there are none.
     pub(crate) async fn submit(
         &self,
         session: &Session,
         space: &str,
-        change: &mut CharterChange,
+        drafts: Option<Vec<String>>,
         intent: Intent<'_>,
-    ) -> Result<(), Failure> {
-        let signed: Option<Vec<_>> =
-            change.drafts.take().iter().flatten().map(|draft| self.sign(draft, intent)).collect();
-        let signed = signed.ok_or_else(|| {
-            Failure::usage("cannot verify that the node prepared what you asked for; nothing was submitted")
-                .next("name the member by its full key; if you did, use another node")
-        })?;
-        for chunk in signed.rchunks(REQUEST_STATEMENTS).rev() {
-            let mut request = Statements::default();
-            request.statements = chunk.to_vec();
-            session.client.submit(space, &request).await?;
-            change.applied = true;
-        }
-        Ok(())
+    ) -> Result<bool, Failure> {
+        submit(session, space, &self.sign_all(drafts, intent)?).await
     }
 
-    fn sign(&self, draft: &str, intent: Intent<'_>) -> Option<String> {
-        let statement = Draft::from_bytes(&STANDARD.decode(draft).ok()?).ok()?.sign(&self.0).ok()?;
-        intent.covers(&statement).then(|| STANDARD.encode(statement.to_bytes()))
+    fn sign_all(
+        &self,
+        drafts: Option<Vec<String>>,
+        intent: Intent<'_>,
+    ) -> Result<Vec<VerifiedStatement>, Failure> {
+        drafts.iter().flatten().map(|draft| self.sign(draft, intent).ok_or_else(unverified)).collect()
     }
+
+    fn sign(&self, draft: &str, intent: Intent<'_>) -> Option<VerifiedStatement> {
+        let statement = Draft::from_bytes(&STANDARD.decode(draft).ok()?).ok()?.sign(&self.0).ok()?;
+        intent.covers(&statement).then_some(statement)
+    }
+}
+
+async fn submit(session: &Session, space: &str, signed: &[VerifiedStatement]) -> Result<bool, Failure> {
+    for chunk in signed.rchunks(REQUEST_STATEMENTS).rev() {
+        let mut request = Statements::default();
+        request.statements = chunk.iter().map(|statement| STANDARD.encode(statement.to_bytes())).collect();
+        session.client.submit(space, &request).await?;
+    }
+    Ok(!signed.is_empty())
+}
+
+fn unverified() -> Failure {
+    Failure::usage("cannot verify that the node prepared what you asked for; nothing was submitted")
+        .next("name the member by its full key; if you did, use another node")
 }
 
 impl Intent<'_> {
     fn covers(self, statement: &VerifiedStatement) -> bool {
         match (self, statement.kind()) {
             (Self::Remove(allowed), StatementKind::Revoke(revoke)) => {
-                revoke.member != statement.issuer && allowed.keys.contains(&revoke.member)
+                revoke.member != statement.issuer && allowed.permits(revoke)
             }
-            (Self::Remove(_), StatementKind::Frontier(_)) => true,
+            (Self::Remove(_) | Self::Dismiss, StatementKind::Frontier(_)) => true,
             (Self::Remove(allowed), StatementKind::CloseInvite(close)) => {
                 allowed.invites.contains(&close.invite)
             }
@@ -164,5 +188,34 @@ mod tests {
                 .count()
         });
         assert_eq!(Vec::from_iter(signed), [2, 0]);
+    }
+
+    #[test]
+    fn a_removal_that_is_narrowed_incomplete_or_omits_a_statement_is_refused() {
+        let (key, host) = (AdminKey(Identity::from_seed(&[1; 32])), AuthorKey([2; 32]));
+        let mut charter = Issuer::found("shops", &key.0).unwrap().charter().clone();
+        let mut tips = Vec::new();
+        for member in [host, AuthorKey([3; 32])] {
+            let grant = charter::Grant { member, role: charter::Role::Writer, prefix: None, name: None };
+            charter.insert(charter.issue(&key.0, WallTime(0), StatementBody::Grant(grant)).unwrap()).unwrap();
+            tips.push(charter.tips());
+        }
+        let mut request = Revoke::default();
+        request.members.push(host.to_string());
+        let allowed = Removable::of(&charter, &request);
+        let is_signed = |tips: &Vec<_>, scopes: &[Option<&str>]| {
+            let mut drafts = Drafts::new(charter.space(), key.0.key(), tips.clone(), WallTime(0));
+            for scope in scopes.iter().map(|scope| scope.map(|scope| Prefix::new(scope).unwrap())) {
+                drafts.amend(Amendment::Revoke(charter::Revoke { member: host, scope, frontier: None }));
+            }
+            let drafts = drafts.finish().iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
+            key.sign_all(Some(drafts), Intent::Remove(&allowed)).is_ok_and(|signed| {
+                allowed.check_effect([&charter; 2], &signed, &request, &CharterChange::default()).is_ok()
+            })
+        };
+        assert!(is_signed(&tips[1], &[None]));
+        assert!(!is_signed(&tips[1], &[Some("nothing/")]));
+        assert!(!is_signed(&tips[1], &[]));
+        assert!(!is_signed(&tips[0], &[None]));
     }
 }

@@ -1,4 +1,4 @@
-//! `space init`, `space bootstrap` and `invite --admin-key`: issue secrets and tickets with an offline admin key.
+//! `space init`, `space bootstrap`, `space rotate-admin` and `invite --admin-key`: create and use an offline admin key.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
@@ -8,14 +8,17 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::space::{CreateInvite, Invite};
+use starling_crdt::feature::Feature;
 use starling_node::bootstrap::{Bootstrap, Issuer};
 use starling_node::identity;
+use starling_node::service::would_stall;
 use tempfile::NamedTempFile;
 
 use super::admin_key::{AdminKey, AdminKeyArgs};
+use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint};
+use crate::output::{Output, hint, note};
 
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
@@ -31,6 +34,24 @@ pub(crate) struct BootstrapArgs {
     /// The file to create.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
+    /// Issue it from this earlier secret, without a node. Give the newest that you have, even if it is closed.
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    key: AdminKeyArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RotateAdminArgs {
+    /// The file to create for the new key.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// Proceed although members on an older release will stall until they are upgraded.
+    #[arg(long)]
+    force: bool,
+    /// Proceed although the node has not synced since it joined or was restored.
+    #[arg(long)]
+    allow_stale: bool,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
@@ -49,10 +70,25 @@ pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
     print(&secret, &secret_path, out)
 }
 
-pub(crate) async fn issue(session: &Session, args: &BootstrapArgs, out: &mut Output) -> Outcome {
-    let key = args.key.load()?.ok_or_else(|| {
+fn required(key: &AdminKeyArgs) -> Result<AdminKey, Failure> {
+    key.load()?.ok_or_else(|| {
         Failure::usage("--admin-key is required")
             .next("pass admin.pem from `space init`, or an admin node's identity.pem")
+    })
+}
+
+pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Output) -> Outcome {
+    let key = required(&args.key)?;
+    if let Some(old) = &args.from {
+        let secret = Issuer::from_file(old, &key.0)?.bootstrap()?;
+        Staged::new(&args.out, &secret.to_text())?.publish()?;
+        hint(
+            "the fleet learns of this secret from the first host that uses it; only then can you withdraw it",
+        );
+        return print(&secret, &args.out, out);
+    }
+    let session = Session::open(global).map_err(|failure| {
+        failure.next("name a node with --node, or issue the secret without one: --from OLD_SECRET")
     })?;
     let space = session.space().await?;
     let mut issuer = Issuer::from_export(&session.client.export_charter(&space).await?, &key.0)?;
@@ -63,6 +99,48 @@ pub(crate) async fn issue(session: &Session, args: &BootstrapArgs, out: &mut Out
     file.publish()?;
     hint("earlier secrets stay valid until you withdraw them with `starling invite close`");
     print(&secret, &args.out, out)
+}
+
+pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &mut Output) -> Outcome {
+    let (old, session) = (required(&args.key)?, Session::open(global)?);
+    let space = session.space().await?;
+    let export = session.client.export_charter(&space).await?;
+    if export.stale && !args.allow_stale {
+        return Err(Failure::new(Exit::Precondition, "precondition-failed", "the node may be out of date")
+            .because("it has not synced since it joined or was restored, so the rotation could undo newer statements")
+            .next("wait until `starling status` no longer warns `not-synced`, use another node, or pass --allow-stale"));
+    }
+    let is_old = |version: &str| !Feature::RELEASE_0_2.is_supported_by(version);
+    let mut outdated = session.client.members(&space).await?.items;
+    outdated.retain(|member| member.version.as_deref().is_some_and(is_old) && !args.force);
+    if !outdated.is_empty() {
+        return Err(would_stall(outdated.into_iter().map(|member| member.name)).into());
+    }
+    let new =
+        identity::generate().map_err(|error| Failure::failed("cannot create a key").caused_by(&error))?;
+    let mut issuer = Issuer::from_export(&export, &old.0)?;
+    let closed = Vec::from_iter(issuer.rotate(&new)?.iter().map(ToString::to_string));
+    // The file comes first: without it, the rotation would leave the space without an admin.
+    Staged::new(&args.out, &new.to_file())?.publish()?;
+    let file = args.out.display().to_string();
+    session.client.submit(&space, issuer.issued()).await.map_err(|error| {
+        Failure::from(error).next(format!(
+            "keep {file} if `starling charter` shows the rotation; otherwise delete it and try again"
+        ))
+    })?;
+    if out.is_json() {
+        out.json(
+            &serde_json::json!({ "key": new.key().to_string(), "file": file, "closed_invites": closed }),
+        )?;
+        return Ok(Exit::Done);
+    }
+    out.fields([("key", Some(new.key().to_string())), ("file", Some(file.clone()))])?;
+    out.flush()?;
+    closed.iter().for_each(|invite| note(&format!("invite {invite:.12} no longer works")));
+    hint(&format!(
+        "next: back up {file}, and issue a new secret with `starling space bootstrap --admin-key {file}`"
+    ));
+    Ok(Exit::Done)
 }
 
 pub(crate) async fn invite(
@@ -85,7 +163,10 @@ fn print(secret: &Bootstrap, path: &Path, out: &mut Output) -> Outcome {
         out.json(&serde_json::json!({ "space": space, "invite": invite, "file": file }))?;
     } else {
         out.fields([("space", Some(space)), ("invite", Some(invite)), ("file", Some(file))])?;
-        hint("next: copy the file to each host and run `starling up --bootstrap FILE --join HOST`");
+        hint(&format!(
+            "next: copy {} to each host and run `starling up --bootstrap FILE --join HOST`",
+            path.display()
+        ));
     }
     Ok(Exit::Done)
 }

@@ -24,6 +24,7 @@ use starling_crdt::verify::Report;
 use starling_node::config::CONFIG_FILE;
 use starling_node::http::verified;
 use starling_node::identity::IDENTITY_FILE;
+use starling_node::sync_record::SYNC_FILE;
 use starling_store::{RedbStore, StoreOptions};
 
 use super::host_files::{self, Restored};
@@ -73,6 +74,7 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
     }
     host_files::write(files.as_deref_mut().unwrap_or_default(), &unfinished.path, &directory)
         .map_err(|error| not_made(&directory, &error))?;
+    mark_restored(&unfinished.path, &directory).map_err(|error| not_made(&directory, &error))?;
     unfinished.publish(&directory)?;
     let host = Restored::examine(&directory, files.as_deref());
     let exit = match &damage {
@@ -117,6 +119,13 @@ fn must_be_empty(directory: &Path) -> Result<(), Failure> {
             .next("move them away, or name another directory with --data-dir")),
         Err(error) => Err(not_made(directory, &error)),
     }
+}
+
+/// Makes the node treat its store as stale until it has synced.
+fn mark_restored(staging: &Path, directory: &Path) -> io::Result<()> {
+    let path = staging.join(SYNC_FILE);
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?.sync_all()?;
+    if directory.exists() { give_to_owner(&path, &directory.join(SYNC_FILE), directory) } else { Ok(()) }
 }
 
 /// Reads a whole backup and passes each part to `each`. Returns the host's files, if it has them.

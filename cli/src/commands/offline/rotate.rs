@@ -22,6 +22,7 @@ use starling_crdt::time::WallTime;
 use starling_crdt::view::Reader;
 use starling_node::identity::{self, IDENTITY_FILE};
 use starling_node::service::{ServiceError, read, would_stall};
+use starling_node::sync_record::why_stale;
 
 use super::{directory_or_own, give_to_owner, id, stopped, verify};
 use crate::args::Global;
@@ -41,6 +42,10 @@ pub(crate) struct RotateArgs {
     /// Proceed although members on an older release will stall until they are upgraded.
     #[arg(long)]
     force: bool,
+    /// Proceed although the store may be a stale copy. Whatever the key signed since the copy was made is undone on
+    /// every node: writes, grants and revocations.
+    #[arg(long)]
+    allow_stale: bool,
 }
 
 pub(crate) fn run(global: &Global, args: &RotateArgs) -> Result<(), Failure> {
@@ -58,7 +63,7 @@ pub(crate) fn run(global: &Global, args: &RotateArgs) -> Result<(), Failure> {
     let old = identity::load(&directory).map_err(id::refused)?.ok_or_else(id::gone)?;
     let unfinished = identity::load_file(next.clone()).map_err(id::refused)?;
     let new = unfinished.map_or_else(identity::generate, Ok).map_err(id::refused)?;
-    let (batch, notes) = successions(&Reader::new(store.reader(), 0), &old, new.key(), args)?;
+    let (batch, notes) = successions(&directory, &Reader::new(store.reader(), 0), &old, new.key(), args)?;
     let failed = |error: io::Error| {
         Failure::failed("cannot write the new key").caused_by(&error).next("fix the cause and run this again")
     };
@@ -72,6 +77,7 @@ pub(crate) fn run(global: &Global, args: &RotateArgs) -> Result<(), Failure> {
 
 /// Returns the rows that transfer the old key's rights in every space, and notes for the user.
 fn successions(
+    directory: &Path,
     reader: &Reader,
     old: &Identity,
     new: AuthorKey,
@@ -90,6 +96,10 @@ fn successions(
             );
             continue;
         }
+        let has_others = charter.nodes().any(|member| member.key != old.key());
+        if let Some(why) = why_stale(directory, reader, id, now).filter(|_| has_others && !args.allow_stale) {
+            return Err(stale(&name, why));
+        }
         let outdated = outdated(reader.store(), space.index, charter);
         if !outdated.is_empty() && !args.force {
             return Err(would_stall(outdated).into());
@@ -103,6 +113,12 @@ fn successions(
         }
     }
     Ok((batch, notes))
+}
+
+fn stale(space: &str, why: &str) -> Failure {
+    Failure::new(Exit::Precondition, "precondition-failed", format!("this copy of {space:?} may be out of date"))
+        .because(format!("{why}; a rotation would undo whatever the key signed that this copy lacks"))
+        .next("start the node, wait for `starling wait --nodes 2`, stop it and run this again; or pass --allow-stale")
 }
 
 /// The members that were live and on an older release when the node stopped.

@@ -8,6 +8,7 @@ use crate::{
         CharterChange, CharterExport, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery,
         Readmit, Revoke, Statements, Submitted,
     },
+    recovery::{Dismiss, Dismissed, ReadmitAll, ReadmitPage},
     route,
 };
 
@@ -44,12 +45,28 @@ impl Client {
         self.send_json(Method::POST, &route::of_space(route::STATEMENTS, space), request).await
     }
 
-    /// Restores a change that a revocation quarantined.
+    /// Restores a change that a removal or a fork hides.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub async fn readmit(&self, space: &str, request: &Readmit) -> Result<Readmit, ClientError> {
         self.send_json(Method::POST, &route::of_space(route::READMIT, space), request).await
+    }
+
+    /// Restores the hidden changes in one page of documents.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. The failure of one document is in its items.
+    pub async fn readmit_all(&self, space: &str, request: &ReadmitAll) -> Result<ReadmitPage, ClientError> {
+        self.send_json(Method::POST, &route::of_space(route::READMISSIONS, space), request).await
+    }
+
+    /// Dismisses a warning about hidden or late changes, struck statements or a missing first sync.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn dismiss(&self, space: &str, request: &Dismiss) -> Result<Dismissed, ClientError> {
+        self.send_json(Method::POST, &route::of_space(route::DISMISSALS, space), request).await
     }
 
     /// One page of the membership log.

@@ -101,6 +101,9 @@ fn node(to: &mut Writer) {
     let operation = Operation::new("ready", "Readiness probe.").parameters(vec![json!({
             "name": "joined", "in": "query", "required": false, "schema": { "type": "boolean" },
             "description": "Also require that the node has joined its spaces and synced once. Needs no value.",
+        }), json!({
+            "name": "synced", "in": "query", "required": false, "schema": { "type": "boolean" },
+            "description": "Like `joined`, and a restored or bootstrapped node must have synced with a member. Needs no value.",
         })])
         .answers(200, "The check passed.", health)
         .refuses(&[INBOX]);

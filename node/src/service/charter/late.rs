@@ -1,21 +1,18 @@
 //! Late changes: changes by a removed key that the removal did not accept. They are quarantined, unless a member has
-//! built on them. This module reports them and restores one on request.
+//! built on them. This module reports them.
 
 use starling_api::{
-    Code, Problem,
-    charter::{KeptRun, LateChanges, LateQuery, Readmit},
+    charter::{KeptRun, LateChanges, LateQuery},
     space::Role,
 };
 use starling_crdt::{
     admin::{LateRun, late_runs},
     charter::Charter,
-    id::{ChangeHash, DocumentName, SpaceId},
-    replica::Command,
-    store::{Table, tables::walk_prefix},
+    id::SpaceId,
     view::Reader,
 };
 
-use crate::service::{Service, ServiceError, access::Part, read, roster::PREFIX_DIGITS_MIN};
+use crate::service::{Service, ServiceError, access::Part, read};
 
 /// Maximum number of items in one response. Each is a range of one actor's changes.
 const RUNS_MAX: usize = 1_000;
@@ -25,16 +22,6 @@ impl Service {
     pub async fn late_changes(&self, space: &str, query: LateQuery) -> Result<LateChanges, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::of(query.doc.as_deref()))?;
         node.run_blocking(move |reader| late_changes(reader, space, &query)).await?
-    }
-
-    /// Restores a change that a revocation quarantined, together with the changes it depends on.
-    pub async fn readmit(&self, space: &str, mut request: Readmit) -> Result<Readmit, ServiceError> {
-        let (node, space, document) = self.authorize_document(Role::Admin, space, &request.doc)?;
-        let (name, text) = (document.clone(), request.change.clone());
-        let change = node.run_blocking(move |reader| find_quarantined(reader, space, &name, &text)).await??;
-        node.command(space, Command::Readmit { document, change }).await?;
-        request.change = change.to_string();
-        Ok(request)
     }
 }
 
@@ -60,28 +47,4 @@ fn kept(run: &LateRun) -> KeptRun {
     (kept.author, kept.actor) = (run.author.to_string(), run.actor.to_string());
     (kept.first_seq, kept.changes) = (run.first_seq, run.kept);
     kept
-}
-
-fn find_quarantined(
-    reader: &Reader,
-    space: SpaceId,
-    name: &DocumentName,
-    text: &str,
-) -> Result<ChangeHash, ServiceError> {
-    reader.document(space, name)?;
-    let (prefix, mut found) = (reader.space(space)?.index.document_rows(name), Vec::new());
-    walk_prefix(reader.store(), Table::Quarantine, &prefix, |key, _| {
-        let hash = ChangeHash::from_slice(&key[prefix.len()..]);
-        found.extend(
-            hash.filter(|hash| text.len() >= PREFIX_DIGITS_MIN && hash.to_string().starts_with(text)),
-        );
-        Ok(())
-    })?;
-    let (code, count) = match found[..] {
-        [one] => return Ok(one),
-        [] => (Code::UnknownHeads, "no"),
-        _ => (Code::AmbiguousHeads, "more than one"),
-    };
-    let problem = Problem::new(code, format!("{count} quarantined change of {name:?} matches {text:?}"));
-    Err(problem.with_hint("`starling quarantine` lists them").into())
 }

@@ -6,6 +6,7 @@ use starling_api::{
 };
 use starling_crdt::charter::StatementKind;
 use starling_crdt::{
+    admin::first_seen,
     charter::{Charter, InviteState, OFFLINE_KEY_NAME, Prefix, VerifiedStatement},
     id::AuthorKey,
     time::WallTime,
@@ -21,7 +22,16 @@ impl Service {
         let after = query.after.map(|text| find_statement(charter.ids(), "statement", &text)).transpose()?;
         let log = charter.log();
         let start = log.iter().position(|statement| Some(statement.id()) == after).map_or(0, |at| at + 1);
-        let mut entries = log[start..].iter().filter_map(|statement| entry(&charter, &roster, statement));
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let seen = node.run_blocking(move |reader| -> Result<_, ServiceError> {
+            Ok(first_seen(reader.store(), reader.space(space)?.index)?)
+        });
+        let seen = seen.await??;
+        let mut entries = log[start..].iter().filter_map(|statement| {
+            let mut entry = entry(&charter, &roster, statement)?;
+            entry.first_seen = seen.get(&statement.id()).and_then(|seen| report::time(seen.time));
+            Some(entry)
+        });
         let mut page = CharterPage::default();
         page.items.extend(after.is_none().then(|| creation(&charter, &roster)));
         page.items.extend(entries.by_ref().take(PAGE_ITEMS_MAX));
@@ -114,8 +124,13 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
 }
 
 fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
-    let name =
-        if charter.is_offline_key(key) { OFFLINE_KEY_NAME.to_owned() } else { roster.holder(key).name };
+    let name = match charter.is_offline_key(key) {
+        true if charter.invites().any(|state| state.invite().invite_key == key) => {
+            "(bootstrap secret)".to_owned()
+        }
+        true => OFFLINE_KEY_NAME.to_owned(),
+        false => roster.holder(key).name,
+    };
     format!("{name} ({key:.8})")
 }
 

@@ -52,8 +52,7 @@ impl Service {
         if let Some(entries) = entries.as_mut().filter(|_| query.initial || since.is_some()) {
             entries.resend();
         }
-        let is_joining = watch.node.host.readiness.is_unsynced(watch.space);
-        let marker = if is_joining { Marker::AwaitingFirstSync } else { Marker::AwaitingEntries };
+        let marker = if watch.awaits_sync() { Marker::AwaitingFirstSync } else { Marker::AwaitingEntries };
         let source = Source { watch, entries, values: query.values || query.initial, position, marker };
         let updates = stream::unfold(source, |mut source| async move {
             let update = source.next().await.inspect_err(log_end).ok()??;
@@ -62,6 +61,12 @@ impl Service {
         });
         let caller = self.clone();
         Ok(Feed { began, updates: updates.take_until(async move { caller.ended().await }).boxed() })
+    }
+}
+
+impl Watch {
+    fn awaits_sync(&self) -> bool {
+        self.node.host.readiness.is_unsynced(self.space) || self.node.awaits_sync(self.space).is_some()
     }
 }
 
@@ -109,11 +114,7 @@ impl Source {
             }
             // Nothing is ready to send. Advance the marker, or choose how long to wait before checking it again.
             let wait = match (self.marker, &mut self.entries) {
-                (Marker::AwaitingFirstSync, _)
-                    if self.watch.node.host.readiness.is_unsynced(self.watch.space) =>
-                {
-                    Some(CHECK_PERIOD)
-                }
+                (Marker::AwaitingFirstSync, _) if self.watch.awaits_sync() => Some(CHECK_PERIOD),
                 (Marker::AwaitingFirstSync, _) => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     (self.marker, self.watch.behind) = (Marker::AwaitingEntries, true);

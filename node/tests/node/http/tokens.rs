@@ -54,6 +54,7 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
         "invite" => ("", json!({"role": "admin"})),
         "grant" => ("", json!({"member": "x"})),
         "readmit" => ("", json!({"doc": "secret", "change": "x"})),
+        "dismiss" => ("", json!({"code": "struck"})),
         "submit_statements" => ("", json!({"statements": []})),
         "join" => ("", json!({"ticket": "x"})),
         "operate" => ("", json!({"op": "set", "pointer": "/a", "value": 1})),

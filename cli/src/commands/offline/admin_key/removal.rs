@@ -1,15 +1,19 @@
-//! Works out from the signed charter, without trusting the node, what a revocation may remove.
+//! Works out from the signed charter, without trusting the node, what a revocation may and must remove.
 
 use std::collections::BTreeSet;
 
-use starling_api::charter::Revoke;
-use starling_crdt::charter::{Charter, InviteState};
+use starling_api::charter::{CharterChange, Revoke};
+use starling_crdt::charter::{self, Charter, InviteState, Member, Prefix, StatementKind, VerifiedStatement};
 use starling_crdt::id::{AuthorKey, StatementId};
 
 /// The keys that may be revoked and the invites that may be closed.
 #[derive(Default)]
 pub(crate) struct Removable {
-    pub(super) keys: BTreeSet<AuthorKey>,
+    members: BTreeSet<AuthorKey>,
+    /// The prefix within which the members are revoked.
+    scope: Option<String>,
+    /// The keys of the bootstrap secrets among `invites`.
+    secrets: BTreeSet<AuthorKey>,
     pub(super) invites: BTreeSet<StatementId>,
 }
 
@@ -17,20 +21,72 @@ impl Removable {
     /// The members and invites that the request names, the members' earlier keys, the invites that they joined by, and
     /// the keys of bootstrap secrets among those invites.
     pub(super) fn of(charter: &Charter, request: &Revoke) -> Self {
-        let named = charter.members().chain(charter.former_members()).filter(|member| {
-            let (key, name) = (member.key.to_string(), member.name.as_ref().map(|name| name.as_str()));
-            request.members.iter().any(|text| name == Some(text) || is_prefix(text, &key))
-        });
-        let mut keys: BTreeSet<_> = named.flat_map(|member| charter.lineage(member.key)).collect();
+        let named = charter.members().chain(charter.former_members());
+        let named = named.filter(|member| request.members.iter().any(|text| is_named(member, text)));
+        let members: BTreeSet<_> = named.flat_map(|member| charter.lineage(member.key)).collect();
         let is_closed = |state: &&InviteState| {
             request.invites.iter().any(|text| is_prefix(text, &state.statement().to_string()))
-                || (!request.keep_invites && !state.joined().is_disjoint(&keys))
+                || (!request.keep_invites && !state.joined().is_disjoint(&members))
         };
         let closed: Vec<_> = charter.invites().filter(is_closed).collect();
         let secrets = closed.iter().map(|state| state.invite().invite_key);
-        keys.extend(secrets.filter(|key| charter.is_offline_key(*key) && !charter.is_admin(*key)));
-        Self { keys, invites: closed.into_iter().map(InviteState::statement).collect() }
+        let secrets = secrets.filter(|key| charter.is_offline_key(*key) && !charter.is_admin(*key)).collect();
+        let invites = closed.into_iter().map(InviteState::statement).collect();
+        Self { members, scope: request.prefix.clone(), secrets, invites }
     }
+
+    pub(super) fn permits(&self, revoke: &charter::Revoke) -> bool {
+        let scope = revoke.scope.as_ref().map(Prefix::as_str);
+        (self.members.contains(&revoke.member) && scope == self.scope.as_deref())
+            || (self.secrets.contains(&revoke.member) && scope.is_none())
+    }
+
+    /// Checks that the statements remove what was requested, and strike nothing else. `before` and `now` are the
+    /// charter from before and after the node prepared them.
+    pub(super) fn check_effect(
+        &self,
+        [before, now]: [&Charter; 2],
+        signed: &[VerifiedStatement],
+        request: &Revoke,
+        reported: &CharterChange,
+    ) -> Result<(), &'static str> {
+        let mut after = now.clone();
+        for statement in signed {
+            after.insert(statement.clone()).ok();
+            after
+                .statement(statement.id())
+                .ok_or("a statement has no effect in the node's own membership log")?;
+        }
+        let is_removal =
+            |statement: &&VerifiedStatement| !matches!(statement.kind(), StatementKind::Frontier(_));
+        let omits = |removal: &VerifiedStatement| {
+            after.beyond(&[removal.id()]).any(|omitted| before.statement(omitted.id()).is_some())
+        };
+        if request.reject_from.is_none() && signed.iter().filter(is_removal).any(omits) {
+            return Err("it does not accept every statement that the node knows");
+        }
+        let is_reported =
+            |key: AuthorKey| reported.revoked.iter().any(|member| member.key == key.to_string());
+        let is_expected =
+            |key| self.members.contains(&key) || self.secrets.contains(&key) || is_reported(key);
+        if before.members().any(|member| !after.is_member(member.key) && !is_expected(member.key)) {
+            return Err("it removes a member that the node did not list");
+        }
+        let is_revoked = |text: &String| after.former_members().any(|member| is_named(&member, text));
+        let is_open = |text: &String| {
+            after.invites().any(|state| is_prefix(text, &state.statement().to_string()) && !state.is_closed())
+        };
+        if (self.scope.is_none() && !request.members.iter().all(is_revoked))
+            || request.invites.iter().any(is_open)
+        {
+            return Err("it leaves a member or an invite that you named");
+        }
+        Ok(())
+    }
+}
+
+fn is_named(member: &Member, text: &str) -> bool {
+    member.name.as_ref().is_some_and(|name| name.as_str() == text) || is_prefix(text, &member.key.to_string())
 }
 
 /// Returns true if `text` is a prefix of `id`. Short names such as `a` or `db` must not match as key prefixes.

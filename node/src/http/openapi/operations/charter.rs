@@ -6,6 +6,7 @@ use starling_api::{
         CharterChange, CharterExport, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery,
         Readmit, Revoke, Statements, Submitted,
     },
+    recovery::{Dismiss, Dismissed, ReadmitAll, ReadmitPage},
     route,
 };
 
@@ -48,7 +49,7 @@ pub(super) fn write(to: &mut Writer) {
         .answers(200, "Totals, and the changes that stay.", to.schema::<LateChanges>())
         .refuses(&[SPACE, READ]);
     to.operation(route::LATE_CHANGES, "get", operation);
-    let operation = Operation::new("readmit", "Restore a change that a revocation quarantined.")
+    let operation = Operation::new("readmit", "Restore a change that a removal or a fork hides.")
         .body(to.schema::<Readmit>())
         .answers(200, "Durable on this node.", to.schema::<Readmit>())
         .refuses(&[
@@ -56,7 +57,23 @@ pub(super) fn write(to: &mut Writer) {
             BODY,
             INBOX,
             READ,
-            &[Code::NotAllowed, Code::UnknownHeads, Code::AmbiguousHeads, Code::SpaceFull],
+            &[
+                Code::NotAllowed,
+                Code::UnknownHeads,
+                Code::AmbiguousHeads,
+                Code::SpaceFull,
+                Code::PreconditionFailed,
+            ],
         ]);
     to.operation(route::READMIT, "post", operation);
+    let operation = Operation::new("readmit_all", "Restore the hidden changes in one page of documents.")
+        .body(to.schema::<ReadmitAll>())
+        .answers(200, "The effect; pass `next` as `after`.", to.schema::<ReadmitPage>())
+        .refuses(&[SPACE, BODY, INBOX, READ, MEMBER, &[Code::NotAllowed]]);
+    to.operation(route::READMISSIONS, "post", operation);
+    let operation = Operation::new("dismiss", "Dismiss a warning about recovery.")
+        .body(to.schema::<Dismiss>())
+        .answers(200, "The effect.", to.schema::<Dismissed>())
+        .refuses(&[SPACE, BODY, INBOX, ISSUE, &[Code::PreconditionFailed]]);
+    to.operation(route::DISMISSALS, "post", operation);
 }

@@ -1,0 +1,58 @@
+//! `starling dismiss`: clears a warning that the operator has dealt with.
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::recovery::Dismiss;
+use starling_api::warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, STRUCK};
+
+use crate::args::Global;
+use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
+use crate::connect::Session;
+use crate::failure::Outcome;
+use crate::output::{Output, hint};
+
+/// Clear a warning that you have reviewed.
+///
+/// On an admin's node or with --admin-key, the warning clears on every node, and otherwise only on this one. It returns
+/// when more changes or statements are affected. Nothing is deleted, so `starling readmit` still works.
+///
+/// `not-synced` applies only to this node. It declares the node's copy up to date, so dismiss it only if no member has
+/// anything newer.
+#[derive(Debug, Args)]
+pub(crate) struct DismissArgs {
+    /// The warning's code, from `starling status`.
+    #[arg(value_parser = [HIDDEN_CHANGES.code, LATE_CHANGES.code, STRUCK.code, NOT_SYNCED.code])]
+    code: String,
+    /// Proceed although members on an older release will stall until they are upgraded.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    key: AdminKeyArgs,
+}
+
+pub(crate) async fn run(global: &Global, args: DismissArgs, out: &mut Output) -> Outcome {
+    let key = args.key.load()?;
+    let session = Session::open(global)?;
+    let (space, mut request) = (session.space().await?, Dismiss::default());
+    (request.code, request.force, request.issuer) =
+        (args.code, args.force, key.as_ref().map(|key| key.public()));
+    let mut dismissed = session.client.dismiss(&space, &request).await?;
+    if let Some(key) = key {
+        key.submit(&session, &space, dismissed.drafts.take(), Intent::Dismiss).await?;
+    }
+    let code = &request.code;
+    if out.is_json() {
+        out.json(&dismissed)?;
+    } else if dismissed.incidents == 0 {
+        out.line(&format!("{code} is not raised on this node"))?;
+    } else if dismissed.every_node {
+        out.line(&format!("dismissed {code} on every node"))?;
+    } else {
+        out.line(&format!("dismissed {code} on this node"))?;
+        out.flush()?;
+        if code != NOT_SYNCED.code {
+            hint("to dismiss it on every node, use an admin's node or pass --admin-key instead");
+        }
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,91 @@
+//! Restoring hidden changes, and dismissing the warnings about them.
+//!
+//! These types can gain fields. Build one from `default()` and set what you need.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Problem;
+
+/// Body of `POST /v1/spaces/{space}/readmissions`. Without `author` and `prefix` it selects every hidden change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ReadmitAll {
+    /// Only changes by this current or former member: a name, key or key prefix.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub author: Option<String>,
+    /// Only documents whose names start with this.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+    /// The `next` of the previous page.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub after: Option<String>,
+    /// Only report the effect.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// One author's hidden changes to one document.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Readmitted {
+    /// The document.
+    pub doc: String,
+    /// The author's key.
+    pub author: String,
+    /// That member's name, or the first digits of its key.
+    pub author_name: String,
+    /// `removal` or `fork`.
+    pub cause: String,
+    /// Number of changes that were restored, or would be.
+    pub restored: u64,
+    /// Number of changes that could not be restored.
+    pub remaining: u64,
+    /// The reason why the document could not be written.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub error: Option<Problem>,
+}
+
+/// Response of `POST /v1/spaces/{space}/readmissions`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ReadmitPage {
+    /// Ordered by document.
+    pub items: Vec<Readmitted>,
+    /// Cursor to pass as `after`; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub next: Option<String>,
+}
+
+/// Body of `POST /v1/spaces/{space}/dismissals`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Dismiss {
+    /// The warning: `hidden-changes`, `late-changes`, `struck` or `not-synced`.
+    pub code: String,
+    /// Proceed although live members run a release that would stall.
+    #[serde(default)]
+    pub force: bool,
+    /// An admin's public key. The node changes nothing and returns `drafts` for that key to sign.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub issuer: Option<String>,
+}
+
+/// Response of `POST /v1/spaces/{space}/dismissals`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Dismissed {
+    /// Number of incidents that the warning covered; 0 if it was not raised.
+    pub incidents: u64,
+    /// True if the dismissal applies to every node, and false if only to this one.
+    pub every_node: bool,
+    /// With `issuer`: the unsigned statements, in base64 and in order.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub drafts: Option<Vec<String>>,
+}

@@ -1,0 +1,54 @@
+//! Dismissal of the warnings about recovery.
+//!
+//! Every node raises the same warning for an incident, so a dismissal is a statement and replicates. It covers only the
+//! incidents that this node knows: one that grows afterwards raises the warning again.
+
+use starling_api::{
+    Code,
+    recovery::{Dismiss, Dismissed},
+    space::Role,
+    warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, STRUCK},
+};
+use starling_crdt::replica::Command;
+
+use super::{Signing, key, would_stall};
+use crate::{
+    service::{Service, ServiceError, access::Part, refused},
+    warnings::warning_for,
+};
+
+impl Service {
+    /// Dismisses a warning: on every node if an admin signs, and otherwise on this one. `not-synced` is always this
+    /// node's own, and declares its copy up to date.
+    pub async fn dismiss(&self, space: &str, request: Dismiss) -> Result<Dismissed, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let mut dismissed = Dismissed::default();
+        if request.code == NOT_SYNCED.code {
+            if node.awaits_sync(space).is_some() {
+                node.command(space, Command::AssumeSynced).await?;
+                dismissed.incidents = 1;
+            }
+            return Ok(dismissed);
+        }
+        if ![HIDDEN_CHANGES, LATE_CHANGES, STRUCK].iter().any(|kind| kind.code == request.code) {
+            let detail = "only hidden-changes, late-changes, struck and not-synced can be dismissed";
+            return Err(refused(Code::BadRequest, detail));
+        }
+        let mut incidents = node.recovery(space).await.incidents;
+        incidents.retain(|incident| warning_for(&incident.kind).code == request.code);
+        dismissed.incidents = incidents.len() as u64;
+        let signing = Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: false };
+        let issuer = signing.issuer.unwrap_or(node.key());
+        let planned = signing.run(node, space, move |planner, roster| {
+            let drafts = planner.dismiss(incidents.iter().map(|incident| incident.id))?.drafts;
+            let outdated = roster.holders(roster.outdated());
+            if !(outdated.is_empty() || drafts.is_empty() || request.force) {
+                return Err(would_stall(outdated.into_iter().map(|holder| holder.name)));
+            }
+            Ok((planner.charter().is_admin(issuer), drafts))
+        });
+        let (every_node, signed) = planned.await?;
+        (dismissed.every_node, dismissed.drafts) = (every_node, signed.drafts);
+        Ok(dismissed)
+    }
+}

@@ -1,0 +1,186 @@
+//! Readmission of the valid changes that a removal or a fork hides.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use starling_api::{
+    Code, Problem,
+    charter::Readmit,
+    recovery::{ReadmitAll, ReadmitPage, Readmitted},
+    space::Role,
+};
+use starling_crdt::{
+    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
+    replica::Command,
+    store::{Table, tables::walk_prefix},
+    view::{HiddenChange, Reader},
+};
+
+use crate::service::{
+    Service, ServiceError,
+    access::Part,
+    backend::Backend,
+    first_sync, read,
+    roster::{PREFIX_DIGITS_MIN, Roster},
+};
+
+/// Documents in one page. Their writes share commits.
+const PAGE_DOCUMENTS: usize = 32;
+
+impl Service {
+    /// Restores a change that a removal or a fork hides, together with the changes it depends on.
+    pub async fn readmit(&self, space: &str, mut request: Readmit) -> Result<Readmit, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Admin, space, &request.doc)?;
+        let (document, text) = (name.clone(), request.change.clone());
+        let change =
+            node.run_blocking(move |reader| find_quarantined(reader, space, &document, &text)).await??;
+        let selection = Selection { node, space, name: &name, author: None };
+        let mut hidden = selection.hidden().await?;
+        selection.refuse_if_stale(&hidden).await?;
+        loop {
+            node.command(space, Command::Readmit { document: name.clone(), change }).await?;
+            let before = std::mem::replace(&mut hidden, selection.hidden().await?).len();
+            if hidden.iter().all(|hidden| hidden.change != change) {
+                request.change = change.to_string();
+                return Ok(request);
+            }
+            if hidden.len() >= before {
+                return Err(not_restorable());
+            }
+        }
+    }
+
+    /// Restores the selected hidden changes in one page of documents. Repeating it changes nothing more.
+    pub async fn readmit_all(&self, space: &str, request: ReadmitAll) -> Result<ReadmitPage, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::of(request.prefix.as_deref()))?;
+        let roster = Roster::load(node, space).await?;
+        let author = request.author.map(|text| roster.resolve_unique(&text, |_| false)).transpose()?;
+        let after = request.after.as_deref().map(read::document_name).transpose()?;
+        let prefix = request.prefix.unwrap_or_default();
+        let names = node.run_blocking(move |reader| -> Result<_, ServiceError> {
+            let mut names: Vec<DocumentName> = Vec::new();
+            while names.len() < PAGE_DOCUMENTS
+                && let Some(name) =
+                    reader.next_quarantined(space, &prefix, names.last().or(after.as_ref()))?
+            {
+                names.push(name);
+            }
+            Ok(names)
+        });
+        let (names, mut page) = (names.await??, ReadmitPage::default());
+        let selections = Vec::from_iter(names.iter().map(|name| Selection { node, space, name, author }));
+        for items in
+            join_all(selections.iter().map(|selection| selection.report(&roster, request.dry_run))).await
+        {
+            page.items.extend(items);
+        }
+        page.next = names.last().filter(|_| names.len() == PAGE_DOCUMENTS).map(ToString::to_string);
+        Ok(page)
+    }
+}
+
+/// The hidden changes of one document, by one author or by all.
+struct Selection<'a> {
+    node: &'a Backend,
+    space: SpaceId,
+    name: &'a DocumentName,
+    author: Option<AuthorKey>,
+}
+
+impl Selection<'_> {
+    async fn hidden(&self) -> Result<Vec<HiddenChange>, ServiceError> {
+        let (space, name, author) = (self.space, self.name.clone(), self.author);
+        let is_selected = move |hidden: &HiddenChange| author.is_none_or(|author| author == hidden.author);
+        Ok(self.node.run_blocking(move |reader| reader.hidden(space, &name, is_selected)).await??)
+    }
+
+    async fn refuse_if_stale(&self, hidden: &[HiddenChange]) -> Result<(), ServiceError> {
+        if hidden.iter().any(|hidden| hidden.is_cut) && self.node.is_stale(self.space).await {
+            return Err(first_sync::stale("it could write cut edits a second time", "dismiss that warning"));
+        }
+        Ok(())
+    }
+
+    /// Restores changes until none of `hidden` is left, or no more can be.
+    async fn restore(&self, hidden: &mut Vec<HiddenChange>) -> Result<(), ServiceError> {
+        self.refuse_if_stale(hidden).await?;
+        while !hidden.is_empty() {
+            let changes = hidden.iter().map(|hidden| hidden.change).collect();
+            self.node
+                .command(self.space, Command::ReadmitAll { document: self.name.clone(), changes })
+                .await?;
+            if std::mem::replace(hidden, self.hidden().await?).len() <= hidden.len() {
+                return Err(not_restorable());
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores the changes unless this is a dry run, and describes the result by author and cause.
+    async fn report(&self, roster: &Roster, dry_run: bool) -> Vec<Readmitted> {
+        let mut blank = Readmitted::default();
+        blank.doc = self.name.to_string();
+        let before = match self.hidden().await {
+            Ok(hidden) => hidden,
+            Err(error) => {
+                blank.error = Some(error.into_problem());
+                return vec![blank];
+            }
+        };
+        let mut remaining = if dry_run { Vec::new() } else { before.clone() };
+        let error = self.restore(&mut remaining).await.err().map(ServiceError::into_problem);
+        let remaining = count(&remaining);
+        let item = |(group @ (author, is_cut), changes): ((AuthorKey, bool), u64)| {
+            let (mut item, author) = (blank.clone(), roster.holder(author));
+            (item.author, item.author_name) = (author.key, author.name);
+            item.cause = if is_cut { "fork" } else { "removal" }.to_owned();
+            item.remaining = remaining.get(&group).copied().unwrap_or(0);
+            item.restored = changes.saturating_sub(item.remaining);
+            item.error = error.clone().filter(|_| item.remaining > 0);
+            item
+        };
+        count(&before).into_iter().map(item).collect()
+    }
+}
+
+/// Counts changes by author and by whether a fork hides them.
+fn count(changes: &[HiddenChange]) -> BTreeMap<(AuthorKey, bool), u64> {
+    let mut counts = BTreeMap::new();
+    changes.iter().for_each(|hidden| *counts.entry((hidden.author, hidden.is_cut)).or_default() += 1);
+    counts
+}
+
+fn not_restorable() -> ServiceError {
+    let detail = "a change alters values that are still hidden, does not fit in the document, or is another \
+                  member's and follows this node's own fork";
+    Problem::new(Code::PreconditionFailed, detail)
+        .with_hint(
+            "use `starling readmit --all` on a node that did not fork, or copy the values from \
+             `starling get DOC --at CHANGE`",
+        )
+        .into()
+}
+
+fn find_quarantined(
+    reader: &Reader,
+    space: SpaceId,
+    name: &DocumentName,
+    text: &str,
+) -> Result<ChangeHash, ServiceError> {
+    reader.document(space, name)?;
+    let (prefix, mut found) = (reader.space(space)?.index.document_rows(name), Vec::new());
+    walk_prefix(reader.store(), Table::Quarantine, &prefix, |key, _| {
+        let hash = ChangeHash::from_slice(&key[prefix.len()..]);
+        found.extend(
+            hash.filter(|hash| text.len() >= PREFIX_DIGITS_MIN && hash.to_string().starts_with(text)),
+        );
+        Ok(())
+    })?;
+    let (code, count) = match found[..] {
+        [one] => return Ok(one),
+        [] => (Code::UnknownHeads, "no"),
+        _ => (Code::AmbiguousHeads, "more than one"),
+    };
+    let problem = Problem::new(code, format!("{count} quarantined change of {name:?} matches {text:?}"));
+    Err(problem.with_hint("`starling quarantine` lists them").into())
+}
