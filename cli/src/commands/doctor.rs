@@ -258,8 +258,12 @@ fn print(report: &Report, out: &mut Output) -> io::Result<()> {
         };
         return out.rows(&[], report.checks.iter().map(row));
     }
+    // A node's warning codes can be longer than the names of the checks.
+    let names =
+        check::ALL.iter().map(|kind: &Kind| kind.code).chain(report.checks.iter().map(|it| &*it.check));
+    let names = names.map(str::len).max().unwrap_or_default();
     for check in &report.checks {
-        print_check(check, out)?;
+        print_check(check, names, out)?;
     }
     out.line(&format!(
         "{}: {} failed, {}",
@@ -270,13 +274,12 @@ fn print(report: &Report, out: &mut Output) -> io::Result<()> {
 }
 
 /// Prints one check on a terminal. Messages are wrapped, not truncated, because the end often matters most.
-fn print_check(check: &Check, out: &mut Output) -> io::Result<()> {
+fn print_check(check: &Check, names: usize, out: &mut Output) -> io::Result<()> {
     let colour = match check.state {
         State::Ok => Colour::Green,
         State::Warning => Colour::Yellow,
         State::Failed => Colour::Red,
     };
-    let names = check::ALL.iter().map(|kind: &Kind| kind.code.len()).max().unwrap_or_default();
     let head = format!("{:names$}  ", check.check);
     let state = format!("{:<9}", check.state.name());
     let beside = state.len() + head.chars().count();

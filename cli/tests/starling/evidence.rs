@@ -207,6 +207,6 @@ fn evidence_is_listed_on_stopped_and_running_nodes_and_verified_offline() {
     let status = node.run(&["--output", "json", "status"]).expect(0).json();
     let codes: Vec<_> =
         status["warnings"].as_array().expect("warnings").iter().map(|one| &one["code"]).collect();
-    assert!(codes.ends_with(&[&json!("fork"), &json!("quarantine")]), "{status}");
+    assert!(codes.ends_with(&[&json!("fork"), &json!("hidden-changes"), &json!("quarantine")]), "{status}");
     node.run(&["quarantine", "a//b"]).expect(2);
 }

@@ -136,9 +136,9 @@ impl Planner<'_, '_> {
         let (onto, mut clashes) = (present.unwrap_or(&empty), BTreeSet::new());
         let value = overwrite_with_difference(from, to, onto, &mut clashes).filter(|_| clashes.is_empty())?;
         if from != onto {
-            let reversed = apply_difference(Some(to), Some(from), Some(&value), &mut clashes);
-            self.fit =
-                self.fit.max(if reversed.as_ref() == Some(onto) { Fit::Shifted } else { Fit::Partial });
+            let is_whole = only_inserts(from, to)
+                || apply_difference(Some(to), Some(from), Some(&value), &mut clashes).as_ref() == Some(onto);
+            self.fit = self.fit.max(if is_whole { Fit::Shifted } else { Fit::Partial });
         }
         if value != *onto {
             if present.is_none() {
@@ -173,6 +173,12 @@ impl Planner<'_, '_> {
             }
         }
     }
+}
+
+fn only_inserts(from: &Json, to: &Json) -> bool {
+    let (Json::List(from), Json::List(to)) = (from, to) else { return false };
+    let mut rest = to.iter();
+    from.iter().all(|element| rest.any(|kept| kept == element))
 }
 
 /// Diffs by word, and then narrows each hunk to the characters that differ.

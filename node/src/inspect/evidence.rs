@@ -152,7 +152,7 @@ fn advice(code: &str) -> &'static str {
     } else if code == REVOKED {
         "review it with `starling get DOC --at CHANGE`; if it is legitimate, restore it with `starling readmit DOC CHANGE`"
     } else if code == FORKED {
-        "unless it is the author of the fork, its author writes it again; otherwise review it with `starling get DOC --at CHANGE` and restore it with `starling readmit DOC CHANGE`"
+        "see `starling forks`; if its author does not write it again, `starling readmit DOC CHANGE` does"
     } else if code == REISSUED {
         "no action needed"
     } else if code == NOT_REISSUED {

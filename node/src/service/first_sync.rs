@@ -96,7 +96,7 @@ impl Service {
 async fn save(node: &Backend) {
     let backend = node.clone();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || backend.save_sync_record()).await {
-        tracing::debug!(%error, "cannot write the sync record");
+        tracing::warn!(event = "sync_record_unsaved", %error, "cannot write sync.json");
     }
 }
 
