@@ -56,7 +56,7 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: {path: "/readyz?joined", port: metrics}
+            httpGet: {path: "/readyz?synced", port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

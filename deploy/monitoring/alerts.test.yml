@@ -98,6 +98,38 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: []
+  - name: RecoveryNeeded
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="hidden-changes"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="StarlingRecoveryNeeded"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: NotSynced
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="not-synced"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="StarlingNotSynced"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
   - name: a host with a withdrawn secret
     interval: 1m
     input_series:

@@ -63,3 +63,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not a member of its space"
           runbook: docs/monitoring.md#starlingnotjoined
+      - alert: StarlingRecoveryNeeded
+        expr: starling_warnings{code=~"hidden-changes|late-changes|struck"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }} after a removal or a fork"
+          runbook: docs/monitoring.md#starlingrecoveryneeded
+      - alert: StarlingNotSynced
+        expr: starling_warnings{code="not-synced"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not synced since it joined or was restored"
+          runbook: docs/monitoring.md#starlingnotsynced

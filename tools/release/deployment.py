@@ -49,7 +49,7 @@ def get(host: str, port: int, path: str) -> str:
 def is_formed(nodes: list[Container]) -> bool:
     alive = f'starling_members{{state="alive"}} {len(nodes) - 1}\n'
     return all(
-        get(node.address, 4712, "/readyz?joined")
+        get(node.address, 4712, "/readyz?synced")
         and alive in get(node.address, 4712, "/metrics")
         for node in nodes
     )
@@ -177,7 +177,7 @@ def check_monitoring(shared: Path) -> None:
         ("StarlingMembersAway", "pending", ""),
     }
     until_alerts("only the cut host's alert fires", expected)
-    assert get(nodes[-1].address, 4712, "/readyz?joined")
+    assert get(nodes[-1].address, 4712, "/readyz?synced")
     dashboard = json.loads((DEPLOY / "monitoring/dashboard.json").read_text())
     for panel in dashboard["panels"]:
         expression = panel["targets"][0]["expr"].replace("$instance", ".*")
