@@ -18,6 +18,9 @@ pub use missed::{MISSED_MAX, Missed, Received, Waited};
 /// The version of the record format.
 pub const RECORD_VERSION: u32 = 1;
 
+/// The [`FaultRecord::counted`] of an action.
+const ACTION_UNIT: &str = "actions";
+
 /// One run of one scenario with one seed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
@@ -58,7 +61,7 @@ pub struct RunRecord {
     pub properties: Vec<PropertyCount>,
     /// The fleet.
     pub nodes: Vec<NodeRecord>,
-    /// Every fault, scripted or random, and its effect.
+    /// Every fault, scripted or random, and its effect. The operator's actions follow, with `counted` set to `actions`.
     #[serde(default)]
     pub faults: Vec<FaultRecord>,
     /// The intervals during which partitions were active.
@@ -282,9 +285,34 @@ impl RunRecord {
         self.trace_hash.is_empty() && self.timings.real_us > 0
     }
 
+    /// The intervals during which a node was revoked, each with the index of its action.
+    pub(crate) fn revocations(&self, node: usize) -> impl Iterator<Item = (usize, &FaultSpan)> {
+        let revocations = self.faults.iter().enumerate().filter(|(_, fault)| fault.kind == "revoke");
+        let spans = revocations.filter_map(|(index, fault)| Some((index, fault.spans.first()?)));
+        spans.filter(move |(_, span)| span.nodes == [node as u32] && span.from_us < span.to_us)
+    }
+
+    /// Returns true if a node was revoked at this time, and so was not meant to receive writes.
+    pub(crate) fn is_revoked(&self, node: usize, at_us: u64) -> bool {
+        self.revocations(node).any(|(_, span)| (span.from_us..=span.to_us).contains(&at_us))
+    }
+
     /// The name of a node, or a placeholder if the index is out of range.
     pub fn node_name(&self, node: u32) -> &str {
         self.nodes.get(node as usize).map_or("unknown node", |node| node.name.as_str())
+    }
+}
+
+impl FaultRecord {
+    /// An action of the operator.
+    pub(crate) fn action(kind: &str, words: String, span: FaultSpan) -> Self {
+        let (kind, counted) = (kind.to_owned(), ACTION_UNIT.to_owned());
+        Self { kind, words, drawn: false, occurrences: 1, fired: 1, counted, spans: vec![span] }
+    }
+
+    /// Returns true if this is an action of the operator, not a fault.
+    pub(crate) fn is_action(&self) -> bool {
+        self.counted == ACTION_UNIT
     }
 }
 

@@ -9,6 +9,7 @@ mod curves;
 mod fleet;
 mod frame;
 mod islands;
+mod timeline;
 
 use std::fmt::Write as _;
 
@@ -40,6 +41,7 @@ pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
     );
     head(record, beside, &mut out);
     tiles(record, &mut out);
+    timeline::pictures(record, &mut out);
     fleet::pictures(record, &mut out);
     curves::pictures(record, &mut out);
     tables(record, &mut out);
@@ -167,7 +169,10 @@ fn tables(record: &RunRecord, out: &mut String) {
         );
     }
     out.push_str("</table></div><div><h2>Invariants</h2><table>");
-    for (index, property) in record.properties.iter().enumerate() {
+    // Runs that earlier releases saved list them in another order.
+    let mut properties: Vec<_> = record.properties.iter().enumerate().collect();
+    properties.sort_by_key(|(_, property)| property.number);
+    for (index, property) in properties {
         let path = |key: &str| format!("/properties/{index}/{key}");
         let (class, result) = if property.was_checked() {
             let checks = number(&path("checks"), property.checks, figures::several(property.checks, "check"));
@@ -245,6 +250,19 @@ mod tests {
                 assert!(parts.contains(part), "no number of the picture comes from {part}");
             }
         }
+    }
+
+    #[test]
+    fn a_revocation_is_charted_and_its_node_is_not_shown_as_lacking_writes() {
+        let mut record = held();
+        let (from_us, to_us) = (record.lag.at_us[10], record.timings.virtual_us);
+        let span = crate::record::FaultSpan { from_us, to_us, nodes: vec![0] };
+        record.faults.push(crate::record::FaultRecord::action("revoke", "revoke <b>".into(), span));
+        record.lag.missing[0][10..].fill(9_999);
+        let page = page(&record, &[]);
+        assert_eq!(wrong(&page, &record), Vec::<String>::new());
+        assert!(page.contains("<h2>Operator actions</h2>") && page.contains("revoke &lt;b&gt;"));
+        assert!(page.contains("class=\"revoked\"") && !page.contains("9,999 missing"));
     }
 
     #[test]

@@ -120,13 +120,17 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         let mark = if judged.held { "held" } else { "MISSED" };
         line(out, "expected", &format!("{} {}: {measured} ({mark})", judged.name, judged.bound));
     }
-    for fault in &record.faults {
+    for fault in record.faults.iter().filter(|fault| !fault.is_action()) {
         let drawn = if fault.drawn { ", drawn" } else { "" };
         let did = match fault.fired {
             0 => "NEVER FIRED".to_owned(),
             _ => words::did(fault),
         };
         line(out, "fault", &format!("{}{drawn}: {did}", words::fault(record, fault)));
+    }
+    for action in record.faults.iter().filter(|fault| fault.is_action()) {
+        let at = figures::time(action.spans.first().map_or(0, |span| span.from_us));
+        line(out, "action", &format!("{at}: {}{}", action.words, if action.drawn { ", drawn" } else { "" }));
     }
     let unchecked = record.properties.iter().filter(|property| !property.was_checked());
     let unchecked: Vec<&str> = unchecked.map(|property| property.name.as_str()).collect();

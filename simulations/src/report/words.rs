@@ -48,11 +48,13 @@ pub fn cause(record: &RunRecord) -> String {
         let reasons = record.undecided.join("; ");
         return if reasons.is_empty() { "Nothing was checked.".into() } else { sentence(&reasons) };
     }
-    let fired = record.faults.iter().filter(|fault| fault.fired > 0).count() as u64;
+    let fired = record.faults.iter().filter(|fault| fault.fired > 0 && !fault.is_action()).count() as u64;
+    let actions = record.faults.iter().filter(|fault| fault.is_action()).count() as u64;
     let hostile = record.nodes.iter().filter(|node| node.behaviour != "honest").count() as u64;
     let struck = (fired > 0).then(|| format!("{} injected", several(fired, "fault")));
     let lied = (hostile > 0).then(|| format!("{} violated the protocol", several(hostile, "node")));
-    let went: Vec<String> = struck.into_iter().chain(lied).collect();
+    let acted = (actions > 0).then(|| format!("{} taken", several(actions, "operator action")));
+    let went: Vec<String> = struck.into_iter().chain(lied).chain(acted).collect();
     let went = if went.is_empty() { "No fault was injected.".into() } else { sentence(&went.join(", and ")) };
     let settled = match record.timings.convergence_us {
         Some(0) => " All honest nodes had already converged at the last heal.".into(),

@@ -14,10 +14,13 @@ use super::workload::PlannedWrite;
 use crate::oracle::chunk::Hash;
 use crate::properties::Finding;
 use crate::properties::authority::{Breach, REVOCATION};
+use crate::record::{FaultRecord, FaultSpan};
 use crate::world::queue::{SECOND, Time};
 
 pub(super) struct Revocation {
     statement: StatementId,
+    at: Time,
+    admin: usize,
     member: usize,
     accepted: BTreeSet<(String, Hash)>,
     /// For each node, the time at which it was first seen to hold the statement.
@@ -48,9 +51,22 @@ impl Run<'_> {
         let shown = written.filter(|(name, hash)| {
             ledger.holds(admin, name, hash) && !self.is_quarantined(admin, name, *hash)
         });
-        let revocation =
-            Revocation { statement, member, accepted: shown.collect(), known: vec![None; self.plans.len()] };
+        let (at, known) = (self.world.now(), vec![None; self.plans.len()]);
+        let revocation = Revocation { statement, at, admin, member, accepted: shown.collect(), known };
         self.revocations.push(revocation);
+    }
+
+    /// The revocations as actions of the run record. One that stands lasts to the end.
+    pub(super) fn revocation_records(&self) -> Vec<FaultRecord> {
+        let record = |revocation: &Revocation| {
+            let [admin, member] = [revocation.admin, revocation.member].map(|node| &self.plans[node].name);
+            let stands = self.sound().into_iter().any(|node| self.is_in_force(node, revocation));
+            let (to_us, note) =
+                if stands { (self.world.now(), "") } else { (revocation.at, ", not in force") };
+            let span = FaultSpan { from_us: revocation.at, to_us, nodes: vec![revocation.member as u32] };
+            FaultRecord::action("revoke", format!("revoke {member} at {admin}{note}"), span)
+        };
+        self.revocations.iter().map(record).collect()
     }
 
     /// A node that is to be revoked keeps writing, to a field that the workload's checks ignore.

@@ -67,7 +67,7 @@ impl Run<'_> {
             replay: format!("starling sim run {} --seed {}", self.scenario.name, self.seed),
             verdict: self.findings.verdict(),
             nodes: self.node_records(),
-            faults: self.fault_records(),
+            faults: [self.fault_records(), self.revocation_records()].concat(),
             timings: Timings {
                 virtual_us: now,
                 healed_us: goal.map_or(now, |goal| goal.since),

@@ -1,12 +1,10 @@
-//! Charts with one row per fault or node: the fault timeline, the partitions and the heat map of missing writes.
+//! Charts with one row per node: the partitions and the heat map of missing writes.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::super::figures;
 use super::super::junit::escape;
-use super::super::words;
-use super::frame::{LEFT, RIGHT, TimeAxis, WIDTH, begin, binned, end, heal};
+use super::frame::{LEFT, TimeAxis, WIDTH, begin, binned, end, heal};
 use super::islands::{self, Stretch};
 use crate::record::RunRecord;
 
@@ -16,17 +14,11 @@ const ROWS_MAX: usize = 40;
 /// Maximum columns in the heat map.
 const COLUMNS_MAX: usize = 200;
 
-/// Maximum fault rows.
-const FAULTS_MAX: usize = 16;
-
 /// Steps in the heat map's colour scale.
 const HEAT_STEPS: u32 = 7;
 
 pub(super) fn pictures(record: &RunRecord, out: &mut String) {
     let rows = rows(record);
-    if !record.faults.is_empty() {
-        faults(record, out);
-    }
     if !record.bands.is_empty() {
         bands(record, &rows, out);
     }
@@ -55,105 +47,6 @@ fn rows(record: &RunRecord) -> Vec<usize> {
 
 fn row_height(rows: usize) -> f64 {
     (260.0 / rows.max(1) as f64).clamp(8.0, 18.0)
-}
-
-/// The label of each fault's row: its kind, numbered if several faults share it.
-fn labels(record: &RunRecord) -> Vec<String> {
-    let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
-    record.faults.iter().for_each(|fault| *alike.entry(fault.kind.as_str()).or_default() += 1);
-    let mut before: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut labels = Vec::new();
-    for fault in &record.faults {
-        let number = before.entry(fault.kind.as_str()).or_default();
-        *number += 1;
-        let mut label = fault.kind.clone();
-        if alike.get(fault.kind.as_str()).is_some_and(|all| *all > 1) {
-            let _ = write!(label, " {number}");
-        }
-        if fault.drawn {
-            label.push_str(" ⚄");
-        }
-        labels.push(label);
-    }
-    labels
-}
-
-fn faults(record: &RunRecord, out: &mut String) {
-    let shown = record.faults.len().min(FAULTS_MAX);
-    let height = 19.0;
-    let bottom = 4.0 + height * shown as f64;
-    let words = if shown < record.faults.len() {
-        "Only the first faults are shown; the JSON file lists all."
-    } else {
-        "When each fault was active, and its effect."
-    };
-    begin("Faults", words, bottom + 22.0, WIDTH, out);
-    let time = TimeAxis::of(record);
-    let labels = labels(record);
-    for (index, (fault, label)) in record.faults.iter().zip(&labels).take(shown).enumerate() {
-        let y = 4.0 + height * index as f64;
-        let _ = write!(
-            out,
-            "<text class=\"name\" x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{}</text>",
-            LEFT - 8.0,
-            y + 12.5,
-            escape(label)
-        );
-        for (place, span) in fault.spans.iter().enumerate() {
-            let (from, to) = (time.x(span.from_us), time.x(span.to_us));
-            let _ = write!(
-                out,
-                "<rect class=\"fault\" x=\"{from:.1}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{:.1}\" rx=\"3\" \
-                 data-path=\"/faults/{index}/spans/{place}/from_us\" data-value=\"{}\"><title>{}, {} to {}</title></rect>",
-                y + 2.0,
-                (to - from).max(3.0),
-                height - 4.0,
-                span.from_us,
-                escape(&words::fault(record, fault)),
-                figures::time(span.from_us),
-                figures::time(span.to_us),
-            );
-        }
-        fired(record, index, y + 12.5, time, out);
-    }
-    time.marks(bottom, out);
-    end(out);
-}
-
-/// Average width of one character of a label, in view box units.
-const LETTER: f64 = 6.1;
-
-/// Draws a fault's effect to the right of its last span or the left of its first, whichever has more space.
-fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut String) {
-    let fault = &record.faults[index];
-    let first = fault.spans.iter().map(|span| span.from_us).min().unwrap_or_default();
-    let last = fault.spans.iter().map(|span| span.to_us).max().unwrap_or_default();
-    let (left, right) = (time.x(first) - 8.0, time.x(last).max(time.x(first) + 3.0) + 8.0);
-    let width = (RIGHT - right).max(left - LEFT);
-    let (x, anchor) = if RIGHT - right >= left - LEFT { (right, "start") } else { (left, "end") };
-    // The row label already shows the kind. The description goes before the count, because the end may be truncated.
-    let what = words::what(record, fault);
-    let (class, caption) = match fault.fired {
-        0 => ("did never", format!("never fired · {what}")),
-        _ => ("did", format!("{what} · {}", words::did(fault))),
-    };
-    let caption = shortened(&caption, (width / LETTER) as usize);
-    let _ = write!(
-        out,
-        "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" \
-         data-path=\"/faults/{index}/fired\" data-value=\"{}\">{}</text>",
-        fault.fired,
-        escape(&caption),
-    );
-}
-
-/// Truncates `text` to `letters` characters, but never to fewer than 12.
-fn shortened(text: &str, letters: usize) -> String {
-    let letters = letters.max(12);
-    if text.chars().count() <= letters {
-        return text.to_owned();
-    }
-    text.chars().take(letters - 1).chain(['…']).collect()
 }
 
 fn names(record: &RunRecord, rows: &[usize], top: f64, height: f64, out: &mut String) {
@@ -219,7 +112,7 @@ fn stretch_of(record: &RunRecord, stretch: &Stretch, y: f64, height: f64, time: 
 fn lag(record: &RunRecord, rows: &[usize], out: &mut String) {
     let height = row_height(rows.len());
     let bottom = 4.0 + height * rows.len() as f64;
-    let most = record.lag.missing.iter().flatten().copied().max().unwrap_or_default().max(0);
+    let most = samples(record).map(|(_, _, missing)| missing).max().unwrap_or_default().max(0);
     let mut words =
         "Acknowledged writes that each node did not have yet. Hatched: the process was down.".to_owned();
     if rows.len() < record.nodes.len() {
@@ -235,11 +128,41 @@ fn lag(record: &RunRecord, rows: &[usize], out: &mut String) {
     let bins = binned(record.lag.at_us.len(), COLUMNS_MAX);
     for (row, node) in rows.iter().enumerate() {
         cells(record, *node, &bins, 4.0 + height * row as f64, height, most, time, out);
+        revoked(record, *node, 4.0 + height * row as f64, height, time, out);
     }
     heal(record, time, 2.0, bottom, out);
     time.marks(bottom, out);
     legend(record, most, bottom + 28.0, out);
     end(out);
+}
+
+/// The node, index and value of every sample, except those of revoked nodes, which are meant to lack writes.
+fn samples(record: &RunRecord) -> impl Iterator<Item = (usize, usize, i64)> {
+    record.lag.missing.iter().enumerate().flat_map(move |(node, row)| {
+        let row = row.iter().zip(&record.lag.at_us).enumerate();
+        let row = row.filter(move |(_, (_, at_us))| !record.is_revoked(node, **at_us));
+        row.map(move |(index, (missing, _))| (node, index, *missing))
+    })
+}
+
+/// Draws the intervals during which a node was revoked.
+fn revoked(record: &RunRecord, node: usize, y: f64, height: f64, time: TimeAxis, out: &mut String) {
+    for (index, span) in record.revocations(node) {
+        let (from, to) = (time.x(span.from_us), time.x(span.to_us));
+        let _ = write!(
+            out,
+            "<rect class=\"revoked\" x=\"{from:.1}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{:.1}\" \
+             data-path=\"/faults/{index}/spans/0/from_us\" data-value=\"{}\"><title>{}</title></rect>\
+             <text x=\"{:.1}\" y=\"{:.1}\">revoked</text>",
+            y + 0.5,
+            to - from,
+            height - 1.0,
+            span.from_us,
+            escape(&record.faults[index].words),
+            (from + 6.0).min(time.x(u64::MAX) - 46.0),
+            y + height / 2.0 + 4.0,
+        );
+    }
 }
 
 /// Draws one node's cells, merging neighbours with equal values.
@@ -257,12 +180,16 @@ fn cells(
     let Some(missing) = record.lag.missing.get(node) else { return };
     let worst = |bin: &std::ops::Range<usize>| {
         bin.clone()
+            .filter(|index| !record.is_revoked(node, record.lag.at_us[*index]))
             .filter_map(|index| missing.get(index).map(|value| (*value, index)))
             .max_by_key(|(value, index)| (*value, std::cmp::Reverse(*index)))
     };
     let mut at = 0;
     while at < bins.len() {
-        let Some((value, index)) = worst(&bins[at]) else { break };
+        let Some((value, index)) = worst(&bins[at]) else {
+            at += 1;
+            continue;
+        };
         let mut next = at + 1;
         while next < bins.len() && worst(&bins[next]).map(|(value, _)| value) == Some(value) {
             next += 1;
@@ -309,10 +236,8 @@ fn legend(record: &RunRecord, most: i64, y: f64, out: &mut String) {
             write!(out, "<rect class=\"heat{step}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"18\" height=\"11\"/>");
     }
     let x = LEFT + 12.0 + 18.0 * f64::from(HEAT_STEPS + 1);
-    let place = record.lag.missing.iter().enumerate().find_map(|(node, row)| {
-        row.iter().position(|missing| *missing == most).map(|index| format!("/lag/missing/{node}/{index}"))
-    });
-    if let Some(path) = place {
+    if let Some((node, index, _)) = samples(record).find(|(_, _, missing)| *missing == most) {
+        let path = format!("/lag/missing/{node}/{index}");
         let _ = write!(
             out,
             "<text class=\"label\" x=\"{:.1}\" y=\"{:.1}\" data-path=\"{path}\" data-value=\"{most}\">{} missing</text>",
@@ -326,15 +251,6 @@ fn legend(record: &RunRecord, most: i64, y: f64, out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::FaultRecord;
-
-    #[test]
-    fn faults_of_one_kind_get_distinct_labels() {
-        let fault = |kind: &str, drawn| FaultRecord { kind: kind.into(), drawn, ..FaultRecord::default() };
-        let faults = vec![fault("partition", false), fault("pause", true), fault("partition", true)];
-        let record = RunRecord { faults, ..RunRecord::default() };
-        assert_eq!(labels(&record), ["partition 1", "pause ⚄", "partition 2 ⚄"]);
-    }
 
     #[test]
     fn one_missing_write_has_a_different_colour_from_none() {
