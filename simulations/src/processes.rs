@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod clients;
+pub(crate) mod drill;
 mod driver;
 mod fleet;
 mod judge;
@@ -48,6 +49,14 @@ pub(crate) enum ProcessError {
     Io(#[from] io::Error),
 }
 
+/// The programs that nodes run.
+#[derive(Clone, Copy)]
+pub(crate) struct Binaries<'a> {
+    pub(crate) new: &'a Path,
+    /// An earlier release, on which the hosts of a drill start.
+    pub(crate) old: Option<&'a Path>,
+}
+
 /// Microseconds since a start.
 #[derive(Clone, Copy)]
 struct Clock(Instant);
@@ -75,22 +84,30 @@ pub(crate) fn run(
     binary: &Path,
     logs: Option<&Path>,
 ) -> Result<RunRecord, ProcessError> {
-    let (began, scenario) = (Clock::start(), &loaded.scenario);
+    let scenario = &loaded.scenario;
     let extensions = loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))?;
     if simulated.timings.virtual_us < scenario.end().0 {
         return Err(ProcessError::Setup("the simulated run, which schedules the faults, ended early".into()));
     }
+    let sandbox = Sandbox::new(logs)?;
+    in_real_time(async {
+        let mut fleet = Fleet::start(&sandbox, scenario, &extensions, simulated.seed, binary).await?;
+        let observed = Driver::new(&mut fleet, scenario, &extensions, simulated).run().await?;
+        let contents = clients::read_all(&fleet, scenario.workload.documents).await?;
+        Ok(judge::record(scenario, simulated, observed, &contents))
+    })
+}
+
+/// Executes a run on this thread, and records how long it took.
+fn in_real_time(
+    run: impl Future<Output = Result<RunRecord, ProcessError>>,
+) -> Result<RunRecord, ProcessError> {
     // The proxies hold two sockets for every connection in the fleet.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).map_err(io::Error::from)?;
-    let sandbox = Sandbox::new(binary, logs)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut record = tokio::task::LocalSet::new().block_on(&runtime, async {
-        let mut fleet = Fleet::start(&sandbox, scenario, &extensions, simulated.seed).await?;
-        let observed = Driver::new(&mut fleet, scenario, &extensions, simulated).run().await?;
-        let contents = clients::read_all(&fleet, scenario.workload.documents).await?;
-        Ok::<_, ProcessError>(judge::record(scenario, simulated, observed, &contents))
-    })?;
+    let (began, runtime) =
+        (Clock::start(), tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+    let mut record = tokio::task::LocalSet::new().block_on(&runtime, run)?;
     record.timings.real_us = began.now();
     Ok(record)
 }

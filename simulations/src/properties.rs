@@ -23,6 +23,7 @@ pub(crate) mod membership;
 pub(crate) mod merging;
 pub mod panics;
 pub mod quiescence;
+pub(crate) mod recovery;
 pub mod selffork;
 pub mod sessions;
 
@@ -54,11 +55,15 @@ const ADDED: &[(u32, &str)] = &[
     (membership::NUMBER, "accurate-membership"),
     (merging::NUMBER, "merges-keep-intent"),
     (entries::NUMBER, "entries-expire"),
+    (recovery::KEPT, "confirmed-writes-stay"),
+    (recovery::REPORTED, "nothing-hidden-silently"),
+    (recovery::CURRENT, "no-action-on-stale-view"),
+    (recovery::EXCLUDED, "removed-keys-read-nothing"),
 ];
 
-/// Number and name of every property.
+/// Number and name of every property, in numeric order.
 pub fn all() -> impl Iterator<Item = &'static (u32, &'static str)> {
-    ALL.iter().chain(ADDED)
+    ALL.iter().chain(ADDED).collect::<std::collections::BTreeSet<_>>().into_iter()
 }
 
 /// A violation of a property.

@@ -72,9 +72,12 @@ impl<'a> Stage<'a> {
     /// Creates the fleet of a loaded scenario, with all of its keys.
     ///
     /// # Errors
-    /// [`RunError`] when the core refuses it.
+    /// [`RunError`] when the core refuses it, or if it is a drill.
     pub fn load(loaded: &'a Loaded) -> Result<Self, RunError> {
         let extensions = loaded.extensions().map_err(|error| RunError(error.to_string()))?;
+        if extensions.bootstrap {
+            return Err(RunError("a drill (bootstrap = true) needs `sim processes`".into()));
+        }
         Ok(Self { extensions, toml: loaded.toml.clone(), ..Self::new(&loaded.scenario)? })
     }
 

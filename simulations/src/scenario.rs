@@ -4,6 +4,7 @@
 //! makes the random choices, such as a selector's nodes, from the seed. It has no fields for grants, revocations or
 //! faults across several spaces.
 
+pub(crate) mod drill;
 pub(crate) mod extensions;
 mod format;
 mod lint;

@@ -19,9 +19,14 @@ pub(super) fn lint(scenarios: &[PathBuf], console: &mut Console<'_>) -> io::Resu
             Ok(loaded) if console.format == OutputFormat::Table => {
                 let nodes = several(loaded.scenario.nodes().len() as u64, "node");
                 let faults = several(loaded.scenario.faults.len() as u64, "fault");
+                let drill = if loaded.is_drill() {
+                    format!("; a drill, so run it with `{} processes`", console.program)
+                } else {
+                    String::new()
+                };
                 writeln!(
                     console.out,
-                    "{}: fine: {nodes}, {faults}, {}",
+                    "{}: fine: {nodes}, {faults}, {}{drill}",
                     loaded.label, loaded.scenario.duration
                 )?;
             }
@@ -50,22 +55,23 @@ pub(super) fn lint(scenarios: &[PathBuf], console: &mut Console<'_>) -> io::Resu
 pub(super) fn list(console: &mut Console<'_>) -> io::Result<u8> {
     let mut code = HELD;
     let mut all = Vec::new();
-    for shipped in shipped::SHIPPED {
+    for shipped in shipped::all() {
         match shipped.load() {
-            Ok(loaded) => all.push(loaded.scenario),
+            Ok(loaded) => all.push((loaded.is_drill(), loaded.scenario)),
             Err(complaints) => code = console.complain(FAILED, &complaints)?,
         }
     }
     if console.format == OutputFormat::Json {
-        let rows = all.iter().map(|scenario| {
+        let rows = all.iter().map(|(is_drill, scenario)| {
             json!({ "name": scenario.name, "summary": scenario.summary, "learn": scenario.learn,
-                    "nodes": scenario.nodes().len(), "duration": scenario.duration.to_string(), "seed": scenario.seed })
+                    "nodes": scenario.nodes().len(), "duration": scenario.duration.to_string(), "seed": scenario.seed,
+                    "drill": is_drill })
         });
         let rows: Vec<_> = rows.collect();
         writeln!(console.out, "{:#}", json!({ "version": 1, "scenarios": rows }))?;
         return Ok(code);
     }
-    for (index, scenario) in all.iter().enumerate() {
+    for (index, (is_drill, scenario)) in all.iter().enumerate() {
         if index > 0 {
             writeln!(console.out)?;
         }
@@ -78,6 +84,13 @@ pub(super) fn list(console: &mut Console<'_>) -> io::Result<u8> {
         )?;
         writeln!(console.out, "  {}", scenario.summary)?;
         writeln!(console.out, "  Learn: {}", scenario.learn)?;
+        if *is_drill {
+            writeln!(
+                console.out,
+                "  A drill: run it with `{} processes {}`.",
+                console.program, scenario.name
+            )?;
+        }
     }
     Ok(code)
 }
@@ -94,9 +107,11 @@ pub(super) fn new(file: &Path, from: Option<&str>, console: &mut Console<'_>) ->
     let made = std::fs::OpenOptions::new().write(true).create_new(true).open(file);
     match made.and_then(|mut file| file.write_all(text.as_bytes())) {
         Ok(()) => {
+            let is_drill = scenario::load_text("", text, None).is_ok_and(|loaded| loaded.is_drill());
+            let run = if is_drill { "processes" } else { "run" };
             writeln!(
                 console.err,
-                "wrote {0}; try `{1} lint {0}`, then `{1} run {0}`",
+                "wrote {0}; try `{1} lint {0}`, then `{1} {run} {0}`",
                 file.display(),
                 console.program
             )?;

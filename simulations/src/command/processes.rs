@@ -1,18 +1,22 @@
 //! `processes`: a scenario on real `starling` processes.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, mpsc};
+use std::thread;
 
 use clap::Args;
 
 use super::keep::Files;
-use super::run::{finish, load, quoted};
+use super::run::{Seeds, chosen_seeds, finish, load, quoted};
 use super::{Console, FAILED, USAGE};
-use crate::processes::{self, support};
+use crate::processes::{self, Binaries, drill, support};
 use crate::record::RunRecord;
 use crate::report::figures::{several, time};
 use crate::report::terminal::harmless;
 use crate::runner::Stage;
+use crate::scenario::Loaded;
+use crate::scenario::drill::Kind;
 
 /// Arguments of `processes`.
 #[derive(Clone, Debug, Args)]
@@ -22,6 +26,12 @@ pub struct ProcessesArgs {
     /// The seed that chooses writes and faults (default: the scenario's seed).
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
+    /// Run N seeds starting at the scenario's seed, or the inclusive range A..B.
+    #[arg(long, value_name = "N|A..B", conflicts_with = "seed")]
+    seeds: Option<Seeds>,
+    /// Number of fleets to run at once.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: u8,
     /// Save the run here as JSON (default: only if it fails, in starling-runs).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -31,12 +41,15 @@ pub struct ProcessesArgs {
     /// Write the result as JUnit XML.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Keep each node's log in this directory.
+    /// Keep each node's log in this directory; with --seeds, in one subdirectory per seed.
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
     /// The `starling` program to run (default: this one; for starling-sim, the one next to it).
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// An earlier release on which the hosts of a drill start. Its `upgrade` actions move them to --binary.
+    #[arg(long, value_name = "FILE")]
+    old_binary: Option<PathBuf>,
 }
 
 pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result<u8> {
@@ -44,11 +57,9 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
         Ok(loaded) => loaded,
         Err(code) => return Ok(code),
     };
-    let (program, label) = (console.program, quoted(&loaded.label));
-    let seed = args.seed.unwrap_or(loaded.scenario.seed);
-    let unsupported = support::unsupported(&loaded, seed).join(", ");
-    if !unsupported.is_empty() {
-        return console.fail(USAGE, format!("real processes do not support: {unsupported}\nnext: change the scenario, or use `{program} run {label}`"));
+    let (program, seeds) = (console.program, chosen_seeds(args.seed, args.seeds, loaded.scenario.seed));
+    if let Some(why) = refusal(args, &loaded, &seeds, program) {
+        return console.fail(USAGE, why);
     }
     if let Some(reason) = support::unmeasured(&loaded.scenario.expect) {
         writeln!(console.err, "warning: {reason}, so the run will be undecided at best")?;
@@ -59,30 +70,110 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
         None => std::env::current_exe()?.with_file_name("starling"),
     };
     let nodes = several(loaded.scenario.nodes().len() as u64, "node");
-    writeln!(console.err, "running {nodes} for {} of real time", time(loaded.scenario.end().0))?;
-    let simulated = match Stage::load(&loaded).and_then(|stage| stage.run_once(seed)) {
-        Ok(record) => record,
-        Err(error) => return console.fail(FAILED, error),
+    let length = match loaded.is_drill() {
+        true => format!("at least {}", time(loaded.scenario.duration.0)),
+        false => time(loaded.scenario.end().0),
     };
-    let mut record = match processes::run(&loaded, &simulated, &binary, args.logs.as_deref()) {
-        Ok(record) => record,
-        Err(error) => return console.fail(FAILED, harmless(&error.to_string())),
-    };
-    let binary = args
-        .binary
+    writeln!(console.err, "running {nodes} for {length} of real time")?;
+    let (mut records, errors) = run_seeds(args, &loaded, &binary, &seeds, console)?;
+    if records.is_empty() {
+        return Ok(FAILED);
+    }
+    records.sort_by_key(|record| record.seed);
+    for record in &mut records {
+        record.replay = replay(args, &loaded, record.seed, program);
+    }
+    let files = Files { out: args.out.as_deref(), report: args.report, junit: args.junit.as_deref() };
+    let code = finish(&files, &records, console)?;
+    Ok(if errors > 0 { code.max(FAILED) } else { code })
+}
+
+/// The reason that these seeds cannot run as asked, if there is one.
+fn refusal(args: &ProcessesArgs, loaded: &Loaded, seeds: &[u64], program: &str) -> Option<String> {
+    let mut unsupported = seeds.iter().map(|seed| support::unsupported(loaded, *seed).join(", "));
+    if let Some(unsupported) = unsupported.find(|names| !names.is_empty()) {
+        let other = if loaded.is_drill() {
+            String::new()
+        } else {
+            format!(", or use `{program} run {}`", quoted(&loaded.label))
+        };
+        return Some(format!(
+            "real processes do not support: {unsupported}\nnext: change the scenario{other}"
+        ));
+    }
+    let upgrades = loaded.extensions().ok()?.actions.iter().any(|action| action.kind == Kind::Upgrade);
+    match &args.old_binary {
+        None if upgrades => {
+            Some("this drill upgrades hosts\nnext: name the earlier release with --old-binary".into())
+        }
+        Some(_) if !loaded.is_drill() => Some("--old-binary needs a drill (bootstrap = true)".into()),
+        _ => None,
+    }
+}
+
+/// Runs the seeds, `--jobs` at a time, and reports each as it ends. Returns the records and the number of errors.
+fn run_seeds(
+    args: &ProcessesArgs,
+    loaded: &Loaded,
+    binary: &Path,
+    seeds: &[u64],
+    console: &mut Console<'_>,
+) -> io::Result<(Vec<RunRecord>, usize)> {
+    let (waiting, (sender, results)) = (Mutex::new(seeds.iter().copied()), mpsc::channel());
+    let next = || waiting.lock().ok()?.next();
+    thread::scope(|scope| {
+        for sender in vec![sender; args.jobs.into()] {
+            scope.spawn(move || {
+                while let Some(seed) = next()
+                    && sender.send((seed, run_seed(args, loaded, binary, seed))).is_ok()
+                {}
+            });
+        }
+        let (mut records, mut errors) = (Vec::new(), 0);
+        for (seed, result) in results {
+            let prefix = if seeds.len() > 1 { format!("seed {seed}: ") } else { String::new() };
+            let (Ok((_, words)) | Err(words)) = &result;
+            writeln!(console.err, "{prefix}{}", harmless(words))?;
+            errors += usize::from(result.is_err());
+            records.extend(result.map(|(record, _)| record));
+        }
+        Ok((records, errors))
+    })
+}
+
+/// Runs one seed. Returns its record and a line of progress.
+fn run_seed(
+    args: &ProcessesArgs,
+    loaded: &Loaded,
+    binary: &Path,
+    seed: u64,
+) -> Result<(RunRecord, String), String> {
+    let logs = args
+        .logs
         .as_ref()
-        .map_or(String::new(), |binary| format!(" --binary {}", quoted(&binary.to_string_lossy())));
-    record.replay = format!("{program} processes {label} --seed {seed}{binary}");
-    let convergence = |record: &RunRecord| record.timings.convergence_us.map_or("never".to_owned(), time);
-    writeln!(
-        console.err,
-        "convergence after the last heal: {} real, {} simulated",
-        convergence(&record),
-        convergence(&simulated)
-    )?;
-    finish(
-        &Files { out: args.out.as_deref(), report: args.report, junit: args.junit.as_deref() },
-        &[record],
-        console,
-    )
+        .map(|logs| args.seeds.map_or_else(|| logs.clone(), |_| logs.join(seed.to_string())));
+    if loaded.is_drill() {
+        let binaries = Binaries { new: binary, old: args.old_binary.as_deref() };
+        let record =
+            drill::run(loaded, seed, binaries, logs.as_deref()).map_err(|error| error.to_string())?;
+        let words = format!("{} after {}", record.verdict.word(), time(record.timings.real_us));
+        return Ok((record, words));
+    }
+    let simulated =
+        Stage::load(loaded).and_then(|stage| stage.run_once(seed)).map_err(|error| error.to_string())?;
+    let record =
+        processes::run(loaded, &simulated, binary, logs.as_deref()).map_err(|error| error.to_string())?;
+    let [real, simulated] =
+        [&record, &simulated].map(|record| record.timings.convergence_us.map_or("never".to_owned(), time));
+    Ok((record, format!("convergence after the last heal: {real} real, {simulated} simulated")))
+}
+
+/// The command that repeats one seed.
+fn replay(args: &ProcessesArgs, loaded: &Loaded, seed: u64, program: &str) -> String {
+    let binaries = [("--binary", &args.binary), ("--old-binary", &args.old_binary)].map(|(flag, binary)| {
+        binary
+            .as_ref()
+            .map_or(String::new(), |binary| format!(" {flag} {}", quoted(&binary.to_string_lossy())))
+    });
+    format!("{program} processes {} --seed {seed}{}", quoted(&loaded.label), binaries.concat())
 }

@@ -100,12 +100,17 @@ impl RunArgs {
     }
 
     fn seeds(&self, own: u64) -> Vec<u64> {
-        match (self.seed, self.seeds) {
-            (Some(seed), _) => vec![seed],
-            (None, Some(Seeds::Count(count))) => (own..own.saturating_add(count)).collect(),
-            (None, Some(Seeds::Range(first, last))) => (first..=last).collect(),
-            (None, None) => vec![own],
-        }
+        chosen_seeds(self.seed, self.seeds, own)
+    }
+}
+
+/// The seeds that `--seed` and `--seeds` select for a scenario whose own seed is `own`.
+pub(super) fn chosen_seeds(seed: Option<u64>, seeds: Option<Seeds>, own: u64) -> Vec<u64> {
+    match (seed, seeds) {
+        (Some(seed), _) => vec![seed],
+        (None, Some(Seeds::Count(count))) => (own..own.saturating_add(count)).collect(),
+        (None, Some(Seeds::Range(first, last))) => (first..=last).collect(),
+        (None, None) => vec![own],
     }
 }
 
@@ -128,6 +133,13 @@ pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
     let mut loaded = Vec::new();
     for path in &args.scenarios {
         match load(path, console)? {
+            Ok(scenario) if scenario.is_drill() => {
+                let (program, label) = (console.program, quoted(&scenario.label));
+                let why = format!(
+                    "{label} is a drill, which needs real processes\nnext: {program} processes {label}"
+                );
+                return console.fail(USAGE, why);
+            }
             Ok(scenario) => loaded.push(scenario),
             Err(code) => return Ok(code),
         }

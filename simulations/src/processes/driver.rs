@@ -143,8 +143,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
             self.finished(done);
         }
         self.observed.fired.extend(counts.fired);
-        let behind_nat = self.extensions.behind_nat(self.scenario);
-        self.observed.hubs = (0..nodes).filter(|node| !behind_nat[*node]).collect();
+        self.observed.hubs = self.fleet.hubs().to_vec();
         self.observed.starts = (0..nodes).map(|node| self.fleet.starts(node)).collect();
         self.observed.findings.undecided.extend(counts.error);
         if self.is_overloaded {
@@ -154,34 +153,15 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     fn act(&mut self, action: Action) {
-        let network = self.fleet.network();
         match action {
             Action::Write(write) => return self.write(write),
-            Action::Cut { id, cut } => {
-                self.handles.insert(id, network.change(|reach| reach.cut(cut)));
-            }
-            Action::Degrade { id, fault, nodes, added } => {
-                self.handles.insert(id, network.change(|reach| reach.add(fault, nodes, added)));
-            }
-            Action::Release { id, node } => {
-                if let Some(handle) = self.handles.get(&id) {
-                    network.change(|reach| reach.release(*handle, node));
-                }
-            }
-            Action::Restore { id } => {
-                if let Some(handle) = self.handles.remove(&id) {
-                    network.change(|reach| {
-                        reach.heal(handle);
-                        reach.take(handle);
-                    });
-                }
-            }
             Action::Down { fault, node, outage } => {
                 self.harmed.insert(node, self.clock.now());
                 *self.observed.fired.entry(fault).or_default() +=
                     u64::from(self.fleet.take_down(node, outage));
             }
             Action::Up { node, outage } => self.fleet.bring_up(node, outage),
+            fault => fault.change_links(self.fleet.network(), &mut self.handles),
         }
         self.health.disturb();
     }

@@ -1,5 +1,6 @@
 //! The processes of a run: their setup as one space, and their stops and starts.
 
+use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,10 +45,13 @@ pub(super) struct Fleet<'a> {
     sandbox: &'a Sandbox,
     network: Rc<Network>,
     nodes: Vec<Node>,
+    /// The nodes that can be dialled.
+    hubs: Vec<usize>,
 }
 
 struct Node {
     name: String,
+    binary: PathBuf,
     arguments: Vec<String>,
     client: Rc<Client>,
     process: Option<Process>,
@@ -71,56 +75,103 @@ impl<'a> Fleet<'a> {
         scenario: &Scenario,
         extensions: &Extensions,
         seed: u64,
+        binary: &Path,
     ) -> Result<Self, ProcessError> {
-        let (plans, chance, behind_nat) =
-            (scenario.nodes(), Chance::new(seed), extensions.behind_nat(scenario));
-        let count = plans.len();
-        let founder = (0..count).find(|node| !behind_nat[*node] && plans[*node].group.role != Role::Reader);
+        let (mut fleet, plans) =
+            (Self::new(sandbox, scenario, extensions, seed, binary).await?, scenario.nodes());
+        let founder = fleet.hubs.iter().copied().find(|node| plans[*node].group.role != Role::Reader);
         let founder = founder
             .ok_or_else(|| ProcessError::Setup("it needs a writer or admin that is not behind NAT".into()))?;
-        let reach = |(links, link_of)| {
-            let mut reach = Reach::new(count, links, link_of);
-            reach.put_behind_nat(behind_nat.clone());
-            reach
-        };
+        for node in 0..fleet.size() {
+            fleet.launch(node).await?;
+        }
+        fleet.create_space(scenario, founder).await?;
+        fleet.use_scenario_links(scenario, extensions, seed);
+        Ok(fleet)
+    }
+
+    /// Prepares the nodes and their proxies, with perfect links. No process runs yet.
+    pub(super) async fn new(
+        sandbox: &'a Sandbox,
+        scenario: &Scenario,
+        extensions: &Extensions,
+        seed: u64,
+        binary: &Path,
+    ) -> Result<Self, ProcessError> {
+        let (plans, behind_nat) = (scenario.nodes(), extensions.behind_nat(scenario));
+        let count = plans.len();
         let perfect = Link::new(&Preset::Lan.link(Region::Europe, Region::Europe));
-        let network = Network::new(reach((vec![perfect], vec![0; count * count])), seed);
+        let mut reach = Reach::new(count, vec![perfect], vec![0; count * count]);
+        reach.put_behind_nat(behind_nat.clone());
+        let network = Network::new(reach, seed);
         let mut addresses = Vec::new();
         for node in 0..count {
             addresses.push(network.listen(node).await?);
         }
-        let mut fleet = Self { sandbox, network, nodes: Vec::new() };
-        for (node, seeds) in topology(scenario, &behind_nat, &chance).into_iter().enumerate() {
+        let hubs = (0..count).filter(|node| !behind_nat[*node]).collect();
+        let mut fleet = Self { sandbox, network, nodes: Vec::new(), hubs };
+        for (node, seeds) in topology(scenario, &behind_nat, &Chance::new(seed)).into_iter().enumerate() {
             let mut arguments = vec![
                 format!("--profile={}", word(extensions.profile(scenario))),
                 format!("--advertise={}", addresses[node]),
             ];
             arguments.extend(seeds.into_iter().map(|seed| format!("--join={}", addresses[seed])));
-            let client = Rc::new(Client::new(NodeAddress::Unix(sandbox.directory(node).join(SOCKET_FILE))));
-            fleet.nodes.push(Node {
-                name: plans[node].name.clone(),
-                arguments,
-                client,
-                process: None,
-                outages: Vec::new(),
-                starts: 0,
-            });
-            fleet.spawn(node)?;
-            fleet.wait_for(node, "start", async |fleet| fleet.is_serving(node)).await?;
+            fleet.add(plans[node].name.clone(), binary.to_owned(), arguments);
         }
-        fleet.create_space(scenario, founder).await?;
-        fleet.network.change(|current| *current = reach(links(scenario, &regions(scenario), &chance)));
         Ok(fleet)
     }
 
-    async fn create_space(&mut self, scenario: &Scenario, founder: usize) -> Result<(), ProcessError> {
-        let (admin, documents) = (self.client(founder), scenario.workload.documents);
-        admin.create_space(SPACE).await?;
-        for document in 0..documents {
-            admin
-                .put(SPACE, document_name(document).as_str(), DOCUMENT_FIRST, &WriteOptions::default())
-                .await?;
+    fn add(&mut self, name: String, binary: PathBuf, arguments: Vec<String>) {
+        let socket = self.sandbox.directory(self.size()).join(SOCKET_FILE);
+        let client = Rc::new(Client::new(NodeAddress::Unix(socket)));
+        self.nodes.push(Node {
+            name,
+            binary,
+            arguments,
+            client,
+            process: None,
+            outages: Vec::new(),
+            starts: 0,
+        });
+    }
+
+    /// Adds a stopped node that shares the links and settings of another, and returns its index. It dials the hubs, and
+    /// cannot be dialled: its advertised address leads to the other node.
+    pub(super) fn add_beside(&mut self, other: usize, suffix: &str) -> usize {
+        let (node, Node { name, binary, arguments, .. }) = (self.size(), &self.nodes[other]);
+        let mut arguments = arguments.clone();
+        if self.hubs.contains(&other) {
+            let own = arguments.iter().find_map(|argument| argument.strip_prefix("--advertise="));
+            arguments.extend(own.map(|address| format!("--join={address}")));
         }
+        self.add(format!("{name}-{suffix}-{node}"), binary.clone(), arguments);
+        self.network.add_twin_of(other);
+        node
+    }
+
+    pub(super) fn use_scenario_links(&self, scenario: &Scenario, extensions: &Extensions, seed: u64) {
+        let (links, link_of) = links(scenario, &regions(scenario), &Chance::new(seed));
+        let mut reach = Reach::new(self.size(), links, link_of);
+        reach.put_behind_nat(extensions.behind_nat(scenario));
+        self.network.change(|current| *current = reach);
+    }
+
+    /// Writes the workload's empty documents at one node.
+    pub(super) async fn create_documents(
+        &self,
+        node: usize,
+        scenario: &Scenario,
+    ) -> Result<(), ProcessError> {
+        for name in (0..scenario.workload.documents).map(document_name) {
+            self.client(node).put(SPACE, name.as_str(), DOCUMENT_FIRST, &WriteOptions::default()).await?;
+        }
+        Ok(())
+    }
+
+    async fn create_space(&mut self, scenario: &Scenario, founder: usize) -> Result<(), ProcessError> {
+        let admin = self.client(founder);
+        admin.create_space(SPACE).await?;
+        self.create_documents(founder, scenario).await?;
         for (node, plan) in scenario.nodes().iter().enumerate().filter(|(node, _)| *node != founder) {
             let role = match plan.group.role {
                 Role::Reader => space::Role::Reader,
@@ -132,7 +183,12 @@ impl<'a> Fleet<'a> {
                 .await?;
             self.client(node).join(&invite.ticket).await?;
         }
-        let complete = (self.size() as u64, u64::from(documents));
+        self.wait_until_joined(scenario).await
+    }
+
+    /// Waits until every node has every member and document.
+    pub(super) async fn wait_until_joined(&mut self, scenario: &Scenario) -> Result<(), ProcessError> {
+        let complete = (self.size() as u64, u64::from(scenario.workload.documents));
         for node in 0..self.size() {
             self.wait_for(node, "join", async |fleet| {
                 fleet
@@ -168,8 +224,47 @@ impl<'a> Fleet<'a> {
         self.nodes.len()
     }
 
-    pub(super) fn network(&self) -> &Network {
+    pub(super) fn network(&self) -> &Rc<Network> {
         &self.network
+    }
+
+    pub(super) fn hubs(&self) -> &[usize] {
+        &self.hubs
+    }
+
+    pub(super) fn name(&self, node: usize) -> &str {
+        &self.nodes[node].name
+    }
+
+    pub(super) fn binary(&self, node: usize) -> &Path {
+        &self.nodes[node].binary
+    }
+
+    /// Sets the program for a node's next start.
+    pub(super) fn set_binary(&mut self, node: usize, binary: &Path) {
+        binary.clone_into(&mut self.nodes[node].binary);
+    }
+
+    /// Starts a stopped node, and waits until it serves.
+    pub(super) async fn launch(&mut self, node: usize) -> Result<(), ProcessError> {
+        self.spawn(node)?;
+        self.wait_for(node, "start", async |fleet| fleet.is_serving(node)).await
+    }
+
+    /// Ends a node's process, if it has one, and waits for its exit. It stays down until [`Fleet::launch`].
+    pub(super) async fn stop(&mut self, node: usize, outage: Outage) -> Result<(), ProcessError> {
+        self.take_down(node, outage);
+        let (deadline, Node { name, process, outages, .. }) =
+            (Instant::now() + SETUP_TIMEOUT, &mut self.nodes[node]);
+        outages.clear();
+        let Some(mut process) = process.take() else { return Ok(()) };
+        while process.child.try_wait()?.is_none() {
+            if Instant::now() > deadline {
+                return Err(ProcessError::Setup(format!("{name} did not stop within {SETUP_TIMEOUT:?}")));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
     }
 
     pub(super) fn client(&self, node: usize) -> Rc<Client> {
@@ -240,7 +335,8 @@ impl<'a> Fleet<'a> {
     }
 
     fn spawn(&mut self, node: usize) -> Result<(), ProcessError> {
-        let child = self.sandbox.spawn(node, &self.nodes[node].name, &self.nodes[node].arguments)?;
+        let Node { name, binary, arguments, .. } = &self.nodes[node];
+        let child = self.sandbox.spawn(binary, node, name, arguments)?;
         let host = Host { pid: Some(child.id()), ..Host::default() };
         let (client, network) = (self.client(node), Rc::clone(&self.network));
         network.set_host(node, host);

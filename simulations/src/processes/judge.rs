@@ -51,10 +51,10 @@ pub(super) struct Acknowledged {
 }
 
 /// A write, and when it reached each node that still has it at the end.
-struct Delivery {
-    number: u64,
-    write: Acknowledged,
-    arrivals: Vec<Option<Time>>,
+pub(super) struct Delivery {
+    pub(super) number: u64,
+    pub(super) write: Acknowledged,
+    pub(super) arrivals: Vec<Option<Time>>,
 }
 
 /// The record of a real run. Only the scenario and its schedule come from `simulated`.
@@ -65,15 +65,13 @@ pub(super) fn record(
     contents: &Contents,
 ) -> RunRecord {
     let mut record = outline(simulated, &observed);
-    let (end, healed) = (record.timings.virtual_us, record.timings.healed_us);
+    let end = record.timings.virtual_us;
     let deliveries = deliveries(&mut observed, contents, end);
     add_delays(&mut record, &observed.hubs, &deliveries);
     add_curves(&mut record, &observed.running, &deliveries);
     let behind = liveness::check(&settled(&record, contents, &deliveries));
     if behind.is_empty() {
-        let before_heal = deliveries.iter().filter(|delivery| delivery.write.at <= healed);
-        let last = before_heal.flat_map(|delivery| delivery.arrivals.iter().flatten()).max();
-        record.timings.convergence_us = Some(last.map_or(0, |last| last.saturating_sub(healed)));
+        add_convergence(&mut record, &deliveries);
     }
     record.expectations = expectations(&scenario.expect, &record, &observed, &deliveries);
 
@@ -82,20 +80,33 @@ pub(super) fn record(
     for finding in differing_values(contents).into_iter().chain(behind).chain(lost) {
         findings.add(finding, end, |node| simulated.node_name(node as u32));
     }
-    let requested =
-        record.faults.iter().filter(|fault| !fault.drawn).map(|fault| (fault.kind.as_str(), fault.fired));
     let documents = contents.nodes.values().map(Vec::len).sum();
-    for (property, checks) in
-        [(1, documents), (2, 1), (3, deliveries.len()), (16, record.nodes.len()), (18, scenario.faults.len())]
-    {
+    for (property, checks) in [(1, documents), (2, 1), (3, deliveries.len()), (16, record.nodes.len())] {
         findings.count_checks(property, checks as u64);
     }
-    findings
-        .undecided
-        .extend(firing::check(requested).into_iter().chain(support::unmeasured(&scenario.expect)));
     if scenario.workload.rate > 0.0 && deliveries.is_empty() {
         findings.undecided.push("no write was acknowledged".into());
     }
+    conclude(scenario, record, findings)
+}
+
+/// Sets the convergence time of a run in which every write arrived.
+pub(super) fn add_convergence(record: &mut RunRecord, deliveries: &[Delivery]) {
+    let healed = record.timings.healed_us;
+    let before_heal = deliveries.iter().filter(|delivery| delivery.write.at <= healed);
+    let last = before_heal.flat_map(|delivery| delivery.arrivals.iter().flatten()).max();
+    record.timings.convergence_us = Some(last.map_or(0, |last| last.saturating_sub(healed)));
+}
+
+/// Adds the faults that never fired and the failed expectations to the findings, and gives the verdict.
+pub(super) fn conclude(scenario: &Scenario, record: RunRecord, mut findings: Findings) -> RunRecord {
+    let end = record.timings.virtual_us;
+    let requested =
+        record.faults.iter().filter(|fault| !fault.drawn).map(|fault| (fault.kind.as_str(), fault.fired));
+    findings.count_checks(18, scenario.faults.len() as u64);
+    findings
+        .undecided
+        .extend(firing::check(requested).into_iter().chain(support::unmeasured(&scenario.expect)));
     findings.violations.extend(
         record.expectations.iter().filter(|judged| !judged.held).map(|judged| not_as_expected(judged, end)),
     );
@@ -109,7 +120,7 @@ pub(super) fn record(
 }
 
 /// The fleet, the schedule and the counters.
-fn outline(simulated: &RunRecord, observed: &Observed) -> RunRecord {
+pub(super) fn outline(simulated: &RunRecord, observed: &Observed) -> RunRecord {
     let RunRecord {
         version,
         scenario,
@@ -195,10 +206,13 @@ impl Delivery {
 }
 
 /// Adds the latency distribution, and the writes that were late or lost.
-fn add_delays(record: &mut RunRecord, hubs: &[usize], deliveries: &[Delivery]) {
+pub(super) fn add_delays(record: &mut RunRecord, hubs: &[usize], deliveries: &[Delivery]) {
     let mut delays = Vec::new();
     for Delivery { number, write, arrivals } in deliveries {
         for (node, until_us) in arrivals.iter().copied().enumerate().filter(|(node, _)| *node != write.node) {
+            if record.is_revoked(node, write.at) {
+                continue;
+            }
             delays.extend(until_us.map(|at| at.saturating_sub(write.at)));
             if until_us.is_none_or(|at| at > write.at + SECOND) {
                 let fault = until_us.and_then(|_| obstacle(record, hubs, node, write));
@@ -239,10 +253,11 @@ fn obstacle(record: &RunRecord, hubs: &[usize], node: usize, write: &Acknowledge
     })
 }
 
-fn add_curves(record: &mut RunRecord, samples: &[(Time, Vec<bool>)], deliveries: &[Delivery]) {
+pub(super) fn add_curves(record: &mut RunRecord, samples: &[(Time, Vec<bool>)], deliveries: &[Delivery]) {
     record.lag.missing = vec![Vec::new(); record.nodes.len()];
     for (at_us, running) in samples {
         let (mut states, mut missing) = (BTreeSet::new(), 0);
+        let revoked: Vec<bool> = (0..running.len()).map(|node| record.is_revoked(node, *at_us)).collect();
         for (node, row) in record.lag.missing.iter_mut().enumerate() {
             let lacks: Vec<u64> = deliveries
                 .iter()
@@ -250,7 +265,7 @@ fn add_curves(record: &mut RunRecord, samples: &[(Time, Vec<bool>)], deliveries:
                 .map(|delivery| delivery.number)
                 .collect();
             row.push(if running[node] { lacks.len() as i64 } else { -1 });
-            if running[node] {
+            if running[node] && !revoked[node] {
                 missing += lacks.len() as u64;
                 states.insert(lacks);
             }
@@ -294,7 +309,7 @@ fn differing_values(contents: &Contents) -> Vec<Finding> {
     findings
 }
 
-fn expectations(
+pub(super) fn expectations(
     expect: &Expect,
     record: &RunRecord,
     observed: &Observed,

@@ -99,6 +99,18 @@ impl Network {
         change(&mut self.state.borrow_mut().reach)
     }
 
+    /// Adds a host at the same place in the network as `node`.
+    pub(super) fn add_twin_of(&self, node: usize) {
+        let mut state = self.state.borrow_mut();
+        state.reach.add_twin_of(node);
+        state.hosts.push(Host::default());
+    }
+
+    /// The scenario's node whose place a host has.
+    pub(super) fn place(&self, node: usize) -> usize {
+        self.state.borrow().reach.place(node)
+    }
+
     pub(super) fn set_host(&self, node: usize, host: Host) {
         self.changed.notify_waiters();
         self.state.borrow_mut().hosts[node] = host;

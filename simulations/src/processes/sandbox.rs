@@ -1,7 +1,7 @@
 //! A temporary directory and a process group that disappear with this process, even after SIGKILL.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -19,13 +19,12 @@ rm -rf -- "$1" || { sleep 1; rm -rf -- "$1"; }"#;
 pub(super) struct Sandbox {
     root: TempDir,
     logs: PathBuf,
-    binary: PathBuf,
     watchdog: Child,
 }
 
 impl Sandbox {
-    /// A sandbox for processes of `binary`. Their logs are temporary too, unless `logs` names a directory.
-    pub(super) fn new(binary: &Path, logs: Option<&Path>) -> io::Result<Self> {
+    /// Creates a sandbox. The nodes' logs are temporary too, unless `logs` names a directory.
+    pub(super) fn new(logs: Option<&Path>) -> io::Result<Self> {
         let root = tempfile::Builder::new().prefix("starling-sim-").tempdir()?;
         let logs = logs.unwrap_or(root.path()).to_owned();
         fs::create_dir_all(&logs)
@@ -38,32 +37,56 @@ impl Sandbox {
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()?;
-        Ok(Self { root, logs, binary: binary.to_owned(), watchdog })
+        Ok(Self { root, logs, watchdog })
     }
 
     /// A node's data directory. It is numbered, because the path of its socket must be short.
     pub(super) fn directory(&self, node: usize) -> PathBuf {
-        self.root.path().join(node.to_string())
+        self.path(&node.to_string())
     }
 
-    /// Starts a node on loopback, isolated from the caller's `STARLING_*` settings.
-    pub(super) fn spawn(&self, node: usize, name: &str, arguments: &[String]) -> Result<Child, ProcessError> {
-        let log = File::options().create(true).append(true).open(self.log(name))?;
+    /// The path of a temporary file.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    /// A command on a node's data directory, isolated from the caller's `STARLING_*` settings.
+    pub(super) fn command(&self, binary: &Path, node: usize) -> Command {
         let environment =
             std::env::vars_os().filter(|(key, _)| !key.as_encoded_bytes().starts_with(b"STARLING_"));
-        Command::new(&self.binary)
-            .args(["up", "--no-mdns", "--exit-with-parent", "--listen=/ip4/127.0.0.1/tcp/0", "--data-dir"])
-            .arg(self.directory(node))
+        let mut command = Command::new(binary);
+        command.arg("--data-dir").arg(self.directory(node)).env_clear().envs(environment);
+        command.process_group(self.watchdog.id().cast_signed());
+        command
+    }
+
+    /// Starts a node on loopback.
+    pub(super) fn spawn(
+        &self,
+        binary: &Path,
+        node: usize,
+        name: &str,
+        arguments: &[String],
+    ) -> Result<Child, ProcessError> {
+        let log = self.open_log(name)?;
+        self.command(binary, node)
+            .args(["up", "--no-mdns", "--exit-with-parent", "--listen=/ip4/127.0.0.1/tcp/0"])
             .arg(format!("--name={name}"))
             .args(arguments)
-            .env_clear()
-            .envs(environment)
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
-            .process_group(self.watchdog.id().cast_signed())
             .spawn()
-            .map_err(|error| ProcessError::Spawn { binary: self.binary.clone(), error })
+            .map_err(|error| ProcessError::Spawn { binary: binary.to_owned(), error })
+    }
+
+    /// Appends to the log of the operator's commands. No node has that name, because theirs end in a number.
+    pub(super) fn log_operator(&self, text: &str) -> io::Result<()> {
+        self.open_log("operator")?.write_all(text.as_bytes())
+    }
+
+    fn open_log(&self, name: &str) -> io::Result<File> {
+        File::options().create(true).append(true).open(self.log(name))
     }
 
     /// The last lines of a node's log.

@@ -7,8 +7,15 @@ use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 const NODES_MAX: usize = 100;
 
 /// The added scenario keys that real runs implement.
-const KEYS: [&str; 5] =
-    ["profile", "group.nat", "workload.confirm", "workload.confirm_share", "workload.confirm_timeout"];
+const KEYS: [&str; 7] = [
+    "profile",
+    "group.nat",
+    "workload.confirm",
+    "workload.confirm_share",
+    "workload.confirm_timeout",
+    "bootstrap",
+    "random.actions",
+];
 
 /// The names of everything that prevents a real run of `loaded` with `seed`.
 pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
@@ -27,7 +34,11 @@ pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
         ("systems other than Linux", !cfg!(target_os = "linux")),
     ];
     found.extend(settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()));
-    found.extend(extensions::keys_in(&loaded.toml).into_iter().filter(|key| !KEYS.contains(&key.as_str())));
+    found.extend(
+        extensions::keys_in(&loaded.toml)
+            .into_iter()
+            .filter(|key| !KEYS.contains(&key.as_str()) && !key.starts_with("action.")),
+    );
     if scenario.nodes().len() > NODES_MAX {
         found.push(format!("more than {NODES_MAX} nodes"));
     }

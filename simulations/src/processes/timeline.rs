@@ -1,6 +1,9 @@
 //! The schedule of a real run, taken from the simulated run so that both face the same writes and faults.
 
+use std::collections::BTreeMap;
+
 use super::fleet::Outage;
+use super::proxy::Network;
 use crate::record::{Band, FaultSpan, RunRecord};
 use crate::runner::faults::{self, PlannedFault};
 use crate::runner::workload::{self, PlannedWrite};
@@ -19,6 +22,34 @@ pub(super) enum Action {
     Restore { id: usize },
     Down { fault: usize, node: usize, outage: Outage },
     Up { node: usize, outage: Outage },
+}
+
+impl Action {
+    /// Starts or ends a network fault, and ignores other actions. `handles` holds the active faults by ID.
+    pub(super) fn change_links(self, network: &Network, handles: &mut BTreeMap<usize, u64>) {
+        match self {
+            Self::Cut { id, cut } => {
+                handles.insert(id, network.change(|reach| reach.cut(cut)));
+            }
+            Self::Degrade { id, fault, nodes, added } => {
+                handles.insert(id, network.change(|reach| reach.add(fault, nodes, added)));
+            }
+            Self::Release { id, node } => {
+                if let Some(handle) = handles.get(&id) {
+                    network.change(|reach| reach.release(*handle, node));
+                }
+            }
+            Self::Restore { id } => {
+                if let Some(handle) = handles.remove(&id) {
+                    network.change(|reach| {
+                        reach.heal(handle);
+                        reach.take(handle);
+                    });
+                }
+            }
+            Self::Write(_) | Self::Down { .. } | Self::Up { .. } => {}
+        }
+    }
 }
 
 /// Every action of a run, in time order.

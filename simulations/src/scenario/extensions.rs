@@ -11,6 +11,7 @@ use starling_api::client::Confirm;
 use starling_api::member::Nodes;
 use toml::Value;
 
+use super::drill::Action;
 use super::shape::{Field, Shape};
 use super::{Preset, Scenario, Selector, Span};
 
@@ -24,6 +25,18 @@ pub(crate) struct Extensions {
     pub(crate) workload: Workload,
     pub(crate) revoke: Vec<Revoke>,
     pub(crate) equivocate: Vec<Equivocate>,
+    /// True for a drill.
+    pub(crate) bootstrap: bool,
+    #[serde(rename = "action")]
+    pub(crate) actions: Vec<Action>,
+    pub(crate) random: Random,
+}
+
+/// Added keys of `[random]`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Random {
+    pub(crate) actions: usize,
 }
 
 /// A `[[revoke]]`.

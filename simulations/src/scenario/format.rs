@@ -1,10 +1,13 @@
 //! The description of the scenario format: every key, with its type, range and meaning.
 
+mod actions;
 mod faults;
 mod network;
 
+use super::drill::ACTIONS_MAX;
 use super::shape::{Shape, added, may, must};
 use super::{NODES_MAX, SCENARIO_VERSION};
+use actions::ACTION;
 use faults::FAULT;
 pub(crate) use faults::FAULT_KINDS;
 use network::{NETWORK, TOPOLOGY};
@@ -42,6 +45,11 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         Shape::Choice(&["lan", "wan"]),
         "The nodes' --profile. Default: lan with the lan preset, otherwise wan.",
     ),
+    added(
+        "bootstrap",
+        Shape::Flag,
+        "Run a drill: found the fleet with `space init` and allow actions. Needs `sim processes`. Default false.",
+    ),
     must("group", Shape::List(&GROUP), "The fleet: groups of identical nodes."),
     may("network", NETWORK, "Link properties."),
     may("topology", TOPOLOGY, "Which addresses each node knows at the start."),
@@ -49,6 +57,7 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     may("fault", Shape::List(&FAULT), "What goes wrong, and when."),
     added("revoke", Shape::List(&REVOKE), "Revocations of members."),
     added("equivocate", Shape::List(&EQUIVOCATE), "Forks: an author signs rival changes."),
+    added("action", Shape::List(&ACTION), "What the operator does in a drill, and when."),
     may("random", RANDOM, "Random faults, chosen from the seed."),
     must("expect", EXPECT, "Limits to check in addition to the invariants."),
 ]);
@@ -137,6 +146,7 @@ const MIX: Shape = Shape::Table(&[
 
 const RANDOM: Shape = Shape::Table(&[
     must("faults", Shape::Whole(1, 1_000), "Maximum number of random faults per run."),
+    added("actions", Shape::Whole(0, ACTIONS_MAX as i64), "Number of random actions in a drill. Default 0."),
     may("longest", Shape::Span, "Maximum duration of a random fault. Default 30s."),
     may(
         "kinds",

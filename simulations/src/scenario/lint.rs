@@ -40,6 +40,7 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     lint.authority();
     lint.random();
     lint.expect();
+    lint.found.extend(super::drill::lint(scenario, extensions, tree));
     lint.found
 }
 

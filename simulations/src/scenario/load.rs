@@ -41,6 +41,11 @@ impl Loaded {
     pub(crate) fn extensions(&self) -> Result<Extensions, toml::de::Error> {
         toml::from_str(&self.toml)
     }
+
+    /// Returns true if the scenario is a drill, which only real processes can run.
+    pub(crate) fn is_drill(&self) -> bool {
+        self.extensions().is_ok_and(|extensions| extensions.bootstrap)
+    }
 }
 
 /// Loads a scenario from a file or, if there is no such file, the built-in scenario of that name.
@@ -53,7 +58,7 @@ pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
         if let Some(shipped) = shipped::find(&label) {
             return load_text(&label, shipped.text, None);
         }
-        let known = shipped::SHIPPED.iter().map(|shipped| shipped.name);
+        let known = shipped::all().map(|shipped| shipped.name);
         let words = format!("no such file or built-in scenario{}", suggestion(&label, known));
         return Err(vec![Place::start(&label).complain(words)]);
     }
@@ -135,7 +140,7 @@ fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Compla
                 (label.clone(), read_file(&beside, &label)?, Some(beside))
             }
             None => {
-                let known = shipped::SHIPPED.iter().map(|shipped| shipped.name);
+                let known = shipped::all().map(|shipped| shipped.name);
                 let words = format!(
                     "{base:?} is neither a file in this directory nor a built-in scenario{}",
                     suggestion(&base, known)

@@ -15,7 +15,7 @@ pub struct Shipped {
 /// Embeds scenario files by name.
 macro_rules! embed {
     ($($name:literal),+ $(,)?) => {
-        /// Every built-in scenario, the mildest first.
+        /// Every built-in scenario that runs in virtual time, the mildest first.
         pub const SHIPPED: &[Shipped] = &[$(Shipped {
             name: $name,
             text: include_str!(concat!("../../scenarios/", $name, ".toml")),
@@ -46,9 +46,20 @@ embed![
     "everything-at-once",
 ];
 
+/// The built-in drills. They are not in [`SHIPPED`], whose users may run each entry in virtual time.
+const DRILLS: &[Shipped] = &[
+    Shipped { name: "runbook-drill", text: include_str!("../../drills/runbook-drill.toml") },
+    Shipped { name: "random-drill", text: include_str!("../../drills/random-drill.toml") },
+];
+
+/// Every built-in scenario, with the drills last.
+pub(crate) fn all() -> impl Iterator<Item = &'static Shipped> {
+    SHIPPED.iter().chain(DRILLS)
+}
+
 /// The built-in scenario with this name.
 pub fn find(name: &str) -> Option<&'static Shipped> {
-    SHIPPED.iter().find(|shipped| shipped.name == name)
+    all().find(|shipped| shipped.name == name)
 }
 
 impl Shipped {
@@ -69,7 +80,7 @@ mod tests {
 
     #[test]
     fn every_shipped_scenario_loads_and_bears_the_name_of_its_file() {
-        for shipped in SHIPPED {
+        for shipped in all() {
             let loaded = shipped.load().unwrap_or_else(|found| panic!("{}: {found:#?}", shipped.name));
             assert_eq!(loaded.scenario.name, shipped.name);
         }

@@ -179,6 +179,37 @@ fn a_scenario_can_be_created_listed_and_extended() {
 }
 
 #[test]
+fn a_drill_is_sent_to_real_processes() {
+    let place = Place::new("drill");
+    assert!(place.expect(0, &["lint", "runbook-drill"]).out.contains("with `starling-sim processes`"));
+    assert!(
+        place.expect(2, &["run", "runbook-drill"]).err.contains("next: starling-sim processes runbook-drill")
+    );
+    place.write(
+        "up.toml",
+        "extends = 'runbook-drill'\naction = [{ kind = 'upgrade', on = 'hub', at = '1s' }]",
+    );
+    assert!(place.expect(2, &["processes", "up.toml"]).err.contains("with --old-binary"));
+    place.write("short.toml", SHORT);
+    assert!(
+        place.expect(2, &["processes", "short.toml", "--old-binary", "old"]).err.contains("needs a drill")
+    );
+}
+
+#[test]
+fn a_revocation_is_in_the_summary_and_the_report_and_invariants_are_in_order() {
+    let place = Place::new("revoked");
+    let short = SHORT.replace("count = 2", "count = 3");
+    place.write("short.toml", &format!("{short}[[revoke]]\nat = '7s'\nby = 'node-0'\nmember = 'node-2'"));
+    let summary = place.expect(0, &["run", "short.toml", "--report"]).out;
+    assert!(summary.contains("action    7 s: revoke node-2 at node-0\n"), "{summary}");
+    assert!(place.read("starling-runs/short-1.html").contains(">revoked</text>"));
+    let run: Value = serde_json::from_str(&place.read("starling-runs/short-1.json")).expect("JSON");
+    let properties = run["properties"].as_array().expect("a list");
+    assert!(properties.iter().map(|property| property["number"].as_u64()).is_sorted());
+}
+
+#[test]
 fn a_failing_run_shrinks_to_the_fault_and_the_nodes_that_matter() {
     let place = Place::new("shrink");
     let noise =

@@ -23,7 +23,8 @@ fn words() -> Vec<String> {
     let kinds = schema.pointer("/properties/fault/items/oneOf").and_then(Value::as_array);
     let kinds = kinds.expect("faults are of several kinds").iter();
     let mut words: Vec<String> = Vec::new();
-    for kind in kinds {
+    let actions = schema.pointer("/properties/action/items/oneOf").and_then(Value::as_array);
+    for kind in kinds.chain(actions.expect("actions are of several kinds")) {
         words.extend(kind.pointer("/properties/kind/const").and_then(Value::as_str).map(str::to_owned));
         words.extend(kind["properties"].as_object().into_iter().flat_map(|table| table.keys().cloned()));
     }

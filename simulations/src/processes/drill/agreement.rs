@@ -1,0 +1,267 @@
+//! Waits until the members agree with the operator on who belongs to the fleet, and show every confirmed write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::sleep;
+
+use super::ledger::{Ledger, Shared};
+use super::site::Site;
+use super::traffic::INTERVAL;
+use super::{Halt, PROGRESS};
+use crate::processes::SPACE;
+use crate::properties::Finding;
+use crate::properties::recovery::{self, KEPT, REPORTED, View, Write};
+use crate::world::queue::{SECOND, Time};
+
+/// Time for a warning to appear. It also replaces the timeout once the run has a violation.
+pub(super) const GRACE: Time = 10 * SECOND;
+
+/// The membership that the operator's commands should have produced.
+#[derive(Clone, Default)]
+pub(super) struct Roster {
+    /// The key of each member.
+    pub(super) keys: BTreeMap<usize, String>,
+    /// Revoked and rotated keys, with the hosts that had them.
+    pub(super) removed: BTreeMap<String, usize>,
+    /// The IDs of closed secrets.
+    pub(super) closed: BTreeSet<String>,
+}
+
+/// The membership that one node shows.
+struct Listing {
+    keys: BTreeSet<String>,
+    closed: BTreeSet<String>,
+}
+
+impl Roster {
+    /// Records a host's new key, or that it has none.
+    pub(super) fn replace(&mut self, node: usize, key: Option<String>) {
+        self.removed.extend(self.keys.remove(&node).map(|old| (old, node)));
+        self.keys.extend(key.map(|key| (node, key)));
+    }
+
+    /// Describes each way in which a listing differs.
+    fn differences(&self, listing: &Listing, names: &[String]) -> Vec<String> {
+        let absent = self.keys.iter().filter(|(_, key)| !listing.keys.contains(*key));
+        let present = self.removed.iter().filter(|(key, _)| listing.keys.contains(*key));
+        let absent =
+            absent.map(|(node, key)| format!("does not list the member {} ({key:.8})", names[*node]));
+        let present =
+            present.map(|(key, node)| format!("lists the removed key {key:.8} of {}", names[*node]));
+        let open = self.closed.difference(&listing.closed);
+        absent
+            .chain(present)
+            .chain(open.map(|id| format!("does not show the secret {id:.8} as closed")))
+            .collect()
+    }
+}
+
+pub(super) struct Agreement {
+    pub(super) roster: Roster,
+    /// For each host, the roster that it last agreed with and its directory's generation at that time.
+    agreed: BTreeMap<usize, (u64, Roster)>,
+    admins: Vec<usize>,
+    timeout: Time,
+    ledger: Shared,
+}
+
+impl Agreement {
+    pub(super) fn new(roster: Roster, admins: Vec<usize>, timeout: Time, ledger: Shared) -> Self {
+        Self { roster, agreed: BTreeMap::new(), admins, timeout, ledger }
+    }
+
+    pub(super) fn is_admin(&self, node: usize) -> bool {
+        self.admins.contains(&node)
+    }
+
+    /// Returns true if a wait that began at `since` has lasted too long. Time in a network fault does not count.
+    pub(super) fn is_overdue(&self, since: Time) -> bool {
+        let ledger = self.ledger.borrow();
+        let timeout =
+            if ledger.findings.violations.is_empty() { self.timeout } else { GRACE.min(self.timeout) };
+        ledger.clock.now() > since.max(ledger.healed) + timeout
+    }
+
+    /// Waits until every member has the roster, and every write that was confirmed or that any member showed when the
+    /// wait began. Then checks that whatever was hidden is reported.
+    pub(super) async fn wait(&mut self, site: &mut Site<'_>) -> Result<(), Halt> {
+        let (since, expected) = (self.ledger.borrow().clock.now(), expected(&self.ledger.borrow()));
+        loop {
+            sleep(INTERVAL / 2).await;
+            for node in 0..site.fleet.size() {
+                if let Some(exit) = site.fleet.supervise(node)? {
+                    return Err(Halt::Violated(vec![Finding::at(
+                        16,
+                        site.fleet.network().place(node),
+                        exit,
+                    )]));
+                }
+            }
+            let (lacking, is_overdue) =
+                (lacking(&self.ledger.borrow(), &expected, since), self.is_overdue(since));
+            if !lacking.is_empty() && !is_overdue {
+                continue;
+            }
+            let findings = [self.disagreements(site).await, lacking].concat();
+            if findings.is_empty() {
+                break;
+            }
+            if is_overdue {
+                return Err(Halt::Violated([findings, self.unreported(site).await].concat()));
+            }
+        }
+        for node in self.ledger.borrow().members() {
+            self.agreed.insert(node, (self.ledger.borrow().hosts[node].generation, self.roster.clone()));
+        }
+        self.check_reports(site).await;
+        Ok(())
+    }
+
+    async fn check_reports(&self, site: &Site<'_>) {
+        let clock = self.ledger.borrow().clock;
+        let is_known =
+            self.ledger.borrow().findings.violations.iter().any(|found| found.property == Some(REPORTED));
+        let deadline = clock.now() + if is_known { 0 } else { GRACE };
+        let mut findings = self.unreported(site).await;
+        while !findings.is_empty() && clock.now() < deadline {
+            sleep(INTERVAL).await;
+            findings = self.unreported(site).await;
+        }
+        let mut ledger = self.ledger.borrow_mut();
+        for property in [PROGRESS, KEPT, REPORTED] {
+            ledger.findings.count_checks(property, self.roster.keys.len() as u64);
+        }
+        ledger.report(findings);
+    }
+
+    /// Compares each member's membership with the roster. A difference from what it agreed with before is a reversal.
+    async fn disagreements(&self, site: &Site<'_>) -> Vec<Finding> {
+        let (mut findings, names) = (Vec::new(), self.ledger.borrow().names.clone());
+        for &node in self.roster.keys.keys() {
+            let Some(listing) = listing(site, node).await else {
+                findings.push(Finding::at(PROGRESS, node, "does not list its members"));
+                continue;
+            };
+            let differences = self.roster.differences(&listing, &names);
+            let generation = self.ledger.borrow().hosts[node].generation;
+            let earlier = self.agreed.get(&node).filter(|(then, _)| *then == generation);
+            let earlier = earlier.map(|(_, roster)| roster.differences(&listing, &names)).unwrap_or_default();
+            if let Some(reversal) = differences.iter().find(|words| earlier.contains(words)) {
+                findings.extend(recovery::check_reversal_reported(
+                    node,
+                    reversal,
+                    &site.warnings(node).await,
+                ));
+            }
+            if !differences.is_empty() {
+                findings.push(Finding::at(PROGRESS, node, differences.join(", and ")));
+            }
+        }
+        findings
+    }
+
+    /// Reports the members that hide a write without a warning, and the admins that do not warn about it.
+    async fn unreported(&self, site: &Site<'_>) -> Vec<Finding> {
+        let (hidden, mut findings) = (hidden(&self.ledger.borrow()), Vec::new());
+        for &node in self.roster.keys.keys() {
+            let anywhere = hidden.values().next().filter(|_| self.is_admin(node));
+            if let Some(write) = hidden.get(&node).or(anywhere) {
+                findings.extend(recovery::check_hiding_reported(node, write, &site.warnings(node).await));
+            }
+        }
+        findings
+    }
+}
+
+/// The IDs of the invites that a node shows as closed.
+pub(super) async fn closed(
+    site: &Site<'_>,
+    node: usize,
+) -> Result<BTreeSet<String>, starling_api::ClientError> {
+    let invites = site.fleet.client(node).invites(SPACE).await?.items.into_iter();
+    Ok(invites.filter(|invite| invite.state == "closed").map(|invite| invite.invite).collect())
+}
+
+async fn listing(site: &Site<'_>, node: usize) -> Option<Listing> {
+    let members = site.fleet.client(node).members(SPACE).await.ok()?.items;
+    let keys = members.into_iter().map(|member| member.key).collect();
+    Some(Listing { keys, closed: closed(site, node).await.ok()? })
+}
+
+/// The writes that must stay, and those that any member shows.
+fn expected(ledger: &Ledger) -> View {
+    let shown = ledger.members().into_iter().flat_map(|node| ledger.hosts[node].view.iter().copied());
+    ledger.writes.values().filter(|write| write.must_stay()).map(|write| write.number).chain(shown).collect()
+}
+
+/// Reports the members that were not read after `since`, or lack an expected write that must stay or that another
+/// member still shows.
+fn lacking(ledger: &Ledger, expected: &View, since: Time) -> Vec<Finding> {
+    let members = ledger.members();
+    let is_shown =
+        |write: &&Write| members.iter().any(|node| ledger.hosts[*node].view.contains(&write.number));
+    let check = |&node: &usize| {
+        let host = &ledger.hosts[node];
+        if host.viewed < since {
+            return Some(Finding::at(PROGRESS, node, "does not list its documents"));
+        }
+        recovery::check_kept(node, &ledger.writes, expected, &host.view).or_else(|| {
+            let write = recovery::missing(&ledger.writes, expected, &host.view).find(is_shown)?;
+            let words = format!("lacks write {} by {{other}}, which another member shows", write.number);
+            Some(Finding::at(PROGRESS, node, words).about(write.author).in_document(&write.document))
+        })
+    };
+    members.iter().filter_map(check).collect()
+}
+
+/// For each member, the first write that it once showed and now hides.
+fn hidden(ledger: &Ledger) -> BTreeMap<usize, Write> {
+    let first = |node: usize| {
+        let host = &ledger.hosts[node];
+        Some((node, recovery::missing(&ledger.writes, &host.shown, &host.view).next()?.clone()))
+    };
+    ledger.members().into_iter().filter_map(first).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{NodeRecord, RunRecord};
+    use crate::scenario::load_text;
+
+    #[test]
+    fn a_lost_member_a_returned_key_and_a_reopened_secret_are_differences() {
+        let mut roster = Roster { closed: ["s".to_owned()].into(), ..Roster::default() };
+        roster.replace(0, Some("old".into()));
+        roster.replace(0, Some("new".into()));
+        let differences = |key: &str, closed: &str| {
+            let listing = Listing { keys: [key.to_owned()].into(), closed: [closed.to_owned()].into() };
+            roster.differences(&listing, &["shop-0".to_owned()])
+        };
+        assert_eq!(differences("new", "s"), [""; 0]);
+        let expected = [
+            "does not list the member shop-0 (new)",
+            "lists the removed key old of shop-0",
+            "does not show the secret s as closed",
+        ];
+        assert_eq!(differences("old", "t"), expected);
+    }
+
+    #[test]
+    fn a_write_that_one_member_shows_must_reach_the_others_or_count_as_hidden() {
+        let scenario = load_text("t", "extends = 'random-drill'", None).expect("it loads").scenario;
+        let simulated = RunRecord { nodes: vec![NodeRecord::default(); 2], ..RunRecord::default() };
+        let ledger = Ledger::new(&scenario, &simulated, &[]);
+        let mut ledger = ledger.borrow_mut();
+        ledger.begin(1, 0, "doc".into(), None);
+        ledger.observe(0, [1].into(), 0);
+        let expected = expected(&ledger);
+        let behind =
+            |ledger: &Ledger| Vec::from_iter(lacking(ledger, &expected, 0).iter().map(|found| found.node));
+        assert_eq!((behind(&ledger), hidden(&ledger).len()), (vec![Some(1)], 0));
+        ledger.observe(0, View::new(), 0);
+        assert_eq!((behind(&ledger), hidden(&ledger)[&0].number), (vec![], 1));
+        ledger.reset(0);
+        assert!(hidden(&ledger).is_empty(), "a restored directory starts afresh");
+    }
+}

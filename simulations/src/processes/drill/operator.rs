@@ -1,0 +1,397 @@
+//! The operator's procedures, as the manual describes them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::agreement::{self, Agreement, GRACE, Roster};
+use super::ledger::{Host, Shared, Standing};
+use super::record::Taken;
+use super::site::{Secret, Site, copy_directory};
+use super::{Halt, traffic};
+use crate::processes::ProcessError;
+use crate::processes::fleet::Outage;
+use crate::processes::judge::Observed;
+use crate::properties::Finding;
+use crate::properties::recovery::{self, CURRENT, REPORTED};
+use crate::scenario::drill::{Kind, Step};
+use crate::scenario::{Role, Scenario};
+use crate::world::queue::Time;
+
+const ROTATE: [&str; 2] = ["id", "rotate"];
+
+/// A backup or a copy of a directory.
+#[derive(Clone)]
+struct Saved {
+    path: PathBuf,
+    key: Option<String>,
+    at: Time,
+}
+
+pub(super) struct Operator<'a> {
+    site: Site<'a>,
+    ledger: Shared,
+    agreement: Agreement,
+    /// The latest backup and the latest copy of each host.
+    saved: BTreeMap<(usize, Kind), Saved>,
+    duration: Time,
+    version: String,
+}
+
+impl<'a> Operator<'a> {
+    pub(super) async fn new(
+        site: Site<'a>,
+        ledger: Shared,
+        scenario: &Scenario,
+    ) -> Result<Self, ProcessError> {
+        let (mut roster, nodes) = (Roster::default(), scenario.nodes());
+        for node in 0..nodes.len() {
+            roster.replace(node, Some(site.key(node).await?));
+        }
+        let admins = (0..nodes.len()).filter(|node| nodes[*node].group.role == Role::Admin).collect();
+        let agreement = Agreement::new(roster, admins, scenario.drain.0, Rc::clone(&ledger));
+        let version = site.fleet.client(0).status().await?.version;
+        Ok(Self { site, ledger, agreement, saved: BTreeMap::new(), duration: scenario.duration.0, version })
+    }
+
+    /// Takes every step and then runs the final checks. `taken` lists the steps that began.
+    pub(super) async fn run(&mut self, steps: &[Step], taken: &mut Vec<Taken>) -> Result<(), Halt> {
+        let (clock, faults) = (self.ledger.borrow().clock, self.ledger.borrow().faults);
+        for &step in steps {
+            clock.sleep_until(step.at.0).await;
+            self.ledger.borrow_mut().action = Some((faults + taken.len()) as u32);
+            let from = clock.now();
+            let result = self.take(step).await;
+            taken.push(Taken { step, from, to: clock.now() });
+            result?;
+        }
+        clock.sleep_until(self.duration).await;
+        self.finish().await
+    }
+
+    pub(super) fn into_observed(self) -> Observed {
+        let (counts, fleet) = (self.site.fleet.network().counts(), &self.site.fleet);
+        let mut observed = Observed { version: self.version, fired: counts.fired, ..Observed::default() };
+        observed.starts = (0..self.ledger.borrow().names.len()).map(|node| fleet.starts(node)).collect();
+        observed.hubs = fleet.hubs().to_vec();
+        observed.findings.undecided.extend(counts.error);
+        observed
+    }
+
+    async fn take(&mut self, step: Step) -> Result<(), Halt> {
+        let Step { kind, on, by, .. } = step;
+        // Every procedure has recent work of its host to lose.
+        if self.agreement.roster.keys.contains_key(&on) {
+            self.write(on).await;
+        }
+        self.ledger.borrow_mut().hosts[on].is_in_maintenance =
+            !matches!(kind, Kind::Revoke | Kind::Reissue | Kind::Backup);
+        match kind {
+            Kind::Revoke => self.revoke(on, by).await,
+            Kind::Reissue => self.reissue(by).await,
+            Kind::Rotate => self.rotate(on).await,
+            Kind::Backup | Kind::Copy => self.save(on, kind).await,
+            Kind::Restore | Kind::RollBack => self.put_back(step).await,
+            Kind::Clone => self.run_clone(on).await,
+            Kind::Replace => self.replace(step).await,
+            Kind::Upgrade => self.upgrade(on).await,
+        }?;
+        self.ledger.borrow_mut().hosts[on].is_in_maintenance = kind == Kind::Revoke;
+        self.site.fleet.network().check_bypass();
+        Ok(())
+    }
+
+    async fn write(&self, node: usize) {
+        traffic::create(&self.ledger, node, &self.site.fleet.client(node)).await;
+    }
+
+    async fn settle(&mut self) -> Result<(), Halt> {
+        self.agreement.wait(&mut self.site).await
+    }
+
+    fn now(&self) -> Time {
+        self.ledger.borrow().clock.now()
+    }
+
+    /// Revokes a stolen host, which keeps writing. The thief then tries its directory, and its secret with a new key.
+    async fn revoke(&mut self, on: usize, by: usize) -> Result<(), Halt> {
+        self.ledger.borrow_mut().steal(on, by);
+        let (key, admin_key) = (self.site.key(on).await?, self.site.admin_key.clone());
+        let mut command = vec!["revoke", &key, "--yes"];
+        if !self.agreement.is_admin(by) || self.agreement.is_admin(on) {
+            command.extend(["--admin-key", &admin_key]);
+        }
+        let output = self.site.run(by, &command).await?;
+        self.agreement.roster.replace(on, None);
+        self.agreement.roster.closed.extend(agreement::closed(&self.site, by).await?);
+        // The operator closes a further secret only if the command points it out.
+        if (output.stdout + &output.stderr).contains(&format!("{:.8}", self.site.secret.invite)) {
+            self.close_secret(by).await?;
+        }
+        self.write(on).await;
+        self.ledger.borrow_mut().hosts[on].is_in_maintenance = true;
+        self.site.stop(on, Outage::Kill).await?;
+        self.settle().await?;
+
+        let stolen = self.add_intruder(on, "stolen", "the stolen directory");
+        fs::rename(self.site.directory(on), self.site.directory(stolen))?;
+        self.site.configure(stolen)?;
+        self.site.start(stolen).await?;
+        let secret = Secret { file: self.site.held_secret(stolen), invite: String::new() };
+        self.intrude(on, &secret, "a new key with the stolen secret").await?;
+        self.write(by).await;
+        Ok(())
+    }
+
+    async fn reissue(&mut self, by: usize) -> Result<(), Halt> {
+        let old = self.site.secret.clone();
+        self.close_secret(by).await?;
+        self.site.issue(by, &[]).await?;
+        self.distribute_secret()?;
+        self.settle().await?;
+        self.intrude(by, &old, "a new key with the closed secret").await?;
+        self.write(by).await;
+        Ok(())
+    }
+
+    async fn close_secret(&mut self, by: usize) -> Result<(), Halt> {
+        let invite = &self.site.secret.invite;
+        if self.agreement.roster.closed.insert(invite.clone()) {
+            self.site.run(by, &["invite", "close", invite, "--admin-key", &self.site.admin_key]).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies the current secret to every member, as configuration management would.
+    fn distribute_secret(&self) -> Result<(), Halt> {
+        let mut members = self.agreement.roster.keys.keys();
+        Ok(members.try_for_each(|node| self.site.install(*node, &self.site.secret))?)
+    }
+
+    /// Adds a process that must read nothing written from now on, without starting it.
+    fn add_intruder(&mut self, of: usize, suffix: &str, words: &'static str) -> usize {
+        let node = self.add_process(of, suffix, Standing::Intruder { of, since: self.now(), words });
+        spawn_local(traffic::observe(Rc::clone(&self.ledger), node, self.site.fleet.client(node)));
+        node
+    }
+
+    fn add_process(&mut self, of: usize, suffix: &str, standing: Standing) -> usize {
+        self.ledger.borrow_mut().hosts.push(Host { standing, ..Host::default() });
+        self.site.fleet.add_beside(of, suffix)
+    }
+
+    /// Starts a fresh directory with a secret that should admit nobody.
+    async fn intrude(&mut self, of: usize, secret: &Secret, words: &'static str) -> Result<(), Halt> {
+        let node = self.add_intruder(of, "intruder", words);
+        self.site.install(node, secret)?;
+        self.site.start(node).await
+    }
+
+    async fn rotate(&mut self, on: usize) -> Result<(), Halt> {
+        self.site.stop(on, Outage::Stop).await?;
+        if !self.try_rotate(on).await? {
+            self.site.start(on).await?;
+            self.sync_and_rotate(on).await?;
+        }
+        self.start_with_new_key(on).await
+    }
+
+    /// Rotates a stopped host's key. Returns false if the command refuses the store as stale.
+    async fn try_rotate(&self, on: usize) -> Result<bool, Halt> {
+        let output = self.site.attempt(on, &ROTATE).await?;
+        if !output.is_success && output.stderr.contains("--allow-stale") {
+            return Ok(false);
+        }
+        output.succeeded(on, &ROTATE).map(|_| true)
+    }
+
+    /// Follows the advice of a refused rotation, on a running host.
+    async fn sync_and_rotate(&mut self, on: usize) -> Result<(), Halt> {
+        self.settle().await?;
+        let since = self.now();
+        while !self.site.attempt(on, &["wait", "--nodes", "2", "--timeout", "5s"]).await?.is_success
+            || !self.reports_synced(on).await
+        {
+            if self.agreement.is_overdue(since) {
+                return Err(Halt::stuck(on, "never reports that it has synced"));
+            }
+            sleep(traffic::INTERVAL).await;
+        }
+        self.site.stop(on, Outage::Stop).await?;
+        self.site.run(on, &ROTATE).await.map(drop)
+    }
+
+    async fn reports_synced(&self, on: usize) -> bool {
+        self.site.fleet.client(on).get_bytes("/readyz?synced").await.is_ok()
+            || !self.site.warnings(on).await.iter().any(|code| code == "not-synced")
+    }
+
+    async fn start_with_new_key(&mut self, on: usize) -> Result<(), Halt> {
+        self.site.start(on).await?;
+        self.agreement.roster.replace(on, Some(self.site.key(on).await?));
+        self.settle().await
+    }
+
+    async fn save(&mut self, on: usize, kind: Kind) -> Result<(), Halt> {
+        let path = self.site.unused_path("saved");
+        if kind == Kind::Backup {
+            self.site.run(on, &["backup", "--with-identity", &path.to_string_lossy()]).await?;
+        } else {
+            self.site.stop(on, Outage::Stop).await?;
+            copy_directory(&self.site.directory(on), &path)?;
+        }
+        let key = self.agreement.roster.keys.get(&on).cloned();
+        self.saved.insert((on, kind), Saved { path, key, at: self.now() });
+        if kind == Kind::Copy {
+            self.site.start(on).await?;
+        }
+        Ok(())
+    }
+
+    /// Restores a backup or rolls back to a copy. If its key has been rotated since, the host must be replaced.
+    async fn put_back(&mut self, step: Step) -> Result<(), Halt> {
+        let on = step.on;
+        let saved = step.kind.source().and_then(|source| self.saved.get(&(on, source))).cloned();
+        let saved = saved.expect("every plan saves a host before it puts it back");
+        self.lose(on).await?;
+        if step.kind == Kind::Restore {
+            self.site.run(on, &["restore", &saved.path.to_string_lossy()]).await?;
+            self.site.complete(on)?;
+        } else {
+            copy_directory(&saved.path, &self.site.directory(on))?;
+        }
+        if step.rotates {
+            let has_rotated = self.try_rotate(on).await?;
+            self.check_current(on, &saved, has_rotated.then_some("rotated its key"));
+            if has_rotated {
+                return self.start_with_new_key(on).await;
+            }
+        }
+        let cut = self.site.disconnect(on);
+        self.site.start(on).await?;
+        // A release without `dismiss` does not claim to know that it was restored.
+        if step.kind == Kind::Restore && self.site.offers(on, &["dismiss"], "").await? {
+            let is_synced = self.reports_synced(on).await;
+            self.check_current(on, &saved, is_synced.then_some("reported that it had synced"));
+        }
+        self.site.reconnect(cut);
+        if saved.key.as_ref() != self.agreement.roster.keys.get(&on) {
+            self.expect_revoked(on).await;
+            self.replace(step).await
+        } else if step.rotates {
+            self.sync_and_rotate(on).await?;
+            self.start_with_new_key(on).await
+        } else {
+            self.settle().await
+        }
+    }
+
+    fn check_current(&self, on: usize, saved: &Saved, act: Option<&str>) {
+        let mut ledger = self.ledger.borrow_mut();
+        let finding = act.and_then(|act| recovery::check_current(on, &ledger.writes, saved.at, act));
+        ledger.check(CURRENT, finding);
+    }
+
+    /// Checks that a host that runs with a rotated key finds that out.
+    async fn expect_revoked(&self, on: usize) {
+        let since = self.now();
+        let finding: Option<Finding> = loop {
+            let warnings = self.site.warnings(on).await;
+            let finding = recovery::check_reversal_reported(on, "runs with a retired key", &warnings);
+            if finding.is_none() || self.agreement.is_overdue(since) {
+                break finding;
+            }
+            sleep(traffic::INTERVAL).await;
+        };
+        self.ledger.borrow_mut().check(REPORTED, finding);
+    }
+
+    /// Kills a host and takes its directory away, unless a thief already has.
+    async fn lose(&mut self, on: usize) -> Result<(), Halt> {
+        self.site.stop(on, Outage::Kill).await?;
+        if self.site.directory(on).exists() {
+            self.site.move_aside(on)?;
+        }
+        self.ledger.borrow_mut().reset(on);
+        Ok(())
+    }
+
+    /// Runs a copy of a host next to it, until each has made a write.
+    async fn run_clone(&mut self, on: usize) -> Result<(), Halt> {
+        let clone = self.add_process(on, "clone", Standing::Clone { of: on });
+        self.site.stop(on, Outage::Stop).await?;
+        copy_directory(&self.site.directory(on), &self.site.directory(clone))?;
+        self.site.configure(clone)?;
+        self.site.start(clone).await?;
+        self.site.start(on).await?;
+        tokio::join!(self.write(clone), self.write(on));
+        self.site.stop(clone, Outage::Stop).await?;
+        self.settle().await
+    }
+
+    /// Starts a new host in the place of a lost or stolen one, then revokes the lost one.
+    async fn replace(&mut self, Step { on, by, is_spare, .. }: Step) -> Result<(), Halt> {
+        self.lose(on).await?;
+        let lost = self.agreement.roster.keys.remove(&on);
+        self.site.fleet.set_binary(on, self.site.new_binary);
+        self.ledger.borrow_mut().hosts[on].standing = Standing::Member;
+        if self.agreement.roster.closed.contains(&self.site.secret.invite) {
+            if self.site.offers(on, &["space", "bootstrap"], "--from").await? {
+                let old = self.site.secret.file.clone();
+                self.site.issue(on, &["--from", &old]).await?;
+            } else {
+                self.site.issue(by, &[]).await?;
+            }
+            self.distribute_secret()?;
+        }
+        if is_spare {
+            self.site.install(on, &self.site.first_secret)?;
+            let cut = self.site.disconnect(on);
+            self.site.start(on).await?;
+            self.site.stop(on, Outage::Stop).await?;
+            self.site.reconnect(cut);
+        }
+        self.site.install(on, &self.site.secret)?;
+        self.start_with_new_key(on).await?;
+        if self.agreement.is_admin(on) {
+            self.site.promote(on).await?;
+        }
+        if let Some(lost) = lost {
+            let admin_key = &self.site.admin_key;
+            self.site.run(by, &["revoke", &lost, "--keep-invite", "--yes", "--admin-key", admin_key]).await?;
+            self.agreement.roster.removed.insert(lost, on);
+        }
+        self.settle().await
+    }
+
+    async fn upgrade(&mut self, on: usize) -> Result<(), Halt> {
+        self.site.stop(on, Outage::Stop).await?;
+        self.site.fleet.set_binary(on, self.site.new_binary);
+        self.site.start(on).await?;
+        self.version = self.site.fleet.client(on).status().await?.version;
+        self.settle().await
+    }
+
+    /// Lets every member write once more, and gives each intruder the time to reach a member and be turned away.
+    async fn finish(&mut self) -> Result<(), Halt> {
+        for &node in self.agreement.roster.keys.keys() {
+            self.write(node).await;
+        }
+        self.settle().await?;
+        let deadline = self.now() + GRACE;
+        for node in 0..self.site.fleet.size() {
+            let is_intruder = matches!(self.ledger.borrow().hosts[node].standing, Standing::Intruder { .. });
+            while is_intruder
+                && self.now() < deadline
+                && !self.site.warnings(node).await.iter().any(|code| code == "revoked")
+            {
+                sleep(traffic::INTERVAL).await;
+            }
+        }
+        self.settle().await
+    }
+}

@@ -1,0 +1,119 @@
+//! The steps of a drill: the scripted ones, and those that the seed adds.
+
+use crate::scenario::drill::{self, Kind, Step};
+use crate::scenario::extensions::Extensions;
+use crate::scenario::{Role, Scenario, Span};
+use crate::world::chance::{Chance, Draws, Purpose};
+
+/// The kinds to draw from. Those that combine with most others appear twice.
+const DRAWN: [Kind; 10] = [
+    Kind::Revoke,
+    Kind::Revoke,
+    Kind::Reissue,
+    Kind::Rotate,
+    Kind::Restore,
+    Kind::Restore,
+    Kind::RollBack,
+    Kind::Clone,
+    Kind::Replace,
+    Kind::Replace,
+];
+
+/// Draws per random action before it is left out, because the other steps make every draw impossible.
+const ATTEMPTS_MAX: usize = 100;
+
+/// The key of the random stream. Random faults use `1 << 40`.
+const STREAM: u64 = 1 << 41;
+
+/// Present if the hosts start on an earlier release.
+#[derive(Clone, Copy)]
+pub(super) struct Upgrade;
+
+/// Every step, in order.
+pub(super) fn steps(
+    scenario: &Scenario,
+    extensions: &Extensions,
+    seed: u64,
+    upgrade: Option<Upgrade>,
+) -> Vec<Step> {
+    let mut steps: Vec<Step> =
+        drill::scripted(scenario, extensions).into_iter().map(|(_, step)| step).collect();
+    let mut draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
+    for _ in 0..extensions.random.actions {
+        for _ in 0..ATTEMPTS_MAX {
+            let mut more = [steps.clone(), draw(scenario, &mut draws)].concat();
+            more.sort_by_key(|step| step.at);
+            if drill::first_impossible(scenario, extensions, &more).is_none() {
+                steps = more;
+                break;
+            }
+        }
+    }
+    if upgrade.is_some() && extensions.random.actions > 0 {
+        (0..scenario.nodes().len()).for_each(|node| add_upgrade(&mut steps, node, scenario, &mut draws));
+    }
+    steps
+}
+
+/// One random action, after the backup or copy that it needs.
+fn draw(scenario: &Scenario, draws: &mut Draws) -> Vec<Step> {
+    // An admin's statements are what a stale store can undo, so admins are chosen twice as often.
+    let nodes = scenario.nodes();
+    let admins = (0..nodes.len()).filter(|node| nodes[*node].group.role == Role::Admin);
+    let hosts: Vec<usize> = (0..nodes.len()).chain(admins).collect();
+    let [on, by] = [(); 2].map(|()| draws.pick(&hosts).copied().unwrap_or(0));
+    let kind = draws.pick(&DRAWN).copied().unwrap_or(Kind::Rotate);
+    let (at, has_option) = (Span(draws.below(scenario.duration.0)), draws.below(2) == 0);
+    let step = Step {
+        kind,
+        at,
+        on: if kind == Kind::Reissue { by } else { on },
+        by,
+        rotates: has_option && kind.source().is_some(),
+        is_spare: has_option && kind == Kind::Replace,
+        is_drawn: true,
+    };
+    // An early backup leaves room for other actions before the restore.
+    let source =
+        kind.source().map(|kind| Step { kind, at: Span(draws.below(at.0 / 4)), rotates: false, ..step });
+    source.into_iter().chain([step]).collect()
+}
+
+/// Upgrades a host at a random time, but before any procedure runs on it: those of the old release are not under test.
+/// Its backups may still be old.
+fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &mut Draws) {
+    if steps.iter().any(|step| (step.kind, step.on) == (Kind::Upgrade, node)) {
+        return;
+    }
+    let needs_it = |step: &&Step| {
+        step.on == node && !matches!(step.kind, Kind::Backup | Kind::Copy)
+            || step.by == node && step.kind.uses_member()
+    };
+    let at = Span(draws.below(steps.iter().find(needs_it).map_or(scenario.duration, |step| step.at).0));
+    let step =
+        Step { kind: Kind::Upgrade, at, on: node, by: node, rotates: false, is_spare: false, is_drawn: true };
+    steps.insert(steps.partition_point(|step| step.at < at), step);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::scenario::load_text;
+
+    #[test]
+    fn seeds_give_repeatable_possible_plans_with_every_kind_of_action() {
+        let loaded = load_text("t", "extends = 'random-drill'", None).expect("it loads");
+        let (scenario, extensions) = (&loaded.scenario, loaded.extensions().expect("they parse"));
+        let mut kinds = BTreeSet::new();
+        for seed in 1..=50 {
+            let plan = steps(scenario, &extensions, seed, Some(Upgrade));
+            assert_eq!(plan, steps(scenario, &extensions, seed, Some(Upgrade)));
+            assert_eq!(drill::first_impossible(scenario, &extensions, &plan), None, "seed {seed}");
+            assert_eq!(plan.iter().filter(|step| DRAWN.contains(&step.kind)).count(), 5, "seed {seed}");
+            kinds.extend(plan.iter().map(|step| step.kind));
+        }
+        assert_eq!(kinds.len(), 10, "{kinds:?}");
+    }
+}
