@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|clients|console|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|clients|console|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, npm and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -126,6 +126,15 @@ check_deploy() {
     python3 tools/release/deployment.py "$target/dist/starling"
 }
 
+# An operator's procedures in random combinations, also during an upgrade from the last release.
+check_drill() {
+    cargo build --locked
+    local last=${releases[-1]} drill=("$target/debug/starling" sim processes random-drill --jobs 6)
+    [[ -x $cache/$last.starling ]] || build_release "$last"
+    "${drill[@]}" --seeds 1..50
+    "${drill[@]}" --seeds 51..60 --old-binary "$cache/$last.starling"
+}
+
 # The long forms of the randomised tests, with the libraries' own debug assertions.
 check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
@@ -135,10 +144,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc install deploy clients console torture
+(($#)) || set -- upgrade semver rustdoc install deploy clients console drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, clients, console or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, clients, console, drill or torture" >&2
         exit 2
     fi
 done
