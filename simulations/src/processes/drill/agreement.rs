@@ -85,36 +85,38 @@ impl Agreement {
     /// Waits until every member has the roster, and every write that was confirmed or that any member showed when the
     /// wait began. Then checks that whatever was hidden is reported.
     pub(super) async fn wait(&mut self, site: &mut Site<'_>) -> Result<(), Halt> {
-        let (since, expected) = (self.ledger.borrow().clock.now(), expected(&self.ledger.borrow()));
-        loop {
-            sleep(INTERVAL / 2).await;
-            for node in 0..site.fleet.size() {
-                if let Some(exit) = site.fleet.supervise(node)? {
-                    return Err(Halt::Violated(vec![Finding::at(
-                        16,
-                        site.fleet.network().place(node),
-                        exit,
-                    )]));
-                }
-            }
-            let (lacking, is_overdue) =
-                (lacking(&self.ledger.borrow(), &expected, since), self.is_overdue(since));
-            if !lacking.is_empty() && !is_overdue {
-                continue;
-            }
-            let findings = [self.disagreements(site).await, lacking].concat();
-            if findings.is_empty() {
-                break;
-            }
-            if is_overdue {
-                return Err(Halt::Violated([findings, self.unreported(site).await].concat()));
-            }
+        let (clock, expected) = (self.ledger.borrow().clock, expected(&self.ledger.borrow()));
+        let since = clock.now();
+        while !self.disagreements(site).await.is_empty() {
+            self.pause(site, &expected, since).await?;
+        }
+        // Only a later reading shows the effect of the membership on the documents.
+        let agreed = clock.now();
+        while !lacking(&self.ledger.borrow(), &expected, agreed).is_empty() {
+            self.pause(site, &expected, since).await?;
         }
         for node in self.ledger.borrow().members() {
             self.agreed.insert(node, (self.ledger.borrow().hosts[node].generation, self.roster.clone()));
         }
         self.check_reports(site).await;
         Ok(())
+    }
+
+    /// Pauses a wait that began at `since`, or ends the drill if a node has exited or the wait is overdue.
+    async fn pause(&self, site: &mut Site<'_>, expected: &View, since: Time) -> Result<(), Halt> {
+        sleep(INTERVAL / 2).await;
+        for node in 0..site.fleet.size() {
+            if let Some(exit) = site.fleet.supervise(node)? {
+                return Err(Halt::Violated(vec![Finding::at(16, site.fleet.network().place(node), exit)]));
+            }
+        }
+        if !self.is_overdue(since) {
+            return Ok(());
+        }
+        let lacking = lacking(&self.ledger.borrow(), expected, since);
+        let findings = [self.disagreements(site).await, lacking, self.unreported(site).await].concat();
+        let otherwise = || vec![Finding::fleet(PROGRESS, "the members did not agree in time")];
+        Err(Halt::Violated(if findings.is_empty() { otherwise() } else { findings }))
     }
 
     async fn check_reports(&self, site: &Site<'_>) {

@@ -94,6 +94,11 @@ impl Ledger {
         (0..self.hosts.len()).filter(|node| self.hosts[*node].standing == Standing::Member).collect()
     }
 
+    /// Adds the fleet's next process.
+    pub(super) fn add(&mut self, standing: Standing) {
+        self.hosts.push(Host { standing, ..Host::default() });
+    }
+
     /// A write number that the workload does not use.
     pub(super) fn next_number(&mut self) -> u64 {
         self.number_last += 1;

@@ -1,17 +1,16 @@
 //! The operator's procedures, as the manual describes them.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use super::agreement::{self, Agreement, GRACE, Roster};
-use super::ledger::{Host, Shared, Standing};
+use super::agreement::{self, Agreement, Roster};
+use super::intruders::Intruders;
+use super::ledger::{Shared, Standing};
 use super::record::Taken;
-use super::site::{Secret, Site, copy_directory};
+use super::site::{Site, copy_directory};
 use super::{Halt, traffic};
 use crate::processes::ProcessError;
 use crate::processes::fleet::Outage;
@@ -36,6 +35,7 @@ pub(super) struct Operator<'a> {
     site: Site<'a>,
     ledger: Shared,
     agreement: Agreement,
+    intruders: Intruders,
     /// The latest backup and the latest copy of each host.
     saved: BTreeMap<(usize, Kind), Saved>,
     duration: Time,
@@ -55,7 +55,16 @@ impl<'a> Operator<'a> {
         let admins = (0..nodes.len()).filter(|node| nodes[*node].group.role == Role::Admin).collect();
         let agreement = Agreement::new(roster, admins, scenario.drain.0, Rc::clone(&ledger));
         let version = site.fleet.client(0).status().await?.version;
-        Ok(Self { site, ledger, agreement, saved: BTreeMap::new(), duration: scenario.duration.0, version })
+        let intruders = Intruders::new(Rc::clone(&ledger));
+        Ok(Self {
+            site,
+            ledger,
+            agreement,
+            intruders,
+            saved: BTreeMap::new(),
+            duration: scenario.duration.0,
+            version,
+        })
     }
 
     /// Takes every step and then runs the final checks. `taken` lists the steps that began.
@@ -136,24 +145,18 @@ impl<'a> Operator<'a> {
         self.ledger.borrow_mut().hosts[on].is_in_maintenance = true;
         self.site.stop(on, Outage::Kill).await?;
         self.settle().await?;
-
-        let stolen = self.add_intruder(on, "stolen", "the stolen directory");
-        fs::rename(self.site.directory(on), self.site.directory(stolen))?;
-        self.site.configure(stolen)?;
-        self.site.start(stolen).await?;
-        let secret = Secret { file: self.site.held_secret(stolen), invite: String::new() };
-        self.intrude(on, &secret, "a new key with the stolen secret").await?;
+        self.intruders.steal(&mut self.site, on).await?;
         self.write(by).await;
         Ok(())
     }
 
     async fn reissue(&mut self, by: usize) -> Result<(), Halt> {
-        let old = self.site.secret.clone();
+        let old = self.site.secret.file.clone();
         self.close_secret(by).await?;
         self.site.issue(by, &[]).await?;
         self.distribute_secret()?;
         self.settle().await?;
-        self.intrude(by, &old, "a new key with the closed secret").await?;
+        self.intruders.join(&mut self.site, by, &old, "a new key with the closed secret").await?;
         self.write(by).await;
         Ok(())
     }
@@ -169,26 +172,7 @@ impl<'a> Operator<'a> {
     /// Copies the current secret to every member, as configuration management would.
     fn distribute_secret(&self) -> Result<(), Halt> {
         let mut members = self.agreement.roster.keys.keys();
-        Ok(members.try_for_each(|node| self.site.install(*node, &self.site.secret))?)
-    }
-
-    /// Adds a process that must read nothing written from now on, without starting it.
-    fn add_intruder(&mut self, of: usize, suffix: &str, words: &'static str) -> usize {
-        let node = self.add_process(of, suffix, Standing::Intruder { of, since: self.now(), words });
-        spawn_local(traffic::observe(Rc::clone(&self.ledger), node, self.site.fleet.client(node)));
-        node
-    }
-
-    fn add_process(&mut self, of: usize, suffix: &str, standing: Standing) -> usize {
-        self.ledger.borrow_mut().hosts.push(Host { standing, ..Host::default() });
-        self.site.fleet.add_beside(of, suffix)
-    }
-
-    /// Starts a fresh directory with a secret that should admit nobody.
-    async fn intrude(&mut self, of: usize, secret: &Secret, words: &'static str) -> Result<(), Halt> {
-        let node = self.add_intruder(of, "intruder", words);
-        self.site.install(node, secret)?;
-        self.site.start(node).await
+        Ok(members.try_for_each(|node| self.site.install(*node, &self.site.secret.file))?)
     }
 
     async fn rotate(&mut self, on: usize) -> Result<(), Halt> {
@@ -271,7 +255,7 @@ impl<'a> Operator<'a> {
                 return self.start_with_new_key(on).await;
             }
         }
-        let cut = self.site.disconnect(on);
+        let cut = self.site.disconnect(vec![on]);
         self.site.start(on).await?;
         // A release without `dismiss` does not claim to know that it was restored.
         if step.kind == Kind::Restore && self.site.offers(on, &["dismiss"], "").await? {
@@ -322,7 +306,8 @@ impl<'a> Operator<'a> {
 
     /// Runs a copy of a host next to it, until each has made a write.
     async fn run_clone(&mut self, on: usize) -> Result<(), Halt> {
-        let clone = self.add_process(on, "clone", Standing::Clone { of: on });
+        let clone = self.site.fleet.add_beside(on, "clone");
+        self.ledger.borrow_mut().add(Standing::Clone { of: on });
         self.site.stop(on, Outage::Stop).await?;
         copy_directory(&self.site.directory(on), &self.site.directory(clone))?;
         self.site.configure(clone)?;
@@ -350,13 +335,13 @@ impl<'a> Operator<'a> {
         }
         if is_spare {
             self.site.install(on, &self.site.first_secret)?;
-            let cut = self.site.disconnect(on);
+            let cut = self.site.disconnect(vec![on]);
             self.site.start(on).await?;
             self.site.stop(on, Outage::Stop).await?;
             self.site.reconnect(cut);
         }
-        self.site.install(on, &self.site.secret)?;
-        self.start_with_new_key(on).await?;
+        self.site.install(on, &self.site.secret.file)?;
+        self.start_replacement(on).await?;
         if self.agreement.is_admin(on) {
             self.site.promote(on).await?;
         }
@@ -368,6 +353,21 @@ impl<'a> Operator<'a> {
         self.settle().await
     }
 
+    /// Starts a new host. A hub takes its first write while only stolen hosts can reach it.
+    async fn start_replacement(&mut self, on: usize) -> Result<(), Halt> {
+        if !self.site.fleet.hubs().contains(&on) {
+            return self.start_with_new_key(on).await;
+        }
+        let cut = self.site.disconnect(self.agreement.roster.keys.keys().copied().collect());
+        self.site.start(on).await?;
+        if self.intruders.try_again(&mut self.site).await? {
+            self.write(on).await;
+        }
+        self.site.reconnect(cut);
+        self.agreement.roster.replace(on, Some(self.site.key(on).await?));
+        self.settle().await
+    }
+
     async fn upgrade(&mut self, on: usize) -> Result<(), Halt> {
         self.site.stop(on, Outage::Stop).await?;
         self.site.fleet.set_binary(on, self.site.new_binary);
@@ -376,22 +376,13 @@ impl<'a> Operator<'a> {
         self.settle().await
     }
 
-    /// Lets every member write once more, and gives each intruder the time to reach a member and be turned away.
+    /// Lets every member write once more, for the intruders to read if they can.
     async fn finish(&mut self) -> Result<(), Halt> {
         for &node in self.agreement.roster.keys.keys() {
             self.write(node).await;
         }
         self.settle().await?;
-        let deadline = self.now() + GRACE;
-        for node in 0..self.site.fleet.size() {
-            let is_intruder = matches!(self.ledger.borrow().hosts[node].standing, Standing::Intruder { .. });
-            while is_intruder
-                && self.now() < deadline
-                && !self.site.warnings(node).await.iter().any(|code| code == "revoked")
-            {
-                sleep(traffic::INTERVAL).await;
-            }
-        }
+        self.intruders.wait_until_refused(&self.site).await;
         self.settle().await
     }
 }

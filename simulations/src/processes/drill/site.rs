@@ -22,7 +22,6 @@ const SECRET_FILE: &str = "bootstrap";
 const CONFIG_FILE: &str = "starling.toml";
 
 /// A bootstrap secret.
-#[derive(Clone)]
 pub(super) struct Secret {
     pub(super) file: String,
     pub(super) invite: String,
@@ -38,8 +37,9 @@ pub(super) struct Output {
 pub(super) struct Site<'a> {
     pub(super) fleet: Fleet<'a>,
     pub(super) admin_key: String,
-    /// The fleet's first secret, and the one that hosts are given now.
-    pub(super) first_secret: Secret,
+    /// The file with the fleet's first secret.
+    pub(super) first_secret: String,
+    /// The secret that hosts are given now.
     pub(super) secret: Secret,
     pub(super) new_binary: &'a Path,
     sandbox: &'a Sandbox,
@@ -59,13 +59,12 @@ impl<'a> Site<'a> {
         let fleet = Fleet::new(sandbox, scenario, extensions, seed, binary).await?;
         let secrets = sandbox.path("secrets").to_string_lossy().into_owned();
         let secret = Secret { file: format!("{secrets}/{SECRET_FILE}"), invite: String::new() };
-        let (admin_key, first_secret) = (format!("{secrets}/admin.pem"), secret.clone());
+        let (admin_key, first_secret) = (format!("{secrets}/admin.pem"), secret.file.clone());
         let mut site =
             Self { fleet, admin_key, first_secret, secret, new_binary: binaries.new, sandbox, files: 0 };
         site.secret.invite = site.field(0, &["space", "init", SPACE, "--out", &secrets], "invite").await?;
-        site.first_secret = site.secret.clone();
         for node in 0..site.fleet.size() {
-            site.install(node, &site.secret)?;
+            site.install(node, &site.secret.file)?;
             site.start(node).await?;
         }
         site.fleet.create_documents(0, scenario).await?;
@@ -141,10 +140,10 @@ impl<'a> Site<'a> {
     }
 
     /// Gives a host a secret and the configuration that names it.
-    pub(super) fn install(&self, node: usize, secret: &Secret) -> io::Result<()> {
+    pub(super) fn install(&self, node: usize, secret: &str) -> io::Result<()> {
         let directory = self.sandbox.directory(node);
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        fs::copy(&secret.file, directory.join(SECRET_FILE))?;
+        fs::copy(secret, directory.join(SECRET_FILE))?;
         self.configure(node)
     }
 
@@ -161,7 +160,7 @@ impl<'a> Site<'a> {
         if [SECRET_FILE, CONFIG_FILE].iter().all(|file| directory.join(file).exists()) {
             return Ok(());
         }
-        self.install(node, &self.secret)
+        self.install(node, &self.secret.file)
     }
 
     pub(super) async fn start(&mut self, node: usize) -> Result<(), Halt> {
@@ -182,9 +181,9 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// Cuts a host off, until the returned handle is passed to [`Site::reconnect`].
-    pub(super) fn disconnect(&self, node: usize) -> u64 {
-        self.fleet.network().change(|reach| reach.cut(Cut::new(usize::MAX, Hearing::Alone, &[vec![node]])))
+    /// Cuts hosts off, until the returned handle is passed to [`Site::reconnect`].
+    pub(super) fn disconnect(&self, nodes: Vec<usize>) -> u64 {
+        self.fleet.network().change(|reach| reach.cut(Cut::new(usize::MAX, Hearing::Alone, &[nodes])))
     }
 
     pub(super) fn reconnect(&self, handle: u64) {

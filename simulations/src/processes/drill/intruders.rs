@@ -1,0 +1,82 @@
+//! Processes with removed keys or closed secrets. They keep running to the end of a drill, and must read nothing new.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::agreement::GRACE;
+use super::ledger::{Shared, Standing};
+use super::site::{Site, copy_directory};
+use super::{Halt, traffic};
+use crate::processes::fleet::Outage;
+
+pub(super) struct Intruders {
+    ledger: Shared,
+    nodes: Vec<usize>,
+    /// Each process that runs a stolen directory, with that directory as it was at the theft.
+    stolen: Vec<(usize, PathBuf)>,
+}
+
+impl Intruders {
+    pub(super) fn new(ledger: Shared) -> Self {
+        Self { ledger, nodes: Vec::new(), stolen: Vec::new() }
+    }
+
+    /// Takes a stopped host's directory away and starts it, and also a fresh directory with its secret.
+    pub(super) async fn steal(&mut self, site: &mut Site<'_>, of: usize) -> Result<(), Halt> {
+        let (node, original) = (self.add(site, of, "stolen", "the stolen directory"), site.move_aside(of)?);
+        copy_directory(&original, &site.directory(node))?;
+        site.configure(node)?;
+        site.start(node).await?;
+        self.stolen.push((node, original));
+        let secret = site.held_secret(node);
+        self.join(site, of, &secret, "a new key with the stolen secret").await
+    }
+
+    /// Starts a fresh directory with a secret that should admit nobody.
+    pub(super) async fn join(
+        &mut self,
+        site: &mut Site<'_>,
+        of: usize,
+        secret: &str,
+        words: &'static str,
+    ) -> Result<(), Halt> {
+        let node = self.add(site, of, "intruder", words);
+        site.install(node, secret)?;
+        site.start(node).await
+    }
+
+    fn add(&mut self, site: &mut Site<'_>, of: usize, suffix: &str, words: &'static str) -> usize {
+        let (node, since) = (site.fleet.add_beside(of, suffix), self.ledger.borrow().clock.now());
+        self.ledger.borrow_mut().add(Standing::Intruder { of, since, words });
+        spawn_local(traffic::observe(Rc::clone(&self.ledger), node, site.fleet.client(node)));
+        self.nodes.push(node);
+        node
+    }
+
+    /// Starts each stolen directory again as it was at the theft, so that it dials at once and has forgotten any later
+    /// refusal. Returns false if there is none.
+    pub(super) async fn try_again(&self, site: &mut Site<'_>) -> Result<bool, Halt> {
+        for (node, original) in &self.stolen {
+            site.stop(*node, Outage::Kill).await?;
+            site.move_aside(*node)?;
+            copy_directory(original, &site.directory(*node))?;
+            site.configure(*node)?;
+            site.start(*node).await?;
+        }
+        Ok(!self.stolen.is_empty())
+    }
+
+    /// Gives each intruder the time to reach a member and be turned away.
+    pub(super) async fn wait_until_refused(&self, site: &Site<'_>) {
+        let clock = self.ledger.borrow().clock;
+        let deadline = clock.now() + GRACE;
+        for &node in &self.nodes {
+            while clock.now() < deadline && !site.warnings(node).await.iter().any(|code| code == "revoked") {
+                sleep(traffic::INTERVAL).await;
+            }
+        }
+    }
+}
