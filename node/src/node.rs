@@ -10,9 +10,9 @@ use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Ticket, TicketError};
 use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::replica::{LocalRequest, Options, Replica};
-use starling_crdt::store::StoreError;
+use starling_crdt::store::{Store, StoreError};
 use starling_crdt::view::Reader;
-use starling_store::{OpenError, RedbStore, StoreOptions};
+use starling_store::{OpenError, StoreOptions};
 use zeroize::Zeroizing;
 
 use crate::bootstrap::Bootstrap;
@@ -27,12 +27,16 @@ use crate::network::{self, NetworkConfig, NetworkError, NetworkHandle};
 use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
+use crate::store_lock::{self, DirectoryLock};
+use crate::sync_record::{Reason, SyncRecord};
 use crate::telemetry::LogLevel;
 
 pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
 
 /// Timeout for the replica thread to exit. With one second for the network, shutdown stays within five.
 const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time for writing the sync record during a shutdown.
+const SYNC_RECORD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum wait for listeners at startup. The node runs without those that do not come up.
 const ADDRESSES_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -104,6 +108,7 @@ pub struct Node {
     service: Service,
     /// Ends the service's watches and batches, also when the node is dropped.
     stop_service: ShutdownTrigger,
+    _directory: DirectoryLock,
 }
 
 /// Closes the inbox when the node is dropped. The replica thread exits only after that, and dropping the runtime waits
@@ -160,6 +165,7 @@ pub struct NodeBuilder {
     extras: Extras,
     api_socket: bool,
     raise_file_limit: bool,
+    wait_for_store: Option<Shutdown>,
 }
 
 impl NodeBuilder {
@@ -178,6 +184,14 @@ impl NodeBuilder {
     /// Does not open the API's Unix socket. The program uses [`Node::service`] instead.
     pub fn without_api_socket(mut self) -> Self {
         self.api_socket = false;
+        self
+    }
+
+    /// Waits while a command such as `starling backup` has the store open, and reports that in the log and to systemd.
+    /// The start still fails with [`OpenError::AlreadyOpen`] if another node keeps the store for two seconds, or if
+    /// `shutdown` is requested during the wait.
+    pub fn wait_for_store(mut self, shutdown: Shutdown) -> Self {
+        self.wait_for_store = Some(shutdown);
         self
     }
 
@@ -202,10 +216,13 @@ impl NodeBuilder {
         }
         make_data_dir(&config.data_dir)?;
         crate::data_dir::undo_fs_group(&config.data_dir);
+        // A store never exists without a key.
+        identity::load_or_make(&config.data_dir)?;
+        let options = StoreOptions::create(StoreId(random()?));
+        let (store, directory) = store_lock::open(config, options, self.wait_for_store).await?;
+        // The command that had the store open may have rotated the key.
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();
-        let store =
-            RedbStore::open(&config.data_dir.join(STORE_FILE), StoreOptions::create(StoreId(random()?)))?;
         if self.api_socket {
             match http.bind_socket().await {
                 // XFS needs free blocks even to create a socket.
@@ -244,6 +261,7 @@ impl NodeBuilder {
         replica.bound_documents(documents_bytes);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
+        let sync_record = open_sync_record(&config.data_dir, &reader, secret.as_ref(), &mut replica);
         let shared = Shared::default();
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock);
@@ -258,14 +276,24 @@ impl NodeBuilder {
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
             .map_err(|source| StartError::System { what: "thread", source })?;
         let (stop_service, stopping) = shutdown::channel();
-        let host = Host::new(config, handle.metrics().clone(), clock, stopping);
+        let host = Host::new(config, sync_record, handle.metrics().clone(), clock, stopping);
         let service = Service::new(handle.clone(), host);
-        let node =
-            Node { handle, network, inbox: CloseInboxOnDrop(inbox), replica, http, service, stop_service };
-        node.await_addresses(config.listen.len()).await;
+        let node = Node {
+            handle,
+            network,
+            inbox: CloseInboxOnDrop(inbox),
+            replica,
+            http,
+            service,
+            stop_service,
+            _directory: directory,
+        };
+        tokio::join!(node.await_addresses(config.listen.len()), node.service.save_sync_record());
         for ticket in tickets {
-            node.service.expect_first_sync(ticket.genesis.space_id()).map_err(AskError::Refused)?;
+            let space = ticket.genesis.space_id();
+            node.service.expect_first_sync(space).map_err(AskError::Refused)?;
             node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
+            node.service.await_sync(space).await.map_err(|_| AskError::Stopped)?;
         }
         if let Some((ticket, statements)) = admission {
             node.service.bootstrap(ticket, statements).await.map_err(|error| unusable(error.to_string()))?;
@@ -283,7 +311,13 @@ impl NodeBuilder {
 impl Node {
     /// Prepares a node that by default changes nothing process-wide: no limits, signal handlers or logger.
     pub fn builder(config: Config) -> NodeBuilder {
-        NodeBuilder { config, extras: Extras::default(), api_socket: true, raise_file_limit: false }
+        NodeBuilder {
+            config,
+            extras: Extras::default(),
+            api_socket: true,
+            raise_file_limit: false,
+            wait_for_store: None,
+        }
     }
 
     /// Raises the process's open file limit and starts a node with its API socket. [`Node::run`] serves it.
@@ -340,6 +374,7 @@ impl Node {
     /// [`NodeDied`] if a component failed. A service manager should restart the node.
     pub async fn run(self, mut shutdown: Shutdown) -> Result<(), NodeDied> {
         let metrics = self.handle.metrics().clone();
+        let service = self.service.clone();
         let mut serving = tokio::spawn(self.http.run(self.service, metrics, shutdown.clone()));
         let mut replica = tokio::task::spawn_blocking(move || self.replica.join());
         let end = wait_for_stop(&mut shutdown, &mut serving, &mut replica, self.network.ended()).await;
@@ -371,7 +406,10 @@ impl Node {
         }
         self.inbox.0.close();
         let ended = match tokio::time::timeout(REPLICA_STOP_TIMEOUT, replica).await {
-            Ok(Ok(Ok(()))) => Ok(()),
+            Ok(Ok(Ok(()))) => {
+                tokio::time::timeout(SYNC_RECORD_TIMEOUT, service.save_sync_record()).await.ok();
+                Ok(())
+            }
             Ok(_) => {
                 tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
                 Err(NodeDied)
@@ -388,6 +426,25 @@ impl Node {
         tracing::info!(event = "stopped", "stopped");
         if served { ended } else { Err(NodeDied) }
     }
+}
+
+/// Reads the sync record, and tells the replica which of its spaces await a sync before any peer can ask.
+fn open_sync_record<S: Store>(
+    directory: &Path,
+    reader: &Reader,
+    secret: Option<&Bootstrap>,
+    replica: &mut Replica<S>,
+) -> SyncRecord {
+    let record = SyncRecord::open(directory, reader);
+    if let Some(secret) = secret {
+        let space = secret.ticket().genesis.space_id();
+        record.begin(space, if secret.is_reissued() { Reason::Joined } else { Reason::Bootstrapped });
+        if let Some(key) = secret.replaced_key() {
+            record.note_replaced(space, key);
+        }
+    }
+    record.awaited().into_iter().for_each(|(space, (_, awaited))| replica.await_sync(space, awaited));
+    record
 }
 
 /// Dials hosts behind the seed names that are not known members of `space`, until the node stops.

@@ -10,6 +10,7 @@ pub(crate) mod backup;
 pub(crate) mod bootstrap;
 pub(crate) mod compact;
 pub(crate) mod config;
+mod host_files;
 pub(crate) mod id;
 mod proof;
 pub(crate) mod read;
@@ -17,7 +18,6 @@ mod rebuild;
 pub(crate) mod restore;
 pub(crate) mod rotate;
 pub(crate) mod settings;
-pub(crate) mod starting;
 pub(super) mod stopped;
 pub(crate) mod verify;
 

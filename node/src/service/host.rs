@@ -1,10 +1,14 @@
 //! The service's view of its process and host.
 
-use std::{path::PathBuf, sync::OnceLock};
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
 
-use super::{readiness::Readiness, token_store::TokenStore};
+use super::{first_sync, readiness::Readiness, token_store::TokenStore};
 use crate::{
-    clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, telemetry::LogLevel,
+    clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, sync_record::SyncRecord,
+    telemetry::LogLevel,
 };
 
 pub(crate) struct Host {
@@ -14,18 +18,29 @@ pub(crate) struct Host {
     pub(super) metrics: Metrics,
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
-    pub(super) tokens: TokenStore,
+    pub(super) tokens: Arc<TokenStore>,
     pub(super) readiness: Readiness,
+    pub(super) sync_record: SyncRecord,
+    /// True if the configuration is that of a fleet's first host.
+    pub(super) is_first: bool,
     /// Unset if the embedding program owns the logger.
     pub(super) log_level: OnceLock<LogLevel>,
 }
 
 impl Host {
-    pub(crate) fn new(config: &Config, metrics: Metrics, clock: Clock, stopping: Shutdown) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        sync_record: SyncRecord,
+        metrics: Metrics,
+        clock: Clock,
+        stopping: Shutdown,
+    ) -> Self {
         Self {
             advertise: config.advertise.clone(),
-            tokens: TokenStore::open(&config.data_dir),
+            tokens: Arc::new(TokenStore::open(&config.data_dir)),
             readiness: Readiness::open(&config.data_dir),
+            sync_record,
+            is_first: first_sync::is_first_by_configuration(config),
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
             metrics,
@@ -50,8 +65,10 @@ impl Host {
         std::mem::forget(trigger);
         Self {
             advertise: Vec::new(),
-            tokens: TokenStore::open(&PathBuf::new()),
+            tokens: Arc::new(TokenStore::open(&PathBuf::new())),
             readiness: Readiness::open(&PathBuf::new()),
+            sync_record: SyncRecord::default(),
+            is_first: false,
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,
             metrics: Metrics::new(),
