@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::sleep;
 
 use super::ledger::{Ledger, Shared};
-use super::site::Site;
+use super::site::{Output, Site};
 use super::traffic::INTERVAL;
 use super::{Halt, PROGRESS};
 use crate::processes::SPACE;
@@ -80,6 +80,23 @@ impl Agreement {
         let timeout =
             if ledger.findings.violations.is_empty() { self.timeout } else { GRACE.min(self.timeout) };
         ledger.clock.now() > since.max(ledger.healed) + timeout
+    }
+
+    /// Runs a command that changes the membership. While it refuses its node as stale, the operator waits for a sync.
+    pub(super) async fn amend(
+        &self,
+        site: &Site<'_>,
+        node: usize,
+        arguments: &[&str],
+    ) -> Result<Output, Halt> {
+        let since = self.ledger.borrow().clock.now();
+        loop {
+            let output = site.attempt(node, arguments).await?;
+            if !output.is_refused_as_stale() || self.is_overdue(since) {
+                return output.succeeded(node, arguments);
+            }
+            sleep(INTERVAL).await;
+        }
     }
 
     /// Waits until every member has the roster, and every write that was confirmed or that any member showed when the

@@ -134,10 +134,13 @@ impl<'a> Operator<'a> {
         if !self.agreement.is_admin(by) || self.agreement.is_admin(on) {
             command.extend(["--admin-key", &admin_key]);
         }
-        let output = self.site.run(by, &command).await?;
+        if self.site.offers(by, &["revoke"], "--close-invites").await? {
+            command.push("--close-invites");
+        }
+        let output = self.agreement.amend(&self.site, by, &command).await?;
         self.agreement.roster.replace(on, None);
         self.agreement.roster.closed.extend(agreement::closed(&self.site, by).await?);
-        // The operator closes a further secret only if the command points it out.
+        // Without that flag, the operator closes a further secret only if the command points it out.
         if (output.stdout + &output.stderr).contains(&format!("{:.8}", self.site.secret.invite)) {
             self.close_secret(by).await?;
         }
@@ -164,7 +167,8 @@ impl<'a> Operator<'a> {
     async fn close_secret(&mut self, by: usize) -> Result<(), Halt> {
         let invite = &self.site.secret.invite;
         if self.agreement.roster.closed.insert(invite.clone()) {
-            self.site.run(by, &["invite", "close", invite, "--admin-key", &self.site.admin_key]).await?;
+            let command = ["invite", "close", invite, "--admin-key", &self.site.admin_key];
+            self.agreement.amend(&self.site, by, &command).await?;
         }
         Ok(())
     }
@@ -187,7 +191,7 @@ impl<'a> Operator<'a> {
     /// Rotates a stopped host's key. Returns false if the command refuses the store as stale.
     async fn try_rotate(&self, on: usize) -> Result<bool, Halt> {
         let output = self.site.attempt(on, &ROTATE).await?;
-        if !output.is_success && output.stderr.contains("--allow-stale") {
+        if output.is_refused_as_stale() {
             return Ok(false);
         }
         output.succeeded(on, &ROTATE).map(|_| true)
@@ -346,8 +350,8 @@ impl<'a> Operator<'a> {
             self.site.promote(on).await?;
         }
         if let Some(lost) = lost {
-            let admin_key = &self.site.admin_key;
-            self.site.run(by, &["revoke", &lost, "--keep-invite", "--yes", "--admin-key", admin_key]).await?;
+            let command = ["revoke", &lost, "--keep-invite", "--yes", "--admin-key", &self.site.admin_key];
+            self.agreement.amend(&self.site, by, &command).await?;
             self.agreement.roster.removed.insert(lost, on);
         }
         self.settle().await

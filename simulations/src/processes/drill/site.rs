@@ -213,6 +213,11 @@ impl<'a> Site<'a> {
 }
 
 impl Output {
+    /// Returns true if the command refused to act on a store that may be stale.
+    pub(super) fn is_refused_as_stale(&self) -> bool {
+        !self.is_success && self.stderr.contains("--allow-stale")
+    }
+
     pub(super) fn succeeded(self, node: usize, arguments: &[&str]) -> Result<Self, Halt> {
         if self.is_success {
             return Ok(self);
