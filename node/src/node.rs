@@ -404,12 +404,11 @@ impl Node {
         if !served {
             tracing::error!(event = "http_failed", "the API server stopped after an internal error");
         }
+        // The record names the last commit, so it is written while the replica still has the store open.
+        tokio::time::timeout(SYNC_RECORD_TIMEOUT, service.save_sync_record()).await.ok();
         self.inbox.0.close();
         let ended = match tokio::time::timeout(REPLICA_STOP_TIMEOUT, replica).await {
-            Ok(Ok(Ok(()))) => {
-                tokio::time::timeout(SYNC_RECORD_TIMEOUT, service.save_sync_record()).await.ok();
-                Ok(())
-            }
+            Ok(Ok(Ok(()))) => Ok(()),
             Ok(_) => {
                 tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
                 Err(NodeDied)

@@ -96,6 +96,9 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
             "next: `starling readmit --author KEY` restores one author's; `starling quarantine` lists each change",
         );
     }
+    if all.items.is_empty() && !args.all {
+        hint("no hidden change matches; `starling readmit --all --dry-run` lists them all");
+    }
     report_failures(&all.items)
 }
 

@@ -64,6 +64,7 @@ impl Fleet {
         let mut node = self.running.remove(host).unwrap();
         Command::new("kill").arg(node.process().id().to_string()).status().unwrap();
         assert!(wait_for(node.process(), TIMEOUT).unwrap().success());
+        assert!(!node.log().contains("sync.json"), "{}", node.log());
     }
 
     /// Runs a command on a host. The office has no node, and talks to the hub's.
@@ -174,6 +175,14 @@ fn stolen_shop(fleet: &mut Fleet) {
     });
     fleet.until_warnings("shop-2", &[]);
     assert!(!fleet.has("hub", "forged"));
+    // The thief tries the closed secret under a shop's name.
+    fleet.install("shop-3", "bootstrap");
+    fleet.start("shop-3");
+    fleet.until_warnings("hub", &["struck"]);
+    fleet.stop("shop-3");
+    let status = fleet.json("hub", "status");
+    let struck = status["warnings"].as_array().unwrap().iter().find(|warning| warning["code"] == "struck");
+    assert_eq!(struck.unwrap()["command"], "starling charter", "it must not suggest a grant");
     fits("dismissed", &fleet.json("office", "dismiss struck --admin-key admin.pem"));
 }
 
@@ -188,6 +197,10 @@ fn lost_hub(fleet: &mut Fleet) {
             fleet.shell("hub-2", "starling put after-theft '{}'").expect(0);
             fleet.start("shop-7");
             fleet.until("hub-2", "starling members --state alive | grep -q shop-7");
+            // Nor does a seed that lacks the revocation end the wait.
+            let seed = fleet.json("shop-7", "status")["listen"][0].as_str().unwrap().to_owned();
+            fleet.shell("hub-2", &format!("starling peers add {seed}")).expect(0);
+            fleet.shell("office", "starling space bootstrap --admin-key admin.pem --out unsafe").expect(5);
             assert_ne!(
                 fleet.shell("hub-2", "starling wait after-theft --nodes 2 --timeout 2s").code,
                 Some(0)
@@ -212,6 +225,11 @@ fn restored_host(fleet: &mut Fleet) {
 }
 
 fn leaked_admin_key(fleet: &mut Fleet) {
+    let key = fleet.json("shop-2", "id")["key"].as_str().unwrap().to_owned();
+    fleet.until("hub-2", &format!("starling members | grep -q {key}"));
+    // The name covers both keys of the rotated host.
+    fleet.shell("hub-2", "starling readmit --author shop-2 --dry-run").expect(0);
+    fleet.shell("office", "starling dismiss struck --admin-key shop-2/identity.pem").expect(4);
     fleet.install("intruder", "bootstrap-3");
     fleet.start("intruder");
     fleet.until("hub-2", "starling members | grep -q intruder");

@@ -91,11 +91,15 @@ pub(super) fn accepted(
             true => Source { store, space: index, name }.shorten(tips, |chunk| is_accepted(name, chunk))?,
             false => tips,
         };
-        let changes: u64 =
-            tips.iter().filter(|(actor, _)| affected.contains_key(actor)).map(|(_, tip)| tip.seq).sum();
-        if changes > 0 {
+        if tips.iter().any(|(actor, tip)| tip.seq > 0 && affected.contains_key(actor)) {
+            // Keys that were removed earlier can be affected again, but are not reported.
+            let is_reported = |author| removed.binary_search(author).is_ok() || after.is_member(*author);
+            let reported = tips
+                .iter()
+                .filter(|(actor, _)| affected.get(actor).is_some_and(|(author, _)| is_reported(author)));
+            let changes: u64 = reported.map(|(_, tip)| tip.seq).sum();
             frontier.changes += changes;
-            frontier.documents += 1;
+            frontier.documents += u64::from(changes > 0);
             frontier.entries.extend(tips.iter().filter_map(|(actor, tip)| {
                 let entry = Accepted::new(name, *actor, tip.seq, tip.hash);
                 (affected.contains_key(actor) || !pinned.contains(&entry.identity())).then_some(entry)

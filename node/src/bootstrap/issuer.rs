@@ -191,7 +191,11 @@ impl<'a> Issuer<'a> {
 }
 
 fn not_admin() -> ServiceError {
-    refused(Code::NotAllowed, "the admin key is not an admin of this space")
+    Problem::new(Code::NotAllowed, "the admin key is not an admin of this space")
+        .with_hint(
+            "use the current admin key; with --from, use a secret that was issued after that key's rotation",
+        )
+        .into()
 }
 
 fn random<const N: usize>() -> Result<[u8; N], ServiceError> {

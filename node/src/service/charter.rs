@@ -306,9 +306,10 @@ impl From<PlanError> for ServiceError {
     fn from(error: PlanError) -> Self {
         let (code, hint) = match &error {
             PlanError::Store(error) => return error.clone().into(),
-            PlanError::NotAdmin => {
-                (Code::NotAllowed, "run this on an admin's node, or pass --admin-key FILE")
-            }
+            PlanError::NotAdmin => (
+                Code::NotAllowed,
+                "run this on an admin's node, or pass --admin-key FILE with a current admin's key",
+            ),
             PlanError::Senior(_) => (Code::NotAllowed, "ask the admin who appointed it, or a founder"),
             PlanError::LastAdmin => {
                 (Code::NotAllowed, "appoint another first: `starling grant MEMBER --role admin`")

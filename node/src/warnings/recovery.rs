@@ -16,6 +16,10 @@ use starling_crdt::{
 use super::{join_names, shell_quote, short_key};
 use crate::sync_record::Reason;
 
+/// A host that joins with a stolen secret is struck like an honest one, so no warning suggests a key to grant.
+const GRANT_CAUTION: &str = "; a thief can choose any name, so use `starling grant KEY` only with the key that \
+                             `starling id` prints on your own host";
+
 /// The recovery state of one space.
 #[derive(Default)]
 pub(crate) struct RecoverySnapshot {
@@ -34,18 +38,32 @@ pub(crate) fn warning_for(incident: &IncidentKind) -> WarningKind {
     }
 }
 
+/// The first digits of a key or statement ID, as tables show them.
+fn short(id: &impl ToString) -> String {
+    format!("{:.12}", id.to_string())
+}
+
+fn is_lost_membership(incident: &IncidentKind) -> bool {
+    matches!(incident, IncidentKind::Struck(_, Struck::Membership(_)))
+}
+
 impl RecoverySnapshot {
     /// `space_flag` is appended to each command.
     pub(super) fn warnings(&self, space: &SpaceReport, space_flag: &str) -> Vec<Warning> {
         let kinds = [(STRUCK, "struck in"), (HIDDEN_CHANGES, "hidden in"), (LATE_CHANGES, "shown in")];
         let of_kind = |(kind, heading): (WarningKind, &str)| {
             let incidents = self.report.incidents.iter().map(|incident| &incident.kind);
-            let described = incidents.filter(|incident| warning_for(incident) == kind);
+            let mut incidents = Vec::from_iter(incidents.filter(|incident| warning_for(incident) == kind));
+            // A reversed removal is the more urgent.
+            incidents.sort_by_key(|incident| is_lost_membership(incident));
             let (phrases, commands): (Vec<_>, Vec<_>) =
-                described.filter_map(|incident| self.describe(incident)).unzip();
-            let mut warning =
-                kind.warn(format!("{heading} {:?}: {}", space.name, join_names(phrases.into_iter())?));
-            warning.command = commands.into_iter().next()? + space_flag;
+                incidents.iter().filter_map(|incident| self.describe(incident)).unzip();
+            let caution = if incidents.iter().copied().any(is_lost_membership) { GRANT_CAUTION } else { "" };
+            let phrases = join_names(phrases.into_iter())?;
+            let mut warning = kind.warn(format!("{heading} {:?}: {phrases}{caution}", space.name));
+            let first = commands.first()?;
+            let is_common = kind != HIDDEN_CHANGES || commands.iter().all(|command| command == first);
+            warning.command = format!("{}{space_flag}", if is_common { first } else { kind.command });
             Some(warning)
         };
         kinds.into_iter().filter_map(of_kind).chain(self.not_synced(space)).collect()
@@ -65,32 +83,35 @@ impl RecoverySnapshot {
 
     /// Returns a description of an incident and the command that repairs it.
     fn describe(&self, incident: &IncidentKind) -> Option<(String, String)> {
-        let readmit = HIDDEN_CHANGES.command.to_owned();
+        // `--all` would also list the changes of dismissed incidents, such as a thief's.
+        let readmit = |affected: &Affected| match Vec::from_iter(&affected.authors)[..] {
+            [author] => format!("starling readmit --author {author} --dry-run"),
+            _ => HIDDEN_CHANGES.command.to_owned(),
+        };
         Some(match incident {
-            IncidentKind::Excluded(removal, affected) => {
-                (format!("{} that statement {removal:.12} did not accept", self.changes(affected)?), readmit)
-            }
+            IncidentKind::Excluded(removal, affected) => (
+                format!("{} that statement {} did not accept", self.changes(affected)?, short(removal)),
+                readmit(affected),
+            ),
             IncidentKind::Cut(affected) => {
-                (format!("{} that a fork cut off", self.changes(affected)?), readmit)
+                (format!("{} that a fork cut off", self.changes(affected)?), readmit(affected))
             }
-            IncidentKind::Kept(removal, affected) => {
-                (
-                    format!("{} that statement {removal:.12} did not accept", self.changes(affected)?)
-                        .replacen(" change", " late change", 1),
-                    format!("starling history {}", shell_quote(affected.first_document.as_ref()?.as_str())),
-                )
-            }
+            IncidentKind::Kept(removal, affected) => (
+                format!("{} that statement {} did not accept", self.changes(affected)?, short(removal))
+                    .replacen(" change", " late change", 1),
+                format!("starling history {}", shell_quote(affected.first_document.as_ref()?.as_str())),
+            ),
             IncidentKind::Struck(id, Struck::Membership(key)) => (
-                format!("the admission of {} (statement {id:.12})", self.name(*key)),
-                format!("starling grant {key}"),
+                format!("the admission of {} (key {}, statement {})", self.name(*key), short(key), short(id)),
+                STRUCK.command.to_owned(),
             ),
             IncidentKind::Struck(id, Struck::Revocation(key)) => (
-                format!("the revocation of {} (statement {id:.12})", self.name(*key)),
+                format!("the revocation of {} (statement {})", self.name(*key), short(id)),
                 format!("starling revoke {key}"),
             ),
             IncidentKind::Struck(id, Struck::Close(invite)) => (
-                format!("the close of invite {invite:.12} (statement {id:.12})"),
-                format!("starling invite close {invite:.12}"),
+                format!("the close of invite {} (statement {})", short(invite), short(id)),
+                format!("starling invite close {invite}"),
             ),
             _ => return None,
         })

@@ -76,7 +76,10 @@ fn a_property_without_checks_is_shown_as_not_checked() {
     let record = run(STAR);
     assert!(page(&record, &[]).contains("determinism</td><td>not checked"));
     let text = summary(&[record], &[], Colour::Off);
-    assert!(text.contains("not checked: idempotence, determinism, every-fault-fired"), "{text}");
+    assert!(
+        text.contains("not checked: forks-do-not-split, idempotence, revocation-holds, determinism"),
+        "{text}"
+    );
 }
 
 #[test]

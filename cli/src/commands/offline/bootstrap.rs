@@ -4,9 +4,11 @@ use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
+use starling_api::charter::CharterExport;
 use starling_api::space::{CreateInvite, Invite};
 use starling_crdt::feature::Feature;
 use starling_node::bootstrap::{Bootstrap, Issuer};
@@ -37,6 +39,9 @@ pub(crate) struct BootstrapArgs {
     /// Issue it from this earlier secret, without a node. Give the newest that you have, even if it is closed.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
+    /// Proceed although the node has not synced since it joined or was restored.
+    #[arg(long, conflicts_with = "from")]
+    allow_stale: bool,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
@@ -77,6 +82,26 @@ fn required(key: &AdminKeyArgs) -> Result<AdminKey, Failure> {
     })
 }
 
+/// Exports the charter, unless the node's copy may be stale. `effect` says what a stale one could cause.
+async fn export_current(
+    session: &Session,
+    space: &str,
+    allow_stale: bool,
+    effect: &str,
+) -> Result<CharterExport, Failure> {
+    // A node that has just started is about to finish its first sync.
+    for pause in [0, 200, 400, 800, 1_600] {
+        tokio::time::sleep(Duration::from_millis(pause)).await;
+        let export = session.client.export_charter(space).await?;
+        if allow_stale || !export.stale {
+            return Ok(export);
+        }
+    }
+    Err(Failure::new(Exit::Precondition, "precondition-failed", "the node may be out of date")
+        .because(format!("it has not synced since it joined or was restored, so {effect}"))
+        .next("wait until `starling status` no longer warns `not-synced`, use another node, or pass --allow-stale"))
+}
+
 pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Output) -> Outcome {
     let key = required(&args.key)?;
     if let Some(old) = &args.from {
@@ -91,7 +116,9 @@ pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Outpu
         failure.next("name a node with --node, or issue the secret without one: --from OLD_SECRET")
     })?;
     let space = session.space().await?;
-    let mut issuer = Issuer::from_export(&session.client.export_charter(&space).await?, &key.0)?;
+    let export =
+        export_current(&session, &space, args.allow_stale, "the secret could lack revocations").await?;
+    let mut issuer = Issuer::from_export(&export, &key.0)?;
     let secret = issuer.bootstrap()?;
     let file = Staged::new(&args.out, &secret.to_text())?;
     // Register the secret with the fleet before creating its file, or it could not be withdrawn.
@@ -104,12 +131,9 @@ pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Outpu
 pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &mut Output) -> Outcome {
     let (old, session) = (required(&args.key)?, Session::open(global)?);
     let space = session.space().await?;
-    let export = session.client.export_charter(&space).await?;
-    if export.stale && !args.allow_stale {
-        return Err(Failure::new(Exit::Precondition, "precondition-failed", "the node may be out of date")
-            .because("it has not synced since it joined or was restored, so the rotation could undo newer statements")
-            .next("wait until `starling status` no longer warns `not-synced`, use another node, or pass --allow-stale"));
-    }
+    let export =
+        export_current(&session, &space, args.allow_stale, "the rotation could undo newer statements")
+            .await?;
     let is_old = |version: &str| !Feature::RELEASE_0_2.is_supported_by(version);
     let mut outdated = session.client.members(&space).await?.items;
     outdated.retain(|member| member.version.as_deref().is_some_and(is_old) && !args.force);

@@ -6,7 +6,8 @@
 //!
 //! A bootstrap secret that was issued without a node lacks the revocations since the secret that it replaces. Its host
 //! cannot tell a revoked member from a current one. It therefore *withholds*: it exchanges statements and no documents,
-//! until its charter shows the old secret withdrawn or comes from a seed.
+//! until its charter shows the old secret withdrawn or comes from a seed. A hub, which is its own seed, does not rely on
+//! its other seeds: they may have missed the revocation, and the revoked member dials it.
 
 use std::collections::BTreeSet;
 
@@ -139,7 +140,8 @@ pub(crate) fn tick(
     let reached_seeds = || peers.policy().seeds().filter_map(|(_, peer)| peer);
     for (id, peer, theirs) in anti_entropy.take_completed() {
         if let Some(space) = spaces.get_mut(&id).filter(|space| space.charter.is_member(peer)) {
-            let is_seed = reached_seeds().any(|seed| seed == peer);
+            let is_seed = |key| reached_seeds().any(|seed| seed == key);
+            let is_seed = is_seed(peer) && !(space.first_sync.withholds() && is_seed(own));
             space.first_sync.on_session(&space.charter, own, peer, theirs, is_seed);
         }
     }

@@ -9,7 +9,7 @@ use starling_api::{
     space::Role,
     warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, STRUCK},
 };
-use starling_crdt::replica::Command;
+use starling_crdt::{admin::PlanError, replica::Command};
 
 use super::{Signing, key, would_stall};
 use crate::{
@@ -40,12 +40,16 @@ impl Service {
         let signing = Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: false };
         let issuer = signing.issuer.unwrap_or(node.key());
         let planned = signing.run(node, space, move |planner, roster| {
+            let is_admin = planner.charter().is_admin(issuer);
+            if request.issuer.is_some() && !is_admin {
+                return Err(PlanError::NotAdmin.into());
+            }
             let drafts = planner.dismiss(incidents.iter().map(|incident| incident.id))?.drafts;
             let outdated = roster.holders(roster.outdated());
             if !(outdated.is_empty() || drafts.is_empty() || request.force) {
                 return Err(would_stall(outdated.into_iter().map(|holder| holder.name)));
             }
-            Ok((planner.charter().is_admin(issuer), drafts))
+            Ok((is_admin, drafts))
         });
         let (every_node, signed) = planned.await?;
         (dismissed.every_node, dismissed.drafts) = (every_node, signed.drafts);

@@ -1,6 +1,6 @@
 //! Readmission of the valid changes that a removal or a fork hides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use starling_api::{
@@ -10,6 +10,7 @@ use starling_api::{
     space::Role,
 };
 use starling_crdt::{
+    charter::Charter,
     id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     replica::Command,
     store::{Table, tables::walk_prefix},
@@ -34,7 +35,7 @@ impl Service {
         let (document, text) = (name.clone(), request.change.clone());
         let change =
             node.run_blocking(move |reader| find_quarantined(reader, space, &document, &text)).await??;
-        let selection = Selection { node, space, name: &name, author: None };
+        let selection = Selection { node, space, name: &name, authors: None };
         let mut hidden = selection.hidden().await?;
         selection.refuse_if_stale(&hidden).await?;
         loop {
@@ -54,7 +55,11 @@ impl Service {
     pub async fn readmit_all(&self, space: &str, request: ReadmitAll) -> Result<ReadmitPage, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::of(request.prefix.as_deref()))?;
         let roster = Roster::load(node, space).await?;
-        let author = request.author.map(|text| roster.resolve_unique(&text, |_| false)).transpose()?;
+        let authors = match &request.author {
+            Some(text) => Some(find_authors(node, space, &roster, text).await?),
+            None => None,
+        };
+        let authors = authors.as_ref();
         let after = request.after.as_deref().map(read::document_name).transpose()?;
         let prefix = request.prefix.unwrap_or_default();
         let names = node.run_blocking(move |reader| -> Result<_, ServiceError> {
@@ -68,7 +73,7 @@ impl Service {
             Ok(names)
         });
         let (names, mut page) = (names.await??, ReadmitPage::default());
-        let selections = Vec::from_iter(names.iter().map(|name| Selection { node, space, name, author }));
+        let selections = Vec::from_iter(names.iter().map(|name| Selection { node, space, name, authors }));
         for items in
             join_all(selections.iter().map(|selection| selection.report(&roster, request.dry_run))).await
         {
@@ -79,18 +84,41 @@ impl Service {
     }
 }
 
+/// Resolves `text` to one key, or to all the keys of one host that has rotated its key.
+async fn find_authors(
+    node: &Backend,
+    space: SpaceId,
+    roster: &Roster,
+    text: &str,
+) -> Result<BTreeSet<AuthorKey>, ServiceError> {
+    let error = match roster.resolve_unique(text, |_| false) {
+        Ok(key) => return Ok([key].into()),
+        Err(error) => error,
+    };
+    let charter = node.run_blocking(move |reader| -> Result<_, ServiceError> {
+        Ok(Charter::load(&*reader.store().snapshot()?, &reader.space(space)?)?)
+    });
+    let charter = charter.await??;
+    let earlier = |key| charter.lineage(key).into_iter().filter(move |earlier| *earlier != key);
+    let rotated = BTreeSet::from_iter(roster.names().into_keys().flat_map(earlier));
+    let latest = roster.resolve_unique(text, |key| rotated.contains(&key)).map_err(|_| error)?;
+    Ok(earlier(latest).chain([latest]).collect())
+}
+
 /// The hidden changes of one document, by one author or by all.
 struct Selection<'a> {
     node: &'a Backend,
     space: SpaceId,
     name: &'a DocumentName,
-    author: Option<AuthorKey>,
+    authors: Option<&'a BTreeSet<AuthorKey>>,
 }
 
 impl Selection<'_> {
     async fn hidden(&self) -> Result<Vec<HiddenChange>, ServiceError> {
-        let (space, name, author) = (self.space, self.name.clone(), self.author);
-        let is_selected = move |hidden: &HiddenChange| author.is_none_or(|author| author == hidden.author);
+        let (space, name, authors) = (self.space, self.name.clone(), self.authors.cloned());
+        let is_selected = move |hidden: &HiddenChange| {
+            authors.as_ref().is_none_or(|authors| authors.contains(&hidden.author))
+        };
         Ok(self.node.run_blocking(move |reader| reader.hidden(space, &name, is_selected)).await??)
     }
 

@@ -10,7 +10,7 @@ use super::agreement::{self, Agreement, Roster};
 use super::intruders::Intruders;
 use super::ledger::{Shared, Standing};
 use super::record::Taken;
-use super::site::{Site, copy_directory};
+use super::site::{Secret, Site, copy_directory};
 use super::{Halt, traffic};
 use crate::processes::ProcessError;
 use crate::processes::fleet::Outage;
@@ -156,11 +156,22 @@ impl<'a> Operator<'a> {
     async fn reissue(&mut self, by: usize) -> Result<(), Halt> {
         let old = self.site.secret.file.clone();
         self.close_secret(by).await?;
-        self.site.issue(by, &[]).await?;
+        self.issue(by, &[]).await?;
         self.distribute_secret()?;
         self.settle().await?;
         self.intruders.join(&mut self.site, by, &old, "a new key with the closed secret").await?;
         self.write(by).await;
+        Ok(())
+    }
+
+    /// Issues a secret, which becomes the current one.
+    async fn issue(&mut self, node: usize, options: &[&str]) -> Result<(), Halt> {
+        let file = self.site.unused_path("secret").to_string_lossy().into_owned();
+        let command = ["space", "bootstrap", "--admin-key", &self.site.admin_key, "--out", &file];
+        let command = [&command, options, &["--output", "json"]].concat();
+        let invite =
+            self.agreement.amend(&self.site, node, &command).await?.field(node, &command, "invite")?;
+        self.site.secret = Secret { file, invite };
         Ok(())
     }
 
@@ -331,9 +342,9 @@ impl<'a> Operator<'a> {
         if self.agreement.roster.closed.contains(&self.site.secret.invite) {
             if self.site.offers(on, &["space", "bootstrap"], "--from").await? {
                 let old = self.site.secret.file.clone();
-                self.site.issue(on, &["--from", &old]).await?;
+                self.issue(on, &["--from", &old]).await?;
             } else {
-                self.site.issue(by, &[]).await?;
+                self.issue(by, &[]).await?;
             }
             self.distribute_secret()?;
         }

@@ -62,7 +62,8 @@ impl<'a> Site<'a> {
         let (admin_key, first_secret) = (format!("{secrets}/admin.pem"), secret.file.clone());
         let mut site =
             Self { fleet, admin_key, first_secret, secret, new_binary: binaries.new, sandbox, files: 0 };
-        site.secret.invite = site.field(0, &["space", "init", SPACE, "--out", &secrets], "invite").await?;
+        let init = ["space", "init", SPACE, "--out", &secrets, "--output", "json"];
+        site.secret.invite = site.run(0, &init).await?.field(0, &init, "invite")?;
         for node in 0..site.fleet.size() {
             site.install(node, &site.secret.file)?;
             site.start(node).await?;
@@ -99,14 +100,6 @@ impl<'a> Site<'a> {
         self.attempt(node, arguments).await?.succeeded(node, arguments)
     }
 
-    /// Runs a command that must succeed, and returns a string from its JSON output.
-    pub(super) async fn field(&self, node: usize, arguments: &[&str], name: &str) -> Result<String, Halt> {
-        let output = self.run(node, &[arguments, &["--output", "json"]].concat()).await?;
-        let json: Value = serde_json::from_str(&output.stdout).unwrap_or_default();
-        let missing = || Halt::stuck(node, format!("`starling {}` printed no {name:?}", arguments.join(" ")));
-        json[name].as_str().map(str::to_owned).ok_or_else(missing)
-    }
-
     /// Returns true if the host's release has this command, and its help mentions `word`.
     pub(super) async fn offers(&self, node: usize, command: &[&str], word: &str) -> Result<bool, Halt> {
         let help = self.attempt(node, &[command, &["--help"]].concat()).await?;
@@ -128,15 +121,6 @@ impl<'a> Site<'a> {
     pub(super) async fn promote(&self, node: usize) -> Result<(), Halt> {
         let key = self.key(node).await?;
         self.run(node, &["grant", &key, "--role", "admin", "--admin-key", &self.admin_key]).await.map(drop)
-    }
-
-    /// Issues the next secret on a host, with any further `options`.
-    pub(super) async fn issue(&mut self, node: usize, options: &[&str]) -> Result<(), Halt> {
-        let file = self.unused_path("secret").to_string_lossy().into_owned();
-        let command = ["space", "bootstrap", "--admin-key", &self.admin_key, "--out", &file];
-        let invite = self.field(node, &[&command, options].concat(), "invite").await?;
-        self.secret = Secret { file, invite };
-        Ok(())
     }
 
     /// Gives a host a secret and the configuration that names it.
@@ -213,6 +197,13 @@ impl<'a> Site<'a> {
 }
 
 impl Output {
+    /// Returns a string from the JSON output of the command with these `arguments`.
+    pub(super) fn field(&self, node: usize, arguments: &[&str], name: &str) -> Result<String, Halt> {
+        let json: Value = serde_json::from_str(&self.stdout).unwrap_or_default();
+        let missing = || Halt::stuck(node, format!("`starling {}` printed no {name:?}", arguments.join(" ")));
+        json[name].as_str().map(str::to_owned).ok_or_else(missing)
+    }
+
     /// Returns true if the command refused to act on a store that may be stale.
     pub(super) fn is_refused_as_stale(&self) -> bool {
         !self.is_success && self.stderr.contains("--allow-stale")
