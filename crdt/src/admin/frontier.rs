@@ -77,6 +77,10 @@ pub(super) fn accepted(
         Ok(record::<QuarantineRecord>(&row, "quarantine record")?.code.as_deref() == Some(REVOKED)
             && cutoff.is_none_or(|cutoff| chunk.seq <= cutoff.seq))
     };
+    // Other hosts that were removed earlier can be affected again, but their changes are not counted.
+    let keys =
+        BTreeSet::from_iter(removed.iter().flat_map(|key| after.lineage(*key).into_iter().chain([*key])));
+    let is_reported = |author: &AuthorKey| keys.contains(author) || after.is_member(*author);
     let (mut frontier, pinned) = (Frontier::default(), after.pinned(prior_len));
     let mut with_quarantine = BTreeSet::new();
     walk_prefix(store, Table::Quarantine, &index.all(), |key, _| {
@@ -92,8 +96,6 @@ pub(super) fn accepted(
             false => tips,
         };
         if tips.iter().any(|(actor, tip)| tip.seq > 0 && affected.contains_key(actor)) {
-            // Keys that were removed earlier can be affected again, but are not reported.
-            let is_reported = |author| removed.binary_search(author).is_ok() || after.is_member(*author);
             let reported = tips
                 .iter()
                 .filter(|(actor, _)| affected.get(actor).is_some_and(|(author, _)| is_reported(author)));
