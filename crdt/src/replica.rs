@@ -353,7 +353,7 @@ impl<S: Store> Replica<S> {
 
     /// Like [`Command::AwaitSync`], for a stored space. Call it after opening, so that it precedes every peer's request.
     pub fn await_sync(&mut self, space: SpaceId, awaited: AwaitedSync) {
-        self.core.spaces.entry(space).and_modify(|space| space.first_sync.expect(awaited));
+        self.core.spaces.entry(space).and_modify(|space| space.first_sync.begin_wait(awaited));
     }
 
     /// Takes the slow document loads, to run on other threads. After the first call, the shell must call this after

@@ -10,7 +10,7 @@ use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Ticket, TicketError};
 use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::replica::{LocalRequest, Options, Replica};
-use starling_crdt::store::{Store, StoreError};
+use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
 use starling_store::{OpenError, StoreOptions};
 use zeroize::Zeroizing;
@@ -28,7 +28,7 @@ use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
 use crate::store_lock::{self, DirectoryLock};
-use crate::sync_record::{Reason, SyncRecord};
+use crate::sync_record::SyncRecord;
 use crate::telemetry::LogLevel;
 
 pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
@@ -261,7 +261,13 @@ impl NodeBuilder {
         replica.bound_documents(documents_bytes);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
-        let sync_record = open_sync_record(&config.data_dir, &reader, secret.as_ref(), &mut replica);
+        let sync_record = SyncRecord::open(&config.data_dir, &reader, secret.as_ref())
+            .map_err(|error| StoreError::Io(error.to_string()))?;
+        // The replica must know which spaces await a sync before any peer can ask.
+        sync_record
+            .awaited()
+            .into_iter()
+            .for_each(|(space, (_, awaited))| replica.await_sync(space, awaited));
         let shared = Shared::default();
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock);
@@ -425,25 +431,6 @@ impl Node {
         tracing::info!(event = "stopped", "stopped");
         if served { ended } else { Err(NodeDied) }
     }
-}
-
-/// Reads the sync record, and tells the replica which of its spaces await a sync before any peer can ask.
-fn open_sync_record<S: Store>(
-    directory: &Path,
-    reader: &Reader,
-    secret: Option<&Bootstrap>,
-    replica: &mut Replica<S>,
-) -> SyncRecord {
-    let record = SyncRecord::open(directory, reader);
-    if let Some(secret) = secret {
-        let space = secret.ticket().genesis.space_id();
-        record.begin(space, if secret.is_reissued() { Reason::Joined } else { Reason::Bootstrapped });
-        if let Some(key) = secret.replaced_key() {
-            record.note_replaced(space, key);
-        }
-    }
-    record.awaited().into_iter().for_each(|(space, (_, awaited))| replica.await_sync(space, awaited));
-    record
 }
 
 /// Dials hosts behind the seed names that are not known members of `space`, until the node stops.

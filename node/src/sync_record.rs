@@ -22,7 +22,7 @@ use starling_crdt::{
     view::Reader,
 };
 
-use crate::service::read;
+use crate::{bootstrap::Bootstrap, service::read};
 
 /// The file's name in the data directory. An empty file marks a restored store.
 pub const SYNC_FILE: &str = "sync.json";
@@ -73,7 +73,7 @@ struct Contents {
 }
 
 /// Reads the entry of every space in the store.
-fn load(directory: &Path, reader: &Reader) -> BTreeMap<SpaceId, SpaceEntry> {
+fn load(directory: &Path, reader: &Reader) -> io::Result<BTreeMap<SpaceId, SpaceEntry>> {
     let parse = |mut file: File| {
         let mut text = String::new();
         file.read_to_string(&mut text).ok()?;
@@ -91,13 +91,14 @@ fn load(directory: &Path, reader: &Reader) -> BTreeMap<SpaceId, SpaceEntry> {
         let entry = stored.remove(&space.to_string()).unwrap_or_default();
         (space, if is_original { entry } else { SpaceEntry { awaits: Some(Reason::Restored), ..entry } })
     };
-    read::space_names(reader).unwrap_or_default().into_keys().map(entry).collect()
+    Ok(read::space_names(reader).map_err(io::Error::other)?.into_keys().map(entry).collect())
 }
 
 /// Returns the reason why a stopped node's copy of a space may be stale, or `None` if it is not.
 #[must_use]
 pub fn why_stale(directory: &Path, reader: &Reader, space: SpaceId, now: WallTime) -> Option<&'static str> {
-    let entry = load(directory, reader).remove(&space).unwrap_or_default();
+    let Ok(mut entries) = load(directory, reader) else { return Some("its spaces cannot be read") };
+    let entry = entries.remove(&space).unwrap_or_default();
     match (entry.awaits, entry.synced_at) {
         (Some(Reason::Restored), _) => Some("it was restored or copied, and has not synced since"),
         (Some(_), _) => Some("it has never synced"),
@@ -118,11 +119,23 @@ pub(crate) struct SyncRecord {
 }
 
 impl SyncRecord {
-    /// Reads the record at the start of a run, which has not synced yet.
-    pub(crate) fn open(directory: &Path, reader: &Reader) -> Self {
-        let mut spaces = load(directory, reader);
+    /// Reads the record at the start of a run, which has not synced yet, and adds the space of its bootstrap `secret`.
+    pub(crate) fn open(directory: &Path, reader: &Reader, secret: Option<&Bootstrap>) -> io::Result<Self> {
+        let mut spaces = load(directory, reader)?;
         spaces.values_mut().for_each(|entry| entry.synced_at = None);
-        Self { directory: Some(directory.to_owned()), spaces: Mutex::new(spaces), writing: Mutex::default() }
+        let record = Self {
+            directory: Some(directory.to_owned()),
+            spaces: Mutex::new(spaces),
+            writing: Mutex::default(),
+        };
+        if let Some(secret) = secret {
+            let space = secret.ticket().genesis.space_id();
+            record.begin(space, if secret.is_reissued() { Reason::Joined } else { Reason::Bootstrapped });
+            if let Some(key) = secret.replaced_key() {
+                record.note_replaced(space, key);
+            }
+        }
+        Ok(record)
     }
 
     fn spaces(&self) -> MutexGuard<'_, BTreeMap<SpaceId, SpaceEntry>> {
@@ -198,7 +211,7 @@ mod tests {
             why_stale(directory, reader, space, WallTime(minutes * 60_000)).unwrap_or("current")
         };
         let run = |synced: &[SpaceId]| {
-            let record = SyncRecord::open(directory, reader);
+            let record = SyncRecord::open(directory, reader, None).expect("a readable store");
             record.save(reader, &synced.iter().copied().collect(), WallTime(0)).expect("saved");
             record.awaited().len()
         };

@@ -172,7 +172,7 @@ impl Core {
             Command::ReadmitAll { document, changes } => {
                 self.readmit_all(step, space, &document, &changes)?
             }
-            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.expect(awaited),
+            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.begin_wait(awaited),
             Command::AssumeSynced => self.spaces.require_mut(space)?.first_sync.finish(),
             Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
             Command::PutEntry(put) => {

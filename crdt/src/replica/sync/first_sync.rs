@@ -62,7 +62,7 @@ pub(crate) struct FirstSync {
 
 impl FirstSync {
     /// Starts to await a sync, unless one has completed in this run.
-    pub(crate) fn expect(&mut self, awaited: AwaitedSync) {
+    pub(crate) fn begin_wait(&mut self, awaited: AwaitedSync) {
         if !self.is_done {
             (self.awaited, self.must_greet) = (Some(awaited), true);
         }
