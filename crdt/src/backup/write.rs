@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::{END, End, FRAME_BYTES, HEADER, Header, MAGIC, PAGE_ROWS, ROWS, Rows, VERSION, frame};
 use crate::codec;
 use crate::id::AuthorKey;
-use crate::store::tables::{LEAVING_PREFIX, walk_prefix};
+use crate::store::tables::{LEAVING_PREFIX, SpaceIndex, meta_prefixes, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::time::WallTime;
 
@@ -72,6 +72,15 @@ impl<'s> BackupWriter<'s> {
         Ok(Some(bytes))
     }
 
+    fn is_of_left_space(&self, table: Table, key: &[u8]) -> bool {
+        self.leaving_spaces.iter().any(|space| match table {
+            Table::Meta => meta_prefixes(SpaceIndex(u32::from_be_bytes(*space)))
+                .iter()
+                .any(|prefix| key.starts_with(prefix)),
+            _ => Table::OF_SPACES.contains(&table) && key.starts_with(space),
+        })
+    }
+
     fn next_rows(&mut self) -> Result<Option<Rows>, StoreError> {
         while let Some(table) = self.table {
             let (mut cells, mut bytes) = (Vec::new(), 0);
@@ -85,9 +94,7 @@ impl<'s> BackupWriter<'s> {
                 let ended = page.is_empty();
                 for (key, value) in page {
                     self.after = Bound::Excluded(key.clone());
-                    if Table::OF_SPACES.contains(&table)
-                        && self.leaving_spaces.iter().any(|space| key.starts_with(space))
-                    {
+                    if self.is_of_left_space(table, &key) {
                         continue;
                     }
                     bytes += key.len() + value.len();

@@ -249,12 +249,21 @@ pub struct MetaRecord {
 /// Key of the [`MetaRecord`].
 pub const META_KEY: &[u8] = b"replica";
 
+/// Key of an empty row in [`Table::Meta`]. It means that rows were erased and the store's file must be rewritten,
+/// because deleting a row leaves its bytes in the file.
+pub const REWRITE_KEY: &[u8] = b"rewrite";
+
 /// Start of the keys in [`Table::Meta`] that mark spaces this node left while rows of them remain.
 pub const LEAVING_PREFIX: &[u8] = b"leaving/";
 
 /// Key in [`Table::Meta`] of the marker for a space that this node left.
 pub fn leaving_key(space: SpaceIndex) -> Vec<u8> {
     [LEAVING_PREFIX, &space.0.to_be_bytes()].concat()
+}
+
+/// Prefixes of the rows in [`Table::Meta`] that are removed page by page after a space is left.
+pub(crate) fn meta_prefixes(space: SpaceIndex) -> [Vec<u8>; 3] {
+    [super::cache::space_prefix(space), evicted_key(&space.all()), first_seen_key(&space.all())]
 }
 
 /// Key in [`Table::Meta`] of a space's rotated gossip key.

@@ -294,6 +294,11 @@ fn rows_awaiting_removal_are_not_backed_up_and_can_be_removed_offline() {
     for number in 0..100 {
         mesh.put(0, space, &format!("secret/{number}"), "{}");
     }
+    // A long history has cache rows, which are outside the space's own tables.
+    for number in 0..600 {
+        mesh.put(0, space, "secret/long", &format!(r#"{{"n": {number}}}"#));
+    }
+    mesh.run(Duration::from_secs(60));
     mesh.request(0, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
     let (original, mut batch) = (mesh.nodes[0].store(), WriteBatch::default());
     for table in Table::ALL {
@@ -304,6 +309,8 @@ fn rows_awaiting_removal_are_not_backed_up_and_can_be_removed_offline() {
     let mut store = MemoryStore::new(original.store_id());
     store.commit(&batch).unwrap();
     assert!(rows(&store) > 100);
+    let meta = store.rows(Table::Meta, KeyRange::ALL, usize::MAX).unwrap();
+    assert!(meta.iter().any(|(key, _)| String::from_utf8_lossy(key).contains("secret/long")));
 
     let mut backup = BackupWriter::new(&store, mesh.nodes[0].key, WallTime(0));
     while let Some(bytes) = backup.next_bytes().unwrap() {

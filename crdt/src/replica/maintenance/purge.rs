@@ -11,9 +11,9 @@ use std::time::Duration;
 use crate::replica::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::{
-    LEAVING_PREFIX, SpaceIndex, Transaction, evicted_key, first_seen_key, leaving_key, walk_prefix,
+    LEAVING_PREFIX, REWRITE_KEY, SpaceIndex, Transaction, leaving_key, meta_prefixes, walk_prefix,
 };
-use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix, cache};
+use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix};
 use crate::time::Moment;
 
 /// Maximum number of rows removed in one step. Each holds up to 1 MiB and is read before its removal.
@@ -41,9 +41,10 @@ impl Purge {
         self.spaces.iter().copied()
     }
 
-    /// Marks a space for removal, in memory and in the store.
+    /// Marks a space for removal, in memory and in the store, and marks the store's file for a rewrite.
     pub(crate) fn start(&mut self, step: &mut Step<'_>, index: SpaceIndex) {
         step.transaction.put_bytes(Table::Meta, leaving_key(index), Vec::new());
+        step.transaction.put_bytes(Table::Meta, REWRITE_KEY.to_vec(), Vec::new());
         self.spaces.insert(index);
     }
 
@@ -96,8 +97,7 @@ fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<b
     transaction.make_room();
     let mut remaining = ROWS_REMOVED_MAX;
     let own = Table::OF_SPACES.into_iter().map(|table| (table, index.all()));
-    let meta = [cache::space_prefix(index), evicted_key(&index.all()), first_seen_key(&index.all())];
-    for (table, prefix) in own.chain(meta.map(|prefix| (Table::Meta, prefix))) {
+    for (table, prefix) in own.chain(meta_prefixes(index).map(|prefix| (Table::Meta, prefix))) {
         remaining -= remove_page(transaction, table, &prefix, remaining)?;
         if remaining == 0 {
             return Ok(false);
