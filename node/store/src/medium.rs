@@ -62,6 +62,11 @@ impl Medium {
         self.backend.as_ref()
     }
 
+    /// The file, if the medium is one.
+    pub(crate) fn file(&self) -> Option<&OnFile> {
+        self.file.as_ref()
+    }
+
     fn pages(&self, layout: Layout) -> Pages<'_> {
         Pages { backend: self.backend(), start: layout.pages_start() }
     }

@@ -1,5 +1,7 @@
 //! The store: one writer, many readers, and replacement of the redb handle after an error.
 
+mod rewrite;
+
 use std::fs::{File, OpenOptions};
 use std::io::{Error as IoError, ErrorKind};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -58,12 +60,14 @@ impl RedbStore {
         let existed = path.exists();
         let file = open_file(path, options.when_missing, &place)?;
         let disk = |error| OpenError::at(place.clone(), OpenFailure::Disk(error));
-        let backend = file.try_clone().map_err(disk)?;
-        let backend =
-            FileBackend::new(backend).map_err(|error| OpenError::at(place.clone(), error.into()))?;
         let wal = open_wal(path, &file).map_err(disk)?;
-        let on_file = OnFile { file, wal, path: path.to_owned() };
-        let store = Self::on_medium(Medium::new(Box::new(backend), Some(on_file)), options, place.clone())?;
+        let opened = file.metadata().map_err(disk)?;
+        let store = Self::on_file(OnFile { file, wal, path: path.to_owned() }, options)?;
+        // Another process may have replaced the file before this one got the lock. Commits to it would be lost.
+        let current = path.metadata().map_err(disk)?;
+        if (current.dev(), current.ino()) != (opened.dev(), opened.ino()) {
+            return Err(OpenError::AlreadyOpen { place });
+        }
         if !existed {
             // Sync the directory so that the new file's name also survives a crash.
             let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -86,6 +90,14 @@ impl RedbStore {
     /// As [`Self::with_backend`].
     pub fn simulated(disk: LossyBackend, options: StoreOptions) -> Result<Self, OpenError> {
         Self::on_medium(Medium::simulated(disk), options, "the backend".to_owned())
+    }
+
+    fn on_file(on_file: OnFile, options: StoreOptions) -> Result<Self, OpenError> {
+        let place = on_file.path.display().to_string();
+        let refused = |failure| OpenError::at(place.clone(), failure);
+        let backend = on_file.file.try_clone().map_err(|error| refused(OpenFailure::Disk(error)))?;
+        let backend = FileBackend::new(backend).map_err(|error| refused(error.into()))?;
+        Self::on_medium(Medium::new(Box::new(backend), Some(on_file)), options, place)
     }
 
     fn on_medium(medium: Arc<Medium>, options: StoreOptions, place: String) -> Result<Self, OpenError> {

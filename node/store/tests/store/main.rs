@@ -9,5 +9,6 @@ mod interrupted;
 mod life;
 mod mutated;
 mod open;
+mod rewrite;
 mod rot;
 mod unreadable;
