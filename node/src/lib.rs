@@ -8,6 +8,7 @@ pub mod config;
 mod data_dir;
 mod driver;
 mod entries;
+pub mod erasure;
 mod faults;
 pub mod handle;
 pub mod http;

@@ -219,7 +219,8 @@ impl NodeBuilder {
         // A store never exists without a key.
         identity::load_or_make(&config.data_dir)?;
         let options = StoreOptions::create(StoreId(random()?));
-        let (store, directory) = store_lock::open(config, options, self.wait_for_store).await?;
+        let (mut store, directory) = store_lock::open(config, options, self.wait_for_store).await?;
+        crate::erasure::finish_at_start(&mut store, &config.data_dir);
         // The command that had the store open may have rotated the key.
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();

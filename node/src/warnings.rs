@@ -13,9 +13,9 @@ use starling_api::{
     status::Warning,
     warning::{
         self, BEHIND, BUSY, CLOCK, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING, DOCUMENTS_MEMORY,
-        FORK, LARGE_DOCUMENT, LOW_ROOM, MEMBERS_AWAY, NO_PEERS, NO_ROOM, NOT_JOINED, OLD_VERSION, QUARANTINE,
-        SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT, TURNED_AWAY,
-        UNSAFE_NAME, VERSIONS,
+        ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_ROOM, MEMBERS_AWAY, NO_PEERS, NO_ROOM, NOT_JOINED,
+        OLD_VERSION, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL,
+        STORE_FAULT, TURNED_AWAY, UNSAFE_NAME, VERSIONS,
     },
 };
 use starling_crdt::{
@@ -103,6 +103,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) slow_peer: Option<(Duration, AuthorKey)>,
     /// Time since a slow watch last fell behind.
     pub(crate) slow_watch: Option<Duration>,
+    /// True if the store's file still holds erased data.
+    pub(crate) erase_pending: bool,
     /// Statistics of the built documents.
     pub(crate) built: Built,
     /// This node's version.
@@ -130,6 +132,7 @@ impl NodeSnapshot {
         warnings.extend(self.no_peers());
         warnings.extend(self.slow_peer());
         warnings.extend(self.slow_watch.filter(|ago| *ago <= EVENT_WARNING_TIME).map(slow_watch));
+        warnings.extend(self.erase_pending.then(erase_pending));
         for space in &self.spaces {
             if let Some(warning) = revoked(&space.report) {
                 // A revoked node's membership view is no longer updated, so skip the other checks.
@@ -288,6 +291,10 @@ fn busy((ago, bound): &(Duration, String)) -> Warning {
 
 fn slow_watch(ago: Duration) -> Warning {
     SLOW_WATCH.warn(format!("a watch fell behind {} ago and resumed from the store", duration::told(ago)))
+}
+
+fn erase_pending() -> Warning {
+    ERASE_PENDING.warn("erased data stays in the store file until the next restart or offline `compact`")
 }
 
 fn mib(bytes: u64) -> f64 {

@@ -11,7 +11,7 @@ use crate::commands::counted;
 use crate::commands::offline::bootstrap;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint};
+use crate::output::{Output, hint, note};
 
 /// Create, list, show or leave spaces.
 ///
@@ -168,6 +168,7 @@ async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<
     if !holders.is_empty() {
         out.line(&format!("held entirely by: {}", holders.join(", ")))?;
     }
+    note("the space's bytes stay in the store file until you restart the node");
     Ok(())
 }
 

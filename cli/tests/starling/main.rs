@@ -21,6 +21,7 @@ mod doctor;
 mod documents;
 mod edits;
 mod entries;
+mod erasing;
 mod evidence;
 mod examples;
 mod export;

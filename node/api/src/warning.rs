@@ -171,6 +171,11 @@ warnings! {
         "The watcher still sees every changed document, but may skip intermediate versions. Use a \
          narrower prefix or a faster consumer.",
         "starling top";
+    ERASE_PENDING "erase-pending"
+        "Erased data is still in the store file.",
+        "Anyone who can read the file can recover it. Restart the node, or stop it and compact. Both rewrite the \
+         file, which needs free space for a copy of the remaining data.",
+        "starling compact";
     MEMBERS_AWAY "members-away"
         "Some members have stopped sending heartbeats.",
         "Members that are away cannot exchange changes with this node. They catch up automatically when \

@@ -18,6 +18,7 @@ use super::{
     roster::Roster,
 };
 use crate::{
+    erasure,
     shutdown::Shutdown,
     warnings::{NodeSnapshot, RecoverySnapshot, SpaceSnapshot},
 };
@@ -75,6 +76,9 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
     let version = env!("CARGO_PKG_VERSION");
     let built = status.built.with(node.built());
     node.host.metrics.built(built);
+    // An unreadable row must not hide the node's status.
+    let erase_pending =
+        node.run_blocking(|reader| erasure::is_pending(reader.store()).unwrap_or(false)).await?;
     Ok(NodeSnapshot {
         status,
         spaces,
@@ -86,6 +90,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         turned_away: node.host.metrics.last_turned_away(),
         slow_peer: node.host.metrics.last_slow_peer(),
         slow_watch: node.host.metrics.last_watch_behind(),
+        erase_pending,
         built,
         version,
         time: node.host.clock.now().wall,

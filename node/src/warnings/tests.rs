@@ -90,6 +90,7 @@ fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
         turned_away: None,
         slow_peer: None,
         slow_watch: None,
+        erase_pending: false,
         built: Built { bytes: 3 << 20, ..Built::default() },
         version: "1.0.0",
         time: PLAUSIBLE_TIME_MIN,

@@ -1,20 +1,23 @@
 //! `starling compact`: merges deltas on a running node, or shrinks a stopped node's store file.
 
+use std::path::Path;
+
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_crdt::replica::finish_leaving;
 use starling_crdt::store::StoreError;
+use starling_node::erasure;
 
 use super::{directory_or_own, stopped, store_path, verify};
 use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, activity_indicator, hint};
+use crate::output::{Output, activity_indicator, hint, note};
 
 /// Reclaim disk space; keeps all history.
 ///
 /// On a running node, merges small batches of signed changes and verifies the result. The node also does this
-/// when idle, and reuses the freed space. On a stopped node, shrinks the store file.
+/// when idle, and reuses the freed space. On a stopped node, shrinks the store file and removes the bytes of
+/// erased data from it.
 #[derive(Debug, Args)]
 pub(crate) struct CompactArgs {}
 
@@ -59,6 +62,31 @@ fn refused(error: StoreError) -> Failure {
     }
 }
 
+fn not_rewritten(error: StoreError) -> Failure {
+    let what = "cannot remove erased data from the store file";
+    match error {
+        StoreError::Full => Failure::new(Exit::TryLater, "storage-full", what)
+            .caused_by(&error)
+            .next("free enough space for a copy of the store and run this again; nothing is lost"),
+        _ => Failure::new(Exit::Failed, "store-failed", what).caused_by(&error),
+    }
+}
+
+/// Returns true if the store held erased data and was rewritten.
+fn erase_and_shrink(directory: &Path) -> Result<bool, Failure> {
+    let mut store = verify::open(directory)?;
+    let mut rewritten = erasure::finish(&mut store);
+    if rewritten == Err(StoreError::Full) {
+        // Shrinking works in place, and may free enough space for the copy.
+        store.shrink().map_err(refused)?;
+        store = verify::open(directory)?;
+        rewritten = erasure::finish(&mut store);
+    }
+    let rewritten = rewritten.map_err(not_rewritten)?;
+    store.shrink().map_err(refused)?;
+    Ok(rewritten)
+}
+
 fn stopped_node(global: &Global, failure: Failure, out: &mut Output) -> Outcome {
     let directory = directory_or_own(global, failure)?;
     let path = store_path(&directory);
@@ -68,10 +96,12 @@ fn stopped_node(global: &Global, failure: Failure, out: &mut Output) -> Outcome 
     };
     let before = size()?;
     let working = activity_indicator("compacting");
-    let mut store = verify::open(&directory)?;
-    finish_leaving(&mut store).map_err(refused)?;
-    store.shrink().map_err(refused)?;
+    let rewritten = erase_and_shrink(&directory)?;
     drop(working);
+    let copies = if rewritten { erasure::other_copies(&directory) } else { Vec::new() };
+    for copy in &copies {
+        note(&format!("{} may still hold erased data; delete it if you do not need it", copy.display()));
+    }
     let after = size()?;
     if out.is_json() {
         out.json(&serde_json::json!({ "store_bytes_before": before, "store_bytes": after }))?;
