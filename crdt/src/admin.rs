@@ -8,17 +8,20 @@
 
 mod first_seen;
 mod frontier;
+mod retention;
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 pub use first_seen::{FirstSeen, first_seen};
 pub use frontier::{LateRun, late_runs};
+pub use retention::Erased;
 
 use crate::charter::{
     Accepted, Amendment, Charter, CloseInvite, Draft, Drafts, Grant, InviteState, Prefix, Revoke, Right,
     Role, StatementBody, StatementKind, Succession,
 };
+use crate::id::DocumentName;
 use crate::id::{AuthorKey, StatementId};
 use crate::store::tables::{SpaceIndex, SpaceRecord};
 use crate::store::{StoreError, StoreRead};
@@ -47,6 +50,18 @@ pub enum PlanError {
     /// The key is not a member, has been rotated too often, or its successor is already known.
     #[error("the key has no right that it can pass to the new key")]
     NoSuccession,
+    /// The key is not a node that may write the whole space.
+    #[error("{0:.12} cannot be a keeper: it is not a node that may write the whole space")]
+    NotKeeper(AuthorKey),
+    /// No document matches.
+    #[error("this node has no such document")]
+    NothingToErase,
+    /// This node cannot write the document's present value again.
+    #[error("this node may not write {0:?}, so it cannot keep its present value")]
+    NotWritable(DocumentName),
+    /// The document's present value does not fit in one change.
+    #[error("the value of {0:?} is too large to write as one change")]
+    TooLarge(DocumentName),
     /// The store cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -95,7 +110,7 @@ pub struct Plan {
     pub equals: Vec<AuthorKey>,
     /// The members that stay although they may have joined after the rejected statement: this node does not know.
     pub unordered: Vec<AuthorKey>,
-    /// Number of accepted changes by the removed keys.
+    /// Number of accepted changes by the removed keys, or of erased changes.
     pub changes: u64,
     /// Number of documents that contain those changes.
     pub documents: u64,
@@ -192,12 +207,15 @@ impl<'a> Planner<'a> {
         // The issuer's own revocation goes last, because any statement after it would be void.
         revoked.sort_by_key(|(key, _)| *key == self.issuer);
         let has_removals = !(invites.is_empty() && revoked.is_empty());
+        // A removal can end a keeper's role indirectly, so the baseline is accepted whoever signed it.
+        let acceptance = self.acceptance(|_| removal.reject_from.is_none())?;
         let draft = |accepted| {
             if !has_removals {
                 return Vec::new();
             }
             let mut drafts = base.drafts_citing_all(self.issuer, self.time);
             let frontier = drafts.frontier(accepted);
+            acceptance.clone().map(|accepted| drafts.amend(accepted));
             for &invite in &invites {
                 drafts.push(StatementBody::CloseInvite(CloseInvite { invite }));
             }
@@ -230,9 +248,11 @@ impl<'a> Planner<'a> {
     /// # Errors
     /// [`PlanError::NoSuccession`], or an error of the store.
     pub fn rotate(&self, successor: AuthorKey) -> Result<Plan, PlanError> {
+        let acceptance = self.acceptance(|signer| signer == self.issuer)?;
         let draft = |accepted| {
             let mut drafts = self.charter.drafts_citing_all(self.issuer, self.time);
             let frontier = drafts.frontier(accepted);
+            acceptance.clone().map(|accepted| drafts.amend(accepted));
             drafts.amend(Amendment::Succession(Succession { successor, frontier }));
             drafts.finish()
         };

@@ -28,6 +28,7 @@ mod label;
 mod markers;
 mod members;
 mod offline;
+mod retention;
 mod right;
 mod standing;
 mod statement;
@@ -46,6 +47,7 @@ pub use kind::StatementKind;
 pub use label::{Label, LabelError};
 pub use members::{Admitted, Member};
 pub use offline::OFFLINE_KEY_NAME;
+pub use retention::{AcceptBaseline, Erasure, RetentionError, RetentionPolicy};
 pub use right::{Prefix, PrefixError, Right, Role, covers};
 pub use standing::{Cutoff, Warrant};
 pub use statement::{
@@ -58,6 +60,7 @@ pub use verdict::VoidReason;
 use authority::{Authorised, Authority, TitleId};
 use graph::Graph;
 pub(crate) use graph::causal_order;
+pub(crate) use statement::decode_tips;
 
 use crate::codec::Signable;
 use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
@@ -124,8 +127,10 @@ pub struct Charter {
     space: SpaceId,
     graph: Graph,
     authority: Authority,
-    /// For the position of each revocation and succession, the positions of its frontier parts, last first.
+    /// For the position of each revocation, succession and erasure, the positions of its frontier parts, last first.
     frontiers: BTreeMap<usize, Vec<usize>>,
+    /// The positions of the statements about retention, by rank.
+    retention: BTreeMap<(u32, StatementId), usize>,
     /// Number of statements that each issuer has added beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
     needed: capacity::ReservedIds,
@@ -146,6 +151,7 @@ impl Charter {
             space,
             graph: Graph::default(),
             frontiers: BTreeMap::new(),
+            retention: BTreeMap::new(),
             reserve_used: BTreeMap::new(),
             needed: capacity::ReservedIds::default(),
             invites: BTreeMap::new(),
@@ -397,7 +403,13 @@ impl Charter {
         let invites = invites.into_iter().filter_map(|invite| self.graph.position(invite));
         // Also give priority to the latest removals: a grant readmits a key only if it cites the revocation.
         let older = self.authority.removals().len().saturating_sub(TIPS_MAX / 4);
-        self.graph.citations(TIPS_MAX, invites.chain(links).chain(self.authority.removals().skip(older)))
+        // The same goes for erasures: only an incarnation that cites one can write the erased documents.
+        let latest = self
+            .authority
+            .removals()
+            .skip(older)
+            .chain(self.retention.values().rev().take(TIPS_MAX / 8).copied());
+        self.graph.citations(TIPS_MAX, invites.chain(links).chain(latest))
     }
 
     fn may(&self, author: AuthorKey, role: Role, document: &DocumentName) -> bool {
@@ -426,6 +438,11 @@ impl Charter {
         let (position, revision) = (self.graph.push(statement), self.revision());
         self.authority.push(&self.graph, authorised);
         self.index_frontier(position);
+        if let StatementKind::Retention(_) | StatementKind::Erasure(_) | StatementKind::AcceptBaseline(_) =
+            self.graph.statement(position).kind()
+        {
+            self.retention.insert(self.graph.rank(position), position);
+        }
         invite::apply(self, position);
         if self.revision() != revision {
             invite::update_closed(self);

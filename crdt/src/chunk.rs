@@ -16,6 +16,9 @@ mod error;
 mod operations;
 mod reader;
 mod rows;
+mod serial;
+
+pub(crate) use serial::Serial;
 
 use sha2::{Digest, Sha256};
 
@@ -46,7 +49,11 @@ pub const DELETION_MESSAGE: &str = "delete";
 /// its view is such a change.
 pub fn is_deletion(message: Option<&str>) -> bool {
     message == Some(DELETION_MESSAGE)
+        || message.and_then(|message| Serial::parse(message.strip_prefix(NUMBERED_DELETION)?)).is_some()
 }
+
+/// The start of the message of a deletion that has a serial number.
+pub(crate) const NUMBERED_DELETION: &str = "delete\n~op ";
 
 /// The header of a change chunk. Its operations are counted but not decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]

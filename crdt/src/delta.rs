@@ -253,6 +253,15 @@ impl VerifiedDelta {
         Ok(Self { delta, author: identity.key(), chunks })
     }
 
+    /// Omits the first `count` changes. The signature also covers the rest. `None` if there is no rest.
+    pub(crate) fn without_first(mut self, count: usize) -> Option<Self> {
+        (count < self.chunks.len()).then_some(())?;
+        self.chunks.drain(..count);
+        self.delta.changes.drain(..count);
+        self.delta.first_seq += count as u64;
+        Some(self)
+    }
+
     /// The delta, to store or send.
     pub fn delta(&self) -> &Delta {
         &self.delta

@@ -87,7 +87,7 @@ pub use plain::PlainDocument;
 pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
 pub(crate) use reapply::{Fit, reapply};
-pub(crate) use snapshot::{Compactor, Extent, Snapshot};
+pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub use timeline::{HeadsFault, PastChange};
 pub(crate) use undo::Run;
 pub use undo::{Undo, Undoable};

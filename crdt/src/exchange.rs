@@ -12,6 +12,7 @@ pub(crate) mod confirm;
 mod message;
 pub(crate) mod notice;
 mod ranges;
+pub(crate) mod retention;
 mod tiles;
 
 pub use confirm::{Ack, ConfirmRequest, Signed};

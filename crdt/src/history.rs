@@ -15,12 +15,15 @@
 //!   of its dependencies.
 //! - A history is *long* from 512 changes on (`store::cache::interval`). Only its recent changes then stay in memory:
 //!   see `document_history::archive`.
+//! - A *pruned* history starts from a *base*, a snapshot that a keeper signed, instead of its first changes. The base
+//!   counts as one change. See `retention`.
 
 mod document_history;
 mod growth;
 mod held;
 mod items;
 mod load;
+mod outline;
 mod recent;
 mod reissue;
 mod source;
@@ -32,7 +35,8 @@ pub(crate) use growth::Growth;
 pub(crate) use held::{ChangeCounts, HistoryTotals};
 pub use items::{Item, ItemKey, Items, item_fingerprint};
 pub use load::{Pending, StoredChange, changes_up_to, chunks_up_to, frontier, load_verified, stored_delta};
+pub(crate) use outline::{Outline, PrunedChange, seqs};
 pub(crate) use recent::{Loaded, Start};
-pub(crate) use reissue::reissue_message;
+pub(crate) use reissue::{originals, reissue_message};
 pub(crate) use source::{Floor, Frontier, Source};
 pub(crate) use stream::Stream;

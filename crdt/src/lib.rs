@@ -44,6 +44,7 @@ pub mod planted;
 pub mod presence;
 pub mod proof;
 pub mod replica;
+mod retention;
 #[doc(alias("encrypt"))]
 pub mod seal;
 pub mod store;

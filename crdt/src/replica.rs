@@ -11,13 +11,14 @@
 //! messages before the step, on any thread: it decrypts and decodes them and verifies their signatures.
 //!
 //! # Source layout
-//! Five folders hold the components:
+//! Six folders hold the components:
 //!
 //! - `documents`: writes, signs, receives, loads and validates changes.
 //! - `sync`: requests between peers, including anti-entropy and write confirmation.
 //! - `members`: connections and failure detection.
 //! - `authority`: charter statements, revocations and forks.
 //! - `maintenance`: compaction, purging and store repair.
+//! - `retention`: pruning, expiry and erasure.
 //!
 //! The files beside them connect the components and define the interface:
 //!
@@ -45,6 +46,7 @@ mod members;
 mod options;
 mod recovery;
 mod report;
+mod retention;
 mod space;
 mod spaces;
 mod status;
@@ -66,6 +68,7 @@ pub use input::*;
 pub use maintenance::purge::finish_leaving;
 pub use options::Options;
 pub use recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
+pub use retention::report::{ErasureStatus, Prune, RetentionStatus, Usage};
 pub use status::*;
 pub use sync::compare::outcome::*;
 
@@ -223,7 +226,7 @@ impl<S: Store> Replica<S> {
         let mut step = Step::new(now, commit, &self.store);
         step.effects = reloaded;
         let worked = work(&mut self.core, &mut step);
-        let finished = worked.and(self.core.finish(&mut step));
+        let finished = worked.and(self.core.finish(&mut step)).and(step.abort.take().map_or(Ok(()), Err));
         let Step { mut transaction, effects, actions, source_peers, wants_probe, .. } = step;
         if !transaction.is_empty() {
             let checked = self.core.documents.validation_queue().checked(commit);

@@ -10,6 +10,7 @@ mod memory;
 
 pub(crate) mod cache;
 pub mod contract;
+pub(crate) mod retention;
 pub mod tables;
 mod timeline;
 

@@ -12,6 +12,7 @@
 //! This module excludes a change only if building fails on it. `document` validates changes, and the replica excludes
 //! them for removals and forks.
 
+mod base;
 mod built;
 mod cache;
 mod hidden;
@@ -24,6 +25,7 @@ mod snapshots;
 mod witness;
 mod writer;
 
+pub use base::PrunedHistory;
 pub use built::BuiltView;
 pub(crate) use built::{Effort, Refreshed, Size};
 pub use cache::{Built, ViewCache};
@@ -32,6 +34,7 @@ pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument,
 pub use large::LargeDocuments;
 pub use peek::peek;
 pub use reader::{ChangeFilter, ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
+
 pub use snapshots::SnapshotOffer;
 pub use witness::{SignedChange, Witness};
 pub use writer::WriterView;

@@ -147,7 +147,9 @@ fn kinds(inputs: &[Event]) -> [(&'static str, u64); 4] {
         let kind = match input {
             Event::Input(Input::Local { .. }) | Event::Command { .. } | Event::Write { .. } => 0,
             Event::Input(Input::Gossip { .. }) | Event::Gossip { .. } => 1,
-            Event::Input(Input::Asked { .. } | Input::Answered { .. }) | Event::Notice { .. } => 2,
+            Event::Input(Input::Asked { .. } | Input::Answered { .. })
+            | Event::Notice { .. }
+            | Event::Answer { .. } => 2,
             _ => 3,
         };
         kinds[kind].1 += 1;

@@ -288,7 +288,7 @@ fn http_depends_on_the_service_and_never_the_reverse() {
 // The core's layers
 
 /// The core's modules from the top down. A module may import those in later rows.
-const LAYERS: [&[&str]; 21] = [
+const LAYERS: [&[&str]; 22] = [
     &["replica", "backup"],
     &["verify", "admin"],
     &["gossip"],
@@ -296,6 +296,7 @@ const LAYERS: [&[&str]; 21] = [
     &["exchange"],
     &["presence", "connect", "budget"],
     &["admission"],
+    &["retention"],
     &["view"],
     &["charter"],
     &["document"],

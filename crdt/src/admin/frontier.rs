@@ -135,8 +135,13 @@ pub fn late_runs(
             for (&actor, tip) in &tips {
                 let Some((author, warrant)) = limited.get(&actor) else { continue };
                 let cutoff = charter.cutoff(warrant, name, ItemKey::of(name, actor));
-                let Some(cutoff) = cutoff.filter(|cutoff| cutoff.seq < tip.seq) else { continue };
-                let shown = Source { store, space: index, name }.shown(&Tips::from([(actor, *tip)]))?;
+                let Some(mut cutoff) = cutoff.filter(|cutoff| cutoff.seq < tip.seq) else { continue };
+                let source = Source { store, space: index, name };
+                cutoff.seq = cutoff.seq.max(source.last_pruned(actor)?);
+                if cutoff.seq >= tip.seq {
+                    continue;
+                }
+                let shown = source.shown(&Tips::from([(actor, *tip)]))?;
                 let kept = shown.get(&actor).map_or(0, |shown| shown.seq.saturating_sub(cutoff.seq));
                 each(LateRun {
                     document: name.clone(),
@@ -171,7 +176,7 @@ fn warrants(
 }
 
 /// Calls `each` with the name and stored frontier of every document under the key `prefix`.
-fn walk_documents(
+pub(super) fn walk_documents(
     store: &dyn StoreRead,
     prefix: &[u8],
     mut each: impl FnMut(&DocumentName, Tips) -> Result<(), StoreError>,

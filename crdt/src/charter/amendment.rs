@@ -7,8 +7,10 @@
 use minicbor::{Decode, Decoder, Encode};
 
 use super::statement::sign_option;
+use super::{AcceptBaseline, Erasure, RetentionPolicy};
 use super::{Prefix, StatementError};
 use crate::bounded::decode_list;
+use crate::codec::CodecError;
 use crate::codec::{Signable, decode, encode};
 use crate::history::{DocumentHistory, ItemKey};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
@@ -24,6 +26,12 @@ pub enum Amendment {
     Succession(Succession),
     /// Lists accepted changes for a removal that follows.
     Frontier(FrontierPart),
+    /// Sets the retention policy.
+    Retention(RetentionPolicy),
+    /// Erases the history of some documents.
+    Erasure(Erasure),
+    /// Keeps a baseline valid after its signer stops being a keeper.
+    AcceptBaseline(AcceptBaseline),
 }
 
 /// Ends every right of `member` within `scope`, except those from grants that have this statement in their causal past.
@@ -67,7 +75,7 @@ pub struct FrontierPart {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Accepted {
     #[n(0)]
-    pub(super) item: ItemKey,
+    pub(crate) item: ItemKey,
     #[n(1)]
     pub(crate) seq: u64,
     /// The first half of the change's hash: as long as an actor ID.
@@ -110,6 +118,9 @@ impl Amendment {
             Self::Revoke(_) => 4,
             Self::Succession(_) => 5,
             Self::Frontier(_) => 6,
+            Self::Retention(_) => 7,
+            Self::Erasure(_) => 8,
+            Self::AcceptBaseline(_) => 9,
         }
     }
 
@@ -118,6 +129,9 @@ impl Amendment {
             Self::Revoke(revoke) => encode(revoke),
             Self::Succession(succession) => encode(succession),
             Self::Frontier(part) => encode(part),
+            Self::Retention(policy) => encode(policy),
+            Self::Erasure(erasure) => encode(erasure),
+            Self::AcceptBaseline(accepted) => encode(accepted),
         }
     }
 
@@ -127,6 +141,13 @@ impl Amendment {
             4 => Some(Self::Revoke(decode(bytes, "revocation")?)),
             5 => Some(Self::Succession(decode(bytes, "succession")?)),
             6 => Some(Self::Frontier(decode(bytes, "frontier part")?)),
+            7 => {
+                let (what, why) = ("retention policy", "it exceeds a limit".to_owned());
+                let policy = Some(decode(bytes, what)?).filter(RetentionPolicy::is_valid);
+                Some(Self::Retention(policy.ok_or(CodecError::Malformed { what, why })?))
+            }
+            8 => Some(Self::Erasure(decode(bytes, "erasure")?)),
+            9 => Some(Self::AcceptBaseline(decode(bytes, "acceptance of a baseline")?)),
             _ => None,
         })
     }
@@ -139,6 +160,9 @@ impl Amendment {
                 sign_option(signable.bytes(&member.0), scope.as_ref().map(|scope| scope.as_str().as_bytes()))
             }
             Self::Succession(succession) => signable.bytes(&succession.successor.0),
+            Self::Retention(_) | Self::Erasure(_) | Self::AcceptBaseline(_) => {
+                signable.bytes(&self.to_bytes())
+            }
             Self::Frontier(FrontierPart { entries, .. }) => {
                 entries.iter().fold(signable.number(entries.len() as u64), |signable, entry| {
                     signable.bytes(&entry.item.0).number(entry.seq).bytes(&entry.hash)

@@ -65,13 +65,32 @@ impl Title {
 /// The effect of a statement.
 #[derive(Clone, Debug)]
 pub(super) enum Act {
-    Grant { member: AuthorKey, right: Right },
-    Invite { role: Role },
-    Join { member: AuthorKey, right: Right, invite: usize, witness: Vec<TitleId> },
-    Close { invite: usize },
-    Revoke { member: AuthorKey, scope: Option<Prefix> },
-    Succession { from: AuthorKey, to: AuthorKey },
-    Frontier,
+    Grant {
+        member: AuthorKey,
+        right: Right,
+    },
+    Invite {
+        role: Role,
+    },
+    Join {
+        member: AuthorKey,
+        right: Right,
+        invite: usize,
+        witness: Vec<TitleId>,
+    },
+    Close {
+        invite: usize,
+    },
+    Revoke {
+        member: AuthorKey,
+        scope: Option<Prefix>,
+    },
+    Succession {
+        from: AuthorKey,
+        to: AuthorKey,
+    },
+    /// A statement that changes no right: a frontier part, or one about retention.
+    Record,
 }
 
 /// A statement that its own past authorises.

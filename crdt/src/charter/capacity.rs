@@ -148,13 +148,15 @@ impl Charter {
     /// member can issue them.
     fn counts_as_join(&self, statement: &VerifiedStatement) -> bool {
         match statement.kind() {
-            StatementKind::Frontier(_) => !self.is_admin(statement.issuer),
+            StatementKind::Frontier(_) | StatementKind::AcceptBaseline(_) => !self.is_admin(statement.issuer),
             StatementKind::Join(_) => true,
             StatementKind::Grant(_)
             | StatementKind::Invite(_)
             | StatementKind::CloseInvite(_)
             | StatementKind::Revoke(_)
-            | StatementKind::Succession(_) => false,
+            | StatementKind::Succession(_)
+            | StatementKind::Retention(_)
+            | StatementKind::Erasure(_) => false,
         }
     }
 
@@ -171,11 +173,16 @@ impl Charter {
 
 fn may_use_reserve(statement: &VerifiedStatement) -> bool {
     match statement.kind() {
-        StatementKind::CloseInvite(_) | StatementKind::Revoke(_) | StatementKind::Frontier(_) => true,
+        StatementKind::CloseInvite(_)
+        | StatementKind::Revoke(_)
+        | StatementKind::Frontier(_)
+        | StatementKind::AcceptBaseline(_) => true,
         StatementKind::Grant(_)
         | StatementKind::Invite(_)
         | StatementKind::Join(_)
-        | StatementKind::Succession(_) => false,
+        | StatementKind::Succession(_)
+        | StatementKind::Retention(_)
+        | StatementKind::Erasure(_) => false,
     }
 }
 
@@ -185,6 +192,9 @@ fn is_removal(statement: &VerifiedStatement) -> bool {
         StatementKind::Grant(_)
         | StatementKind::Invite(_)
         | StatementKind::Join(_)
-        | StatementKind::Frontier(_) => false,
+        | StatementKind::Frontier(_)
+        | StatementKind::Retention(_)
+        | StatementKind::Erasure(_)
+        | StatementKind::AcceptBaseline(_) => false,
     }
 }

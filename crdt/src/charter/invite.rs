@@ -103,7 +103,10 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
         | StatementKind::CloseInvite(_)
         | StatementKind::Revoke(_)
         | StatementKind::Succession(_)
-        | StatementKind::Frontier(_) => {}
+        | StatementKind::Frontier(_)
+        | StatementKind::Retention(_)
+        | StatementKind::Erasure(_)
+        | StatementKind::AcceptBaseline(_) => {}
     }
 }
 

@@ -1,9 +1,10 @@
-//! One enum for all seven kinds of statement.
+//! One enum for all kinds of statement.
 //!
 //! The released [`StatementBody`] cannot gain variants, so later kinds are an [`Amendment`] beside a placeholder body.
 //! Match on [`StatementKind`] instead of either: it hides the placeholder, and the compiler finds a missed kind.
 
 use super::statement::Content;
+use super::{AcceptBaseline, Erasure, RetentionPolicy};
 use super::{Amendment, CloseInvite, FrontierPart, Grant, Invite, Join, Revoke, StatementBody, Succession};
 use crate::id::StatementId;
 
@@ -25,6 +26,12 @@ pub enum StatementKind<'a> {
     Succession(&'a Succession),
     /// Lists accepted changes for a removal that follows.
     Frontier(&'a FrontierPart),
+    /// Sets the retention policy.
+    Retention(&'a RetentionPolicy),
+    /// Erases the history of some documents.
+    Erasure(&'a Erasure),
+    /// Keeps a baseline valid after its signer stops being a keeper.
+    AcceptBaseline(&'a AcceptBaseline),
 }
 
 impl StatementKind<'_> {
@@ -34,7 +41,13 @@ impl StatementKind<'_> {
             Self::Revoke(revoke) => revoke.frontier,
             Self::Succession(succession) => succession.frontier,
             Self::Frontier(part) => part.previous,
-            Self::Grant(_) | Self::Invite(_) | Self::CloseInvite(_) | Self::Join(_) => None,
+            Self::Erasure(erasure) => Some(erasure.frontier),
+            Self::Grant(_)
+            | Self::Invite(_)
+            | Self::CloseInvite(_)
+            | Self::Join(_)
+            | Self::Retention(_)
+            | Self::AcceptBaseline(_) => None,
         }
     }
 }
@@ -45,6 +58,9 @@ impl Amendment {
             Self::Revoke(revoke) => StatementKind::Revoke(revoke),
             Self::Succession(succession) => StatementKind::Succession(succession),
             Self::Frontier(part) => StatementKind::Frontier(part),
+            Self::Retention(policy) => StatementKind::Retention(policy),
+            Self::Erasure(erasure) => StatementKind::Erasure(erasure),
+            Self::AcceptBaseline(accepted) => StatementKind::AcceptBaseline(accepted),
         }
     }
 }

@@ -74,7 +74,10 @@ impl Charter {
             | StatementKind::CloseInvite(_)
             | StatementKind::Revoke(_)
             | StatementKind::Succession(_)
-            | StatementKind::Frontier(_) => None,
+            | StatementKind::Frontier(_)
+            | StatementKind::Retention(_)
+            | StatementKind::Erasure(_)
+            | StatementKind::AcceptBaseline(_) => None,
         }
     }
 }
@@ -100,7 +103,10 @@ fn name_in(charter: &Charter, position: usize) -> Option<Label> {
         | StatementKind::CloseInvite(_)
         | StatementKind::Revoke(_)
         | StatementKind::Succession(_)
-        | StatementKind::Frontier(_) => None,
+        | StatementKind::Frontier(_)
+        | StatementKind::Retention(_)
+        | StatementKind::Erasure(_)
+        | StatementKind::AcceptBaseline(_) => None,
     }
 }
 

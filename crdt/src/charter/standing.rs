@@ -169,8 +169,10 @@ impl Charter {
 
     /// Indexes the frontier of the statement at `at`, if it has one.
     pub(super) fn index_frontier(&mut self, at: usize) {
-        if !matches!(self.graph.statement(at).kind(), StatementKind::Revoke(_) | StatementKind::Succession(_))
-        {
+        if !matches!(
+            self.graph.statement(at).kind(),
+            StatementKind::Revoke(_) | StatementKind::Succession(_) | StatementKind::Erasure(_)
+        ) {
             return;
         }
         let previous = |at: &usize| self.graph.position(self.graph.statement(*at).kind().part()?);

@@ -39,7 +39,11 @@ impl Charter {
                 let is_closed = self.invite(close.invite).is_none_or(InviteState::is_closed);
                 return (!is_closed).then_some(Struck::Close(close.invite));
             }
-            StatementKind::Invite(_) | StatementKind::Frontier(_) => return None,
+            StatementKind::Invite(_)
+            | StatementKind::Frontier(_)
+            | StatementKind::Retention(_)
+            | StatementKind::Erasure(_)
+            | StatementKind::AcceptBaseline(_) => return None,
         };
         // A key that was revoked by name, or admitted again and then retired, is out on purpose.
         let is_settled = has_right

@@ -77,12 +77,18 @@ impl Charter {
             StatementKind::Succession(succession) => {
                 return self.authorise_succession(issuer, succession, &cited);
             }
+            StatementKind::Retention(_) | StatementKind::Erasure(_) => (Act::Record, &None),
+            StatementKind::AcceptBaseline(_) => {
+                // Older releases stall on this kind, so it must not be a way for any member to opt in.
+                let has_opted_in = self.retention.values().any(|at| cited.contains(*at));
+                return Authorised::by(Act::Record, self.authority.support(issuer, &cited, |_| has_opted_in));
+            }
             StatementKind::Frontier(part) => {
                 // Items must ascend from one part to the next.
                 if before.zip(part.entries.first()).is_some_and(|(before, first)| before.item >= first.item) {
                     return Err(VoidReason::CitesVoid);
                 }
-                return Authorised::by(Act::Frontier, self.authority.support(issuer, &cited, |_| true));
+                return Authorised::by(Act::Record, self.authority.support(issuer, &cited, |_| true));
             }
         };
         self.authorise_admin(issuer, act, prefix.as_ref(), &cited)

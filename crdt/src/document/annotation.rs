@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
-//! releases ignore. A deletion's message must be exactly `delete`, so its annotation is in a *carrier*: an empty change
+//! releases ignore. A deletion's message is fixed apart from a serial number, so its annotation is in a *carrier*: an empty change
 //! directly before it, with the word `rm`. See `docs/decisions/0076-undo.md`.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
 use super::Pointer;
-use crate::chunk::ChangeChunk;
+use crate::chunk::{ChangeChunk, Serial};
 use crate::id::Actor;
 
 /// These limits leave 80 bytes of a change's message for other words.
@@ -174,6 +174,11 @@ impl Annotation {
         (*self != Self::default()).then(|| self.tagged(PENDING_INTENT))
     }
 
+    /// Like [`Self::commit_message`], with a serial number.
+    pub(crate) fn numbered_message(&self, serial: Serial) -> String {
+        format!("{} {serial}", self.tagged(PENDING_INTENT))
+    }
+
     /// The annotation as a change's message, with a tag that starts with `intent`.
     pub(crate) fn tagged(&self, intent: &str) -> String {
         let mut text =
@@ -205,7 +210,8 @@ pub(super) fn with_intent(message: Option<&str>, intent: &str) -> Option<String>
 
 /// The message of the carrier for a deletion with this commit message, if it has an annotation.
 pub(super) fn carrier_message(message: Option<&str>) -> Option<String> {
-    with_intent(message, CARRIER_TAG)
+    let bare = Serial::of(message).map(|serial| Annotation::default().numbered_message(serial));
+    with_intent(message.filter(|_| message != bare.as_deref()), CARRIER_TAG)
 }
 
 #[cfg(test)]

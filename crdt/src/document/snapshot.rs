@@ -16,6 +16,7 @@
 //! `compactor` chooses the horizon, `prune` selects the operations, `extract` writes the snapshot, and `restore` loads
 //! it into automerge. See `docs/decisions/0061-snapshots.md`.
 
+mod base;
 mod compactor;
 mod extract;
 mod prune;
@@ -32,6 +33,7 @@ use super::{Document, RULES};
 use crate::history::{ChangeCounts, Floor, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
 use crate::store::tables::FrontierRecord;
+pub(crate) use base::Base;
 pub(crate) use compactor::Compactor;
 pub(super) use restore::Aliases;
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::{DELETION_MESSAGE, Edit, annotation};
+use crate::chunk::{NUMBERED_DELETION, Serial};
 use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 use crate::planted::is_planted;
@@ -139,7 +140,8 @@ impl Tag {
     /// if it has settlements. Settlements that do not fit are left out, so their conflicts stay open.
     pub(super) fn message(&self, user_message: Option<&str>, edit: &Edit) -> Option<String> {
         if matches!(edit, Edit::Remove) {
-            return Some(DELETION_MESSAGE.to_owned());
+            let numbered = Serial::of(user_message).map(|serial| format!("{NUMBERED_DELETION}{serial}"));
+            return Some(numbered.unwrap_or_else(|| DELETION_MESSAGE.to_owned()));
         }
         let annotated = annotation::with_intent(user_message, self.intent.word());
         let is_needless = annotated.is_none()

@@ -6,6 +6,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
 use super::confirm::Envelope;
+use super::retention::RetentionRequest;
 use crate::bounded::decode_list;
 use crate::id::SpaceId;
 use crate::presence::{Liveness, Progress, View};
@@ -84,6 +85,9 @@ pub(crate) enum Notice {
         #[n(1)]
         proof: Box<ForkProof>,
     },
+    /// Unlike the others, this is answered with a [`RetentionResponse`](super::retention::RetentionResponse).
+    #[n(40)]
+    Retention(#[n(0)] SpaceId, #[n(1)] RetentionRequest),
 }
 
 fn decode_items<'b, C, T: Decode<'b, C>>(

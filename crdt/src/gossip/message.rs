@@ -9,6 +9,7 @@ use crate::codec;
 use crate::entry::{Digest, Version};
 use crate::exchange::confirm::{ACK_BYTES_MAX, Ack, ConfirmRequest, Envelope, Signed};
 use crate::exchange::notice::Notice;
+use crate::exchange::retention::RetentionRequest;
 use crate::id::SpaceId;
 use crate::presence::{BeaconError, Hearsay, Progress, VerifiedBeacon, View};
 use crate::proof::VerifiedFork;
@@ -75,6 +76,8 @@ pub enum ScreenedNotice {
     GossipKey(SpaceId, [u8; 32], EpochKey),
     /// A proven fork.
     Fork(Box<VerifiedFork>),
+    /// A request for baselines, receipts or blobs.
+    Retention(SpaceId, RetentionRequest),
     /// The notice was rejected.
     Refused(Refused),
 }
@@ -117,6 +120,7 @@ impl ScreenedNotice {
                 let entries = entries.map(|(entry, left)| Ok((Signed::verify(space, entry)?, left)));
                 Self::Entries(space, entries.collect::<Result<_, BeaconError>>()?)
             }
+            Notice::Retention(space, request) => Self::Retention(space, request),
             Notice::View { space, view } => Self::View(space, view),
             Notice::WellConnected(well_connected) => Self::WellConnected(well_connected),
         })
@@ -126,6 +130,7 @@ impl ScreenedNotice {
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Fetched(space, _)
+            | Self::Retention(space, _)
             | Self::Acks(space, _)
             | Self::GossipKey(space, ..)
             | Self::View(space, _)

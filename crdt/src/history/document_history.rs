@@ -6,6 +6,7 @@ mod archive;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ChangeCounts, Floor, Growth, HistoryTotals};
+use super::{Outline, PrunedChange};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash};
 use crate::planted::is_planted;
@@ -127,9 +128,44 @@ pub struct DocumentHistory {
     /// For a history that is only partly in memory: every change after this floor is in `nodes`.
     floor: Option<Box<Floor>>,
     growth: Growth,
+    /// Each actor's last sequence number in the base, if the history is pruned.
+    pruned: BTreeMap<Actor, u64>,
+    /// Number of `nodes` that belong to the base.
+    pruned_nodes: usize,
 }
 
 impl DocumentHistory {
+    /// The history before its first stored change: empty, or its base.
+    pub(crate) fn starting_from(base: Option<&Outline>) -> Self {
+        let Some(base) = base else { return Self::default() };
+        let mut history = Self {
+            view_heads: base.heads.iter().copied().collect(),
+            changes: base.held.changes,
+            change_bytes: base.held.bytes,
+            ops: base.held.ops,
+            shown: base.held,
+            archive: Archive::of_base(base),
+            floor: Some(Box::new(base.floor())),
+            ..Self::default()
+        };
+        history.index_base(base);
+        history
+    }
+
+    pub(super) fn index_base(&mut self, base: &Outline) {
+        for &PrunedChange { hash, actor, seq, max_op, deletes } in &base.changes {
+            self.index_node(
+                hash,
+                Node { actor, seq, max_op, dependencies: Vec::new(), deletes, ops: 0, bytes: 0 },
+            );
+        }
+        (self.pruned, self.pruned_nodes) = (super::seqs(&base.tips()), base.changes.len());
+    }
+
+    pub(crate) fn is_pruned(&self) -> bool {
+        !self.pruned.is_empty()
+    }
+
     /// Checks, in this order, that the change is new, that its sequence number is unused, that its dependencies are
     /// present, that it follows its actor's previous change, and that its first operation counter is one above its
     /// dependencies' highest.

@@ -22,6 +22,13 @@ pub struct StoredChange {
     arrival: (u64, u64),
 }
 
+impl StoredChange {
+    /// The arrival number of its delta.
+    pub(crate) fn arrival(&self) -> u64 {
+        self.arrival.0
+    }
+}
+
 fn corrupt(document: &DocumentName, what: &str) -> StoreError {
     StoreError::Corrupt(format!("document {document:?}: {what}"))
 }
@@ -237,9 +244,11 @@ pub fn load_verified(
     document: &DocumentName,
     incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
 ) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
-    let mut history = DocumentHistory::default();
     let tips = frontier(store, space, document)?;
-    for chunk in chunks_up_to(store, space, document, &tips, &BTreeMap::new(), &|_| false)? {
+    let base = if tips.is_empty() { None } else { Source { store, space, name: document }.outline()? };
+    let mut history = DocumentHistory::starting_from(base.as_ref());
+    let pruned = history.actors().collect();
+    for chunk in chunks_up_to(store, space, document, &tips, &pruned, &|hash| history.contains(hash))? {
         history.check(&chunk).map_err(|misfit| corrupt(document, &misfit.to_string()))?;
         history.insert(&chunk);
     }

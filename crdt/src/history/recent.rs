@@ -45,10 +45,12 @@ impl Source<'_> {
             && start != Start::Whole
             && !self.has_rows(Table::Forks)?
         {
-            let saved = Summary::of(self)?.filter(|_| start == Start::Summary).map(DocumentHistory::saved);
+            let (base, summary) = (self.outline()?, Summary::of(self)?.filter(|_| start == Start::Summary));
+            let saved = summary.map(|summary| DocumentHistory::saved(summary, base.as_ref()));
             // Try the summary, then a start from scratch. The latter makes a new summary, which must not cover a partly
             // admitted delta.
-            let from_scratch = record.pending.is_none().then(|| (DocumentHistory::default(), true));
+            let from_scratch =
+                record.pending.is_none().then(|| (DocumentHistory::starting_from(base.as_ref()), true));
             for (mut history, knows_heads) in saved.into_iter().chain(from_scratch) {
                 let Some(pending) = self.resume(id, &mut history, incarnations)? else { continue };
                 let quarantined = quarantined(self)?;

@@ -12,7 +12,7 @@ pub(crate) fn reissue_message(originals: impl Iterator<Item = ChangeHash>) -> St
 }
 
 /// The superseded changes, if this is the message of a re-issue.
-pub(super) fn originals(message: &str) -> Option<Vec<ChangeHash>> {
+pub(crate) fn originals(message: &str) -> Option<Vec<ChangeHash>> {
     let hashes = message.strip_prefix(MESSAGE_PREFIX)?.strip_prefix(' ')?.lines().next()?;
     hashes.split(' ').map(|hash| hash.parse().ok()).collect()
 }

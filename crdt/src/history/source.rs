@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{HistoryTotals, frontier, stored_delta};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash, DocumentName};
+
 use crate::store::tables::{DocumentRecord, FrontierRecord, SpaceIndex, document_record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
@@ -92,18 +93,19 @@ impl Source<'_> {
     }
 
     /// Lowers each tip, by binary search, to the actor's last change that satisfies `is_kept`, and drops actors that have
-    /// none. If the predicate holds for a change, it must hold for all of the actor's earlier changes.
+    /// none. If the predicate holds for a change, it must hold for all of the actor's earlier changes. The base is kept.
     pub(crate) fn shorten(
         self,
         mut tips: Frontier,
         is_kept: impl Fn(&ChangeChunk) -> Result<bool, StoreError>,
     ) -> Result<Frontier, StoreError> {
         let missing = || StoreError::Corrupt(format!("document {:?}: a delta is missing", self.name));
+        let pruned = self.pruned()?;
         for (actor, tip) in &mut tips {
             // `tip.seq` is the highest number known to pass; `first_rejected` is the lowest known to fail.
             let (mut seq, mut first_rejected) = (tip.seq, tip.seq + 1);
-            tip.seq = 0;
-            while seq != tip.seq {
+            *tip = pruned.get(actor).copied().unwrap_or(FrontierRecord { seq: 0, ..*tip });
+            while seq > tip.seq {
                 let chunk = self.chunk(*actor, seq)?.ok_or_else(missing)?;
                 if is_kept(&chunk)? {
                     *tip = FrontierRecord { seq, hash: chunk.hash };
@@ -121,7 +123,10 @@ impl Source<'_> {
     pub(crate) fn starts_with(self, until: &Frontier, tips: &Frontier) -> Result<bool, StoreError> {
         for (actor, tip) in tips {
             let Some(last) = until.get(actor).filter(|last| last.seq >= tip.seq) else { return Ok(false) };
-            if last != tip && self.chunk(*actor, tip.seq)?.is_none_or(|chunk| chunk.hash != tip.hash) {
+            if last != tip
+                && self.chunk(*actor, tip.seq)?.is_none_or(|chunk| chunk.hash != tip.hash)
+                && self.pruned()?.get(actor) != Some(tip)
+            {
                 return Ok(false);
             }
         }

@@ -40,4 +40,6 @@ pub enum Command {
     FormerMembers,
     /// Creates, refreshes or removes this node's expiring entry.
     PutEntry(Put),
+    /// Emits [`Action::Retention`](super::Action::Retention) before the reply.
+    Retention,
 }

@@ -59,6 +59,10 @@ impl Core {
                 self.on_peer_message(step, peer);
                 self.receive_notice(step, peer, id, notice);
             }
+            Event::Answer { peer, id, answer } => {
+                self.on_peer_message(step, peer);
+                return self.on_retention_response(step, peer, id, answer);
+            }
         }
         Ok(())
     }
@@ -175,6 +179,10 @@ impl Core {
             Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.begin_wait(awaited),
             Command::AssumeSynced => self.spaces.require_mut(space)?.first_sync.finish(),
             Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
+            Command::Retention => {
+                let status = self.space(space)?.retention_status(self.now, self.identity.key());
+                step.actions.push(Action::Retention(space, Box::new(status)));
+            }
             Command::PutEntry(put) => {
                 self.check_write_permission(space, &put.name)?;
                 self.entries.put(step, &self.identity, self.spaces.require(space)?, put)?;
@@ -204,6 +212,7 @@ impl Core {
         self.peers.on_peer_down(now, &mut self.rng, peer);
         self.server.on_peer_down(peer);
         self.entries.on_peer_down(peer);
+        self.spaces.values_mut().for_each(|space| space.retention.on_peer_down(peer));
         self.notices.close(peer);
         for in_flight in self.anti_entropy.disconnect(peer) {
             // Retry the request in case the peer reconnects immediately.

@@ -9,6 +9,8 @@ use crate::codec::CodecError;
 use crate::document::Annotation;
 use crate::entry::Entry;
 use crate::exchange::MessageError;
+use crate::exchange::retention::RetentionAnswer;
+use crate::gossip::ScreenedAnswer;
 use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 
@@ -62,6 +64,16 @@ pub enum Event {
         /// The screened notice.
         notice: ScreenedNotice,
     },
+    /// A peer's response of a kind added after 0.2. Created by [`Event::answered`].
+    #[non_exhaustive]
+    Answer {
+        /// The sender.
+        peer: AuthorKey,
+        /// The request's ID.
+        id: u64,
+        /// The screened response.
+        answer: RetentionAnswer,
+    },
 }
 
 impl Event {
@@ -90,13 +102,28 @@ impl Event {
         Input::Asked { peer, id, request }.into()
     }
 
+    /// Screens a peer's response and returns its event.
+    #[doc(alias = "response")]
+    pub fn answered(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
+        let answer = match screener.screen_answer(body) {
+            ScreenedAnswer::Malformed(MessageError::Codec(CodecError::UnknownKind { .. })) => {
+                match RetentionAnswer::screen(body) {
+                    Ok(answer) => return Self::Answer { peer, id, answer },
+                    Err(error) => ScreenedAnswer::Malformed(error),
+                }
+            }
+            answer => answer,
+        };
+        Input::Answered { peer, id, answer: Ok(answer) }.into()
+    }
+
     /// Returns the event's space, if it names one. Queues use it for fairness between spaces.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Input(input) => input.space(),
             Self::Command { space, .. } => Some(*space),
             Self::Write { write, .. } => Some(write.space),
-            Self::Snapshot(_) | Self::Loaded(_) => None,
+            Self::Snapshot(_) | Self::Loaded(_) | Self::Answer { .. } => None,
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),
         }
@@ -130,6 +157,10 @@ pub enum Action {
     Synced(SpaceId),
     /// The result of [`Command::Recovery`].
     Recovery(SpaceId, super::Recovery),
+    /// The result of [`Command::Retention`].
+    Retention(SpaceId, Box<super::RetentionStatus>),
+    /// This node has installed a baseline.
+    Pruned(SpaceId, super::Prune),
     /// Connect to a member, through a relay if necessary. The only expected result is [`Input::PeerUp`].
     Reach {
         /// The member.

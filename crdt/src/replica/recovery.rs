@@ -53,6 +53,13 @@ pub enum IncidentKind {
     Kept(StatementId, Affected),
     /// A removal struck this statement.
     Struck(StatementId, Struck),
+    /// These members hold edits that no longer apply, because their history was pruned or erased. Only a holder knows
+    /// the documents and authors, and can readmit them.
+    Overdue(Vec<AuthorKey>, Affected),
+    /// This node did not install this keeper's baseline, because it would alter this document.
+    RefusedPrune(AuthorKey, DocumentName),
+    /// This node gave up a baseline by a former keeper. Deletions that only that baseline covered are undone.
+    WithdrawnPrune(AuthorKey),
 }
 
 /// The changes in an [`Incident`].

@@ -85,6 +85,7 @@ impl Reporter<'_> {
             id: std::array::from_fn(|at| statement.0[at]),
             kind: IncidentKind::Struck(statement, struck),
         }));
+        incidents.extend(space.retention.incidents(self.own));
         if !incidents.is_empty() {
             let dismissed = space.charter.dismissed(self.own);
             incidents.retain(|incident| !dismissed.contains(&incident.id));

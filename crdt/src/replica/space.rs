@@ -10,6 +10,8 @@ use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
 use super::documents::stale_base::SpareActors;
 use super::members::views::schedule::ViewSchedule;
+use super::retention::Retention;
+use super::retention::report::Usage;
 use super::sync::confirm::routes::Routes;
 use super::sync::first_sync::FirstSync;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
@@ -43,6 +45,7 @@ pub(super) struct Space {
     pub(super) review: Review,
     pub(super) forks: Forks,
     pub(super) first_sync: FirstSync,
+    pub(super) retention: Retention,
     pub(super) topic: Topic,
     pub(super) charter: Charter,
     pub(super) items: Items,
@@ -58,6 +61,8 @@ pub(super) struct Space {
     pub(super) changes: u64,
     /// Size of all stored changes in bytes, according to the document records.
     pub(super) bytes: u64,
+    /// The same bytes, by what they are.
+    pub(super) usage: Usage,
     /// Size of the stored fork proofs in bytes, not included in `bytes`.
     pub(super) proof_bytes: u64,
     /// This node's invitation ticket, until a member approves the join.
@@ -86,6 +91,8 @@ pub(super) struct OwnIncarnation {
     /// This node's rights when the incarnation was created. It is replaced when they change.
     pub(super) rights: Vec<Right>,
     pub(super) spares: SpareActors,
+    /// Number of writes so far, which is the next serial number.
+    pub(super) writes: u64,
 }
 
 /// An actor's cached rights.
@@ -142,6 +149,8 @@ impl Space {
             review: Review::default(),
             forks: Forks::default(),
             first_sync: FirstSync::default(),
+            retention: Retention::default(),
+            usage: Usage::default(),
             key: GossipKey::new(key),
             charter: Charter::new(genesis),
             items: Items::new(id),
@@ -194,9 +203,7 @@ impl Space {
                     {
                         space.unsummarised_documents.push(name);
                     }
-                    space.changes = space.changes.saturating_add(known.changes);
-                    space.bytes = space.bytes.saturating_add(known.stored_bytes());
-                    space.documents += u64::from(!known.deleted);
+                    space.update_counters(None, Some(&known));
                 }
                 Err(error) if space.faults.len() < FAULTS_REPORTED_MAX => space.faults.push(error),
                 Err(_) => {}
@@ -213,6 +220,11 @@ impl Space {
             }
             Ok(())
         })?;
+        space.retention =
+            Retention::load(store, space.index, &space.charter, now.monotonic, &mut space.faults)?;
+        if space.retention.is_enabled() {
+            space.withdraw_dormant(store)?;
+        }
         if space.charter.revision() > 0 || !space.forks.is_empty() {
             space.review.restart();
         }
@@ -252,6 +264,7 @@ impl Space {
 
     /// Updates the counters when a document's record is replaced.
     pub(super) fn update_counters(&mut self, old: Option<&DocumentRecord>, new: Option<&DocumentRecord>) {
+        self.usage.update(old, new);
         // Saturate, because a record that was corrupted after it was counted may exceed the totals.
         if let Some(old) = old {
             self.changes = self.changes.saturating_sub(old.changes);

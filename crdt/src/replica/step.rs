@@ -38,6 +38,8 @@ pub(super) struct Step<'s> {
     pub(super) source_peers: BTreeSet<AuthorKey>,
     /// Set to request a probe commit after a store failure.
     pub(super) wants_probe: bool,
+    /// Set if work failed halfway, so that the step must not commit.
+    pub(super) abort: Option<Refusal>,
     /// Original quarantine times of the changes that this step revalidates, by row key.
     pub(super) quarantined_since: BTreeMap<Vec<u8>, WallTime>,
 }
@@ -89,6 +91,7 @@ impl<'s> Step<'s> {
             rebuilds: BTreeMap::new(),
             source_peers: BTreeSet::new(),
             wants_probe: false,
+            abort: None,
             quarantined_since: BTreeMap::new(),
         }
     }

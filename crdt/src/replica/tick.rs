@@ -25,6 +25,7 @@ impl Core {
         {
             self.sessions().sync_all_soon();
         }
+        self.retention_tick(step);
         self.sessions().reset_idle_backoff(now);
         step.attempt(|step| self.sessions().start_due(step));
         self.wait_tick(step);
@@ -60,6 +61,7 @@ impl Core {
             .chain(self.purge.wakeup(&self.anti_entropy))
             .chain(self.sweep_wakeup())
             .chain(self.forks_wakeup())
+            .chain(self.retention_wakeup())
             .chain(self.server.has_fetches().then_some(self.now))
             .chain(self.request_ids.wakeup())
             .fold(Moment(u64::MAX), Moment::min)

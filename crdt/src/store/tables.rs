@@ -169,6 +169,9 @@ pub const REISSUED: &str = "reissued";
 /// Replaces [`FORKED`] on the author's node if it cannot write the edit again.
 pub const NOT_REISSUED: &str = "not-reissued";
 
+/// Quarantine code of a change that needs history which was pruned or erased.
+pub const OVERDUE: &str = "overdue";
+
 /// A [`NOT_REISSUED`] edit whose change was dropped from history, because a revocation chose the fork's other branch.
 ///
 /// It is stored in [`Table::Meta`], because every row of [`Table::Quarantine`] must name a change in history.
@@ -262,8 +265,13 @@ pub fn leaving_key(space: SpaceIndex) -> Vec<u8> {
 }
 
 /// Prefixes of the rows in [`Table::Meta`] that are removed page by page after a space is left.
-pub(crate) fn meta_prefixes(space: SpaceIndex) -> [Vec<u8>; 3] {
-    [super::cache::space_prefix(space), evicted_key(&space.all()), first_seen_key(&space.all())]
+pub(crate) fn meta_prefixes(space: SpaceIndex) -> [Vec<u8>; 4] {
+    [
+        super::cache::space_prefix(space),
+        super::retention::space_prefix(space),
+        evicted_key(&space.all()),
+        first_seen_key(&space.all()),
+    ]
 }
 
 /// Key in [`Table::Meta`] of a space's rotated gossip key.

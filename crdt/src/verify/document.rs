@@ -1,5 +1,6 @@
 //! Verification of one document: its deltas and all rows derived from them.
 
+mod base;
 mod long;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +10,7 @@ use super::{Finding, Loss, Wrong};
 use crate::admission::screen_stored_delta;
 use crate::chunk::ChangeChunk;
 use crate::delta::VerifiedDelta;
+use crate::history::Source;
 use crate::history::{DocumentHistory, Misfit};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::store::tables::{
@@ -77,6 +79,7 @@ impl<'c> DocumentCheck<'c> {
         if let Some(checked) = Self::new(self.space, self.name.clone()).stream(store, meta)? {
             return Ok(checked);
         }
+        self.base(store)?;
         self.deltas(store, meta)?;
         self.admit();
         self.fix_admitted_counts();
@@ -186,6 +189,7 @@ impl<'c> DocumentCheck<'c> {
         })?;
         let mut actors: BTreeSet<Actor> = rows.keys().copied().collect();
         actors.extend(self.valid.iter().map(|valid| valid.delta.delta().actor));
+        actors.extend(self.history.actors().map(|(actor, _)| actor));
         for actor in actors {
             let tip = self.history.tip(actor).map(|(seq, hash)| FrontierRecord { seq, hash });
             let stored_tip = rows.get(&actor);
@@ -301,7 +305,16 @@ impl<'c> DocumentCheck<'c> {
         let known = match (&old, &self.latest) {
             (Some(Ok(old)), _) => Some((old.commit.min(meta.commit), old.author, old.time)),
             (_, Some(latest)) => Some((meta.commit, latest.author, latest.time)),
-            _ => None,
+            _ => {
+                let base = Source { store, space: index, name: &self.name }.outline().ok().flatten();
+                base.and_then(|base| {
+                    Some((
+                        meta.commit,
+                        base.last_author()?,
+                        WallTime(base.time_seconds.saturating_mul(1_000)),
+                    ))
+                })
+            }
         };
         let changes = self.history.changes();
         let pending: u64 = self.valid.iter().map(|valid| valid.stored.pending_bytes()).sum();

@@ -7,9 +7,11 @@ pub(crate) use recent::{Effort, Refreshed, Size};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::document::{Document, Poison};
+use crate::history::{Source, seqs};
 use crate::history::{changes_up_to, chunks_up_to, frontier};
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::limits::BUILD_BYTES_MAX;
+use crate::store::retention::BlobId;
 use crate::store::tables::{FrontierRecord, SpaceIndex, document_record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
 
@@ -23,6 +25,8 @@ pub struct BuiltView {
     own_actor: Option<Actor>,
     /// See [`BuiltView::before`].
     before: Option<u64>,
+    /// The blobs of the base that the history started from when the view was built.
+    base: Vec<BlobId>,
 }
 
 impl BuiltView {
@@ -34,6 +38,7 @@ impl BuiltView {
             quarantined: BTreeSet::new(),
             own_actor: None,
             before: None,
+            base: Vec::new(),
         }
     }
 
@@ -67,14 +72,17 @@ impl BuiltView {
         };
         let is_still_valid = quarantined.is_superset(&self.quarantined)
             && !quarantined.iter().any(|hash| self.document.contains(hash));
-        if !is_still_valid || self.trimmed() > 0 || self.known.iter().any(is_lost) {
-            *self = Self { quarantined, ..Self::empty() };
+        let source = Source { store, space, name };
+        let base = if frontier.is_empty() { Vec::new() } else { source.base_parts()? };
+        if !is_still_valid || !self.is_complete() || self.base != base || self.known.iter().any(is_lost) {
+            let document = if base.is_empty() { Document::new() } else { source.origin()? };
+            *self = Self { known: seqs(&document.tips()), document, quarantined, base, ..Self::empty() };
         } else {
             self.quarantined = quarantined;
         }
         let mut poison = Vec::new();
         for tips in self.parts(store, space, name, frontier, bytes_max)? {
-            let was_new = self.known.is_empty();
+            let was_new = self.document.changes() as u64 == self.trimmed();
             poison.extend(self.apply_up_to(store, space, name, &tips)?);
             if self.document.is_damaged() && !was_new {
                 // Automerge failed during an incremental update. A rebuild from scratch, in one part, identifies the
@@ -138,6 +146,16 @@ impl BuiltView {
         }
         self.quarantined.extend(poison.iter().map(|poison| poison.hash));
         Ok(poison)
+    }
+
+    /// Returns true if the view has every change that is stored, rather than a cached snapshot of some.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.trimmed() <= u64::from(!self.base.is_empty())
+    }
+
+    /// Returns true if the history was pruned since the view was built.
+    pub(crate) fn predates_prune(&self, source: Source<'_>) -> Result<bool, StoreError> {
+        Ok(self.base != source.base_parts()?)
     }
 
     /// The document, after the last refresh.

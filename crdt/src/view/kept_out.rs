@@ -15,6 +15,8 @@ use crate::history::{Source, chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
 use crate::proof::{ForkProof, ProvenFork};
+use crate::store::retention::{Kind, OverdueRecord};
+use crate::store::tables::OVERDUE;
 use crate::store::tables::{
     EvictedRecord, ForkRecord, QuarantineRecord, SpaceIndex, delta_key, evicted_key, record, walk_prefix,
 };
@@ -25,6 +27,8 @@ use crate::time::WallTime;
 const DOCUMENT_CHANGES_MAX: usize = 1_000;
 /// Most changes per document whose descendants are counted. Each count walks the graph.
 const DESCENDANT_COUNTS_MAX: usize = 64;
+/// Most characters of values in the description of an overdue edit.
+const VALUES_CHARS_MAX: usize = 4_096;
 /// Proofs read at once: each takes up to two MiB.
 const FORK_ROWS_MAX: usize = 16;
 
@@ -176,6 +180,14 @@ impl Reader {
             }
             Ok(())
         })?;
+        let edits = OverdueRecord::all(self.store(), index, &name)?;
+        let listed = edits.len().min(DOCUMENT_CHANGES_MAX - changes.len());
+        more += (edits.len() - listed) as u64;
+        for edit in edits.into_iter().take(listed) {
+            // A peer that has not installed the baseline may have sent the change back.
+            rows.remove(&edit.change);
+            changes.push(overdue(edit));
+        }
         changes.sort_by_key(|kept| (kept.writer.time_seconds, kept.writer.seq));
         if rows.is_empty() {
             let has_any = more > 0 || !changes.is_empty();
@@ -305,7 +317,20 @@ fn first_document(
     let start = past.as_deref().unwrap_or(&all);
     let held = first_name(store, Table::Quarantine, &all, start)?;
     let dropped = first_name(store, Table::Meta, &evicted_key(&all), &evicted_key(start))?;
-    Ok(held.into_iter().chain(dropped).min())
+    Ok(held.into_iter().chain(dropped).chain(first_overdue(store, index, "", after)?).min())
+}
+
+/// The first document under `prefix` and after `after` that has overdue edits.
+pub(super) fn first_overdue(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    prefix: &str,
+    after: Option<&DocumentName>,
+) -> Result<Option<DocumentName>, StoreError> {
+    let first = Kind::Overdue.key(index, prefix.as_bytes());
+    let past = after.and_then(|name| after_prefix(&OverdueRecord::prefix(index, name))).unwrap_or_default();
+    let name = first_name(store, Table::Meta, &Kind::Overdue.key(index, &[]), &first.max(past))?;
+    Ok(name.filter(|name| name.as_str().starts_with(prefix)))
 }
 
 /// The document name that follows the prefix `all` in the first key from `start` on.
@@ -324,6 +349,36 @@ fn first_name(
     let name =
         name.and_then(|name| std::str::from_utf8(name).ok()).and_then(|name| DocumentName::new(name).ok());
     name.map(Some).ok_or_else(|| StoreError::Corrupt("a quarantine key is malformed".into()))
+}
+
+/// Describes an overdue edit by the new values of the places that it changed.
+fn overdue(edit: OverdueRecord) -> KeptOut {
+    let values = edit.to.map_or_else(
+        || "it deletes the document".to_owned(),
+        |to| match to.char_indices().nth(VALUES_CHARS_MAX) {
+            Some((end, _)) => format!("it wrote {} (truncated)", &to[..end]),
+            None if to == "{}" => "it removed values".to_owned(),
+            None => format!("it wrote {to}"),
+        },
+    );
+    let cause = match edit.is_replaced_base {
+        true => "another keeper's version of the document replaced this one",
+        false => "the history that it needs was pruned or erased",
+    };
+    KeptOut {
+        change: edit.change,
+        reason: format!("{cause}: {values}"),
+        code: Some(OVERDUE.into()),
+        since: Some(edit.since),
+        writer: KeptOutWriter {
+            author: edit.author,
+            actor: edit.id.actor,
+            seq: edit.id.seq,
+            time_seconds: edit.time_seconds,
+        },
+        rests_on: Vec::new(),
+        holds_back: None,
+    }
 }
 
 fn evicted(edit: EvictedRecord) -> KeptOut {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::BuiltView;
 use crate::document::{Json, linear_value};
-use crate::history::{changes_up_to, frontier};
+use crate::history::{Source, changes_up_to, frontier};
 use crate::id::DocumentName;
 use crate::store::StoreRead;
 use crate::store::tables::{DocumentRecord, SpaceIndex};
@@ -21,7 +21,9 @@ pub fn peek(
     record: &DocumentRecord,
 ) -> Option<Json> {
     record.bytes.filter(|bytes| *bytes <= HISTORY_BYTES_MAX)?;
-    if let [head] = record.heads[..] {
+    if let [head] = record.heads[..]
+        && (Source { store, space, name }).outline().ok()?.is_none()
+    {
         let tips = frontier(store, space, name).ok()?;
         let changes = changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?;
         if changes.last().is_some_and(|last| last.chunk.hash == head)

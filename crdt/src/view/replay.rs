@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::SnapshotOffer;
-use crate::document::{Compactor, Document, Poison, PoisonReason, Snapshot, percent_used};
+use crate::document::{Compactor, Poison, PoisonReason, Snapshot, percent_used};
 use crate::history::{Frontier, HistoryTotals, Source, Stream};
 use crate::id::ChangeHash;
 use crate::limits::{APPLY_OPS_MAX, CHECK_BYTES_MAX};
@@ -16,9 +16,9 @@ use crate::store::{StoreError, cache};
 /// Above this percentage of the build limits, a replay trims even before its planned trim point.
 const FULL_PERCENT: u64 = 90;
 
-pub(super) struct Replayed {
-    pub(super) snapshot: Snapshot,
-    pub(super) poison: Vec<Poison>,
+pub(crate) struct Replayed {
+    pub(crate) snapshot: Snapshot,
+    pub(crate) poison: Vec<Poison>,
 }
 
 /// The reason a replay did not finish.
@@ -40,30 +40,60 @@ pub(super) struct Replay<'a> {
     pub(super) source: Source<'a>,
     pub(super) until: &'a Frontier,
     /// Collects the snapshots made during the replay.
-    pub(super) offer: &'a mut SnapshotOffer,
+    pub(super) offer: Option<&'a mut SnapshotOffer>,
+    /// The dependencies of changes beyond `until` that must still apply to the result.
+    pub(super) later: &'a [Vec<ChangeHash>],
+}
+
+/// Number of newest changes that a cached snapshot leaves outside its horizon.
+fn recent_changes() -> usize {
+    cache::interval() as usize / 16
 }
 
 impl Replay<'_> {
     pub(super) fn resume(&mut self, base: &Snapshot) -> Result<Replayed, Stop> {
-        self.run(Compactor::resume(base).ok_or(Stop::Defect)?, &base.floor().tips, 0)
+        self.run(Compactor::resume(base).ok_or(Stop::Defect)?, &base.floor().tips, None, recent_changes())
     }
 
-    /// Replays the whole history. If a change refers to trimmed data, another pass validates it. Each pass at least
-    /// doubles the operation counter at which trimming starts, which bounds the number of passes.
+    /// Replays the whole history, from its base if it is pruned.
     pub(super) fn all(&mut self) -> Result<Replayed, Stop> {
+        let base = self.source.base()?.map(|base| base.snapshot);
+        let after = base.as_ref().map(|base| base.floor().tips).unwrap_or_default();
+        self.on_origin(base.as_ref(), &after, recent_changes())
+    }
+
+    /// Replays the changes after `after` on `origin`, which nothing precedes. If a change refers to trimmed data, another
+    /// pass validates it. Each pass at least doubles the operation counter at which trimming starts, which bounds the
+    /// number of passes.
+    fn on_origin(
+        &mut self,
+        origin: Option<&Snapshot>,
+        after: &Frontier,
+        recent: usize,
+    ) -> Result<Replayed, Stop> {
         let mut trim_from = 0;
         loop {
-            match self.run(Compactor::new(), &Frontier::new(), trim_from) {
+            let compactor =
+                origin.map_or_else(|| Some(Compactor::new()), Compactor::resume).ok_or(Stop::Defect)?;
+            match self.run(compactor, after, Some(trim_from), recent) {
                 Err(Stop::NeedsTrimmed(counter)) => trim_from = (counter + 1).max(2 * trim_from),
                 outcome => return outcome,
             }
         }
     }
 
-    /// Replays the changes after `after`. Below the operation counter `trim_from` it trims only when nearly full.
-    fn run(&mut self, mut compactor: Compactor, after: &Frontier, trim_from: u64) -> Result<Replayed, Stop> {
-        let (mut stream, recent) =
-            (Stream::new(self.source, after, self.until)?, cache::interval() as usize / 16);
+    /// Replays the changes after `after`. `trim_from` is set if nothing precedes the compactor's contents: below that
+    /// operation counter it trims only when nearly full.
+    fn run(
+        &mut self,
+        mut compactor: Compactor,
+        after: &Frontier,
+        trim_from: Option<u64>,
+        recent: usize,
+    ) -> Result<Replayed, Stop> {
+        let (mut is_untrimmed, trim_from) = (trim_from.is_some(), trim_from.unwrap_or(0));
+        let (mut stream, later) =
+            (Stream::new(self.source, after, self.until)?, self.later.iter().map(Vec::as_slice));
         let (mut poison, mut refused, mut after_last_trim) =
             (Vec::new(), BTreeSet::<ChangeHash>::new(), *compactor.working());
         while let Some(group) = stream.next_group()? {
@@ -75,7 +105,7 @@ impl Replay<'_> {
                     Some(culprit) => Some(PoisonReason::Dependency(culprit)),
                     None => match compactor.add(change.chunk, change.bytes) {
                         Ok(()) => None,
-                        Err(reason) if compactor.is_final_rejection(reason) => Some(reason),
+                        Err(reason) if is_untrimmed || compactor.is_final_rejection(reason) => Some(reason),
                         // This pass postponed trimming for the change but had to trim anyway: the history before it is
                         // too long to hold.
                         Err(_) if counter < trim_from => Some(PoisonReason::NoRoom),
@@ -92,14 +122,20 @@ impl Replay<'_> {
             let is_full = percent_used(working) >= FULL_PERCENT.max(percent_used(&after_last_trim) + 2);
             if is_full || (counter >= trim_from && has_doubled(&after_last_trim, working)) {
                 let snapshot = compactor
-                    .snapshot(recent, stream.upcoming().map(|chunk| chunk.dependencies.as_slice()))
+                    .snapshot(
+                        recent,
+                        stream
+                            .upcoming()
+                            .map(|chunk| chunk.dependencies.as_slice())
+                            .chain(later.clone().map(|hashes| hashes as &[_])),
+                    )
                     .ok_or(Stop::Defect)?;
                 compactor = Compactor::resume(&snapshot).ok_or(Stop::Defect)?;
-                after_last_trim = *compactor.working();
-                self.offer.add(self.source, &snapshot);
+                (after_last_trim, is_untrimmed) = (*compactor.working(), false);
+                self.offer.iter_mut().for_each(|offer| offer.add(self.source, &snapshot));
             }
         }
-        Ok(Replayed { snapshot: compactor.snapshot(recent, std::iter::empty()).ok_or(Stop::Defect)?, poison })
+        Ok(Replayed { snapshot: compactor.snapshot(recent, later).ok_or(Stop::Defect)?, poison })
     }
 }
 
@@ -111,17 +147,32 @@ fn has_doubled(after_last_trim: &HistoryTotals, working: &HistoryTotals) -> bool
 }
 
 impl Source<'_> {
+    /// Replays the stored changes between two frontiers on `origin`, and trims the result as far as the `later` changes
+    /// allow. `later` holds their dependencies.
+    pub(crate) fn replay_on(
+        self,
+        origin: Option<&Snapshot>,
+        [after, until]: [&Frontier; 2],
+        later: &[Vec<ChangeHash>],
+    ) -> Result<Replayed, StoreError> {
+        (Replay { source: self, until, offer: None, later }).on_origin(origin, after, 0).map_err(|stop| {
+            match stop {
+                Stop::Store(error) => error,
+                _ => StoreError::Corrupt(format!(
+                    "document {:?} cannot be replayed; please report this bug",
+                    self.name
+                )),
+            }
+        })
+    }
+
     /// The keys of the usable snapshots whose value, conflicts or heads differ from the history's.
     pub(crate) fn wrong_snapshots(self) -> Result<Vec<Vec<u8>>, StoreError> {
-        let contents_of = |snapshot: &Snapshot| {
-            Document::restore(snapshot)
-                .map(|document| (document.read(None, None), document.conflicts(), document.heads()))
-        };
         let (shown, mut wrong, mut last) = (self.shown_frontier()?, Vec::new(), None::<Snapshot>);
         for stored in self.snapshots_before(u64::MAX).collect::<Result<Vec<_>, _>>()?.into_iter().rev() {
             let Some(snapshot) = stored.open(self, &shown)? else { continue };
             let until = &snapshot.floor().tips;
-            let mut replay = Replay { source: self, until, offer: &mut SnapshotOffer::new(self.space) };
+            let mut replay = Replay { source: self, until, offer: None, later: &[] };
             let resumed = match &last {
                 Some(last) if self.starts_with(until, &last.floor().tips)? => replay.resume(last).ok(),
                 _ => None,
@@ -130,7 +181,7 @@ impl Source<'_> {
                 Err(Stop::Store(error)) => return Err(error),
                 outcome => outcome.ok().map(|replayed| replayed.snapshot),
             };
-            if last.as_ref().and_then(contents_of) != contents_of(&snapshot) {
+            if last.as_ref().and_then(Snapshot::contents) != snapshot.contents() {
                 wrong.push(stored.row.0);
             }
         }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::document::Snapshot;
 use crate::history::{Floor, Frontier, Source};
+use crate::id::{Actor, DocumentName};
+use crate::store::StoreRead;
 use crate::store::cache::{self, Cache};
+use crate::store::retention::BlobId;
 use crate::store::tables::{SpaceIndex, Transaction};
 use crate::store::{KeyRange, Row, StoreError, Table};
 
@@ -18,11 +21,30 @@ pub struct SnapshotOffer {
     /// Snapshot rows, keyed by their number of changes.
     rows: BTreeMap<u64, Row>,
     obsolete: Vec<Vec<u8>>,
+    name: DocumentName,
+    /// The blobs of the base that the snapshots start from, and some of their actors.
+    base: Vec<BlobId>,
+    actors: Vec<Actor>,
 }
 
 impl SnapshotOffer {
-    pub(super) fn new(space: SpaceIndex) -> Self {
-        Self { space, rows: BTreeMap::new(), obsolete: Vec::new() }
+    pub(super) fn new(source: Source<'_>, base: Vec<BlobId>) -> Self {
+        let Source { space, name, .. } = source;
+        Self {
+            space,
+            rows: BTreeMap::new(),
+            obsolete: Vec::new(),
+            name: name.clone(),
+            base,
+            actors: Vec::new(),
+        }
+    }
+
+    /// Returns true if the document was pruned or erased since the snapshots were made. They may then hold erased values.
+    pub(crate) fn is_outdated(&self, store: &dyn StoreRead) -> Result<bool, StoreError> {
+        let source = Source { store, space: self.space, name: &self.name };
+        let tips = source.frontier()?;
+        Ok(source.base_parts()? != self.base || self.actors.iter().any(|actor| !tips.contains_key(actor)))
     }
 
     pub(super) fn discard(&mut self, stored: StoredSnapshot) {
@@ -36,6 +58,7 @@ impl SnapshotOffer {
         if working.bytes > snapshot.held.bytes / 2 && working.ops > snapshot.held.ops / 2 {
             return;
         }
+        self.actors.extend(snapshot.floor().tips.keys().next());
         let kept = thinned(&Vec::from_iter(self.rows.range(..newest).map(|(changes, _)| *changes)), newest);
         self.rows.retain(|changes, _| kept.contains(changes));
         self.rows.insert(newest, cache::seal(source.snapshot_key(newest), snapshot));
@@ -125,12 +148,12 @@ impl Source<'_> {
         Ok(None)
     }
 
-    /// The floor of the newest usable snapshot that satisfies `accepts`, or the empty floor.
+    /// The floor of the newest usable snapshot that satisfies `accepts`, or else that of the base, if any.
     pub(crate) fn floor(self, accepts: impl Fn(&Floor) -> bool) -> Result<Floor, StoreError> {
-        Ok(self
-            .snapshot(|snapshot| accepts(&snapshot.floor()))?
-            .map(|snapshot| snapshot.floor())
-            .unwrap_or_default())
+        Ok(match self.snapshot(|snapshot| accepts(&snapshot.floor()))? {
+            Some(snapshot) => snapshot.floor(),
+            None => self.outline()?.map(|outline| outline.floor()).unwrap_or_default(),
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::chunk::ChangeChunk;
 use crate::delta::VerifiedDelta;
 use crate::document::PastChange;
+use crate::history::Source;
 use crate::history::stored_delta;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::identity::Signature;
@@ -96,7 +97,8 @@ impl<'a> Witness<'a> {
         self.incarnations.get(&actor).ok_or_else(|| StoreError::Corrupt("an incarnation is missing".into()))
     }
 
-    /// Returns these changes, verified and keyed by hash. Each includes its bytes, up to 1 MiB.
+    /// Returns these changes, verified and keyed by hash. Each includes its bytes, up to 1 MiB. Pruned changes
+    /// are left out.
     ///
     /// # Errors
     /// [`StoreError`], also if a change is missing, damaged or not validly signed.
@@ -110,7 +112,8 @@ impl<'a> Witness<'a> {
         Ok(found)
     }
 
-    /// Returns the verified authors of these changes, keyed by hash. Only one change is in memory at a time.
+    /// Returns the authors of these changes, keyed by hash. Only one change is in memory at a time. The author of a pruned
+    /// change is attested by a keeper, and all others are verified.
     ///
     /// # Errors
     /// As for [`Witness::signed`].
@@ -119,18 +122,34 @@ impl<'a> Witness<'a> {
         document: &DocumentName,
         changes: impl IntoIterator<Item = PastChange>,
     ) -> Result<BTreeMap<ChangeHash, AuthorKey>, StoreError> {
-        let mut found = BTreeMap::new();
-        self.each(document, changes, &mut |signed| found.extend([(signed.chunk.hash, signed.author)]))?;
+        let (changes, mut found) = (Vec::from_iter(changes), BTreeMap::new());
+        let attested =
+            self.each(document, changes, &mut |signed| found.extend([(signed.chunk.hash, signed.author)]))?;
+        found.extend(attested);
         Ok(found)
     }
 
+    /// Passes each stored change to `take`. Returns the attested authors of the pruned ones.
     fn each(
         &mut self,
         document: &DocumentName,
         changes: impl IntoIterator<Item = PastChange>,
         take: &mut dyn FnMut(SignedChange),
-    ) -> Result<(), StoreError> {
-        let mut wanted: Vec<PastChange> = changes.into_iter().collect();
+    ) -> Result<Vec<(ChangeHash, AuthorKey)>, StoreError> {
+        let (mut wanted, mut attested) = (Vec::from_iter(changes), Vec::new());
+        if let Some(base) = (Source { store: self.store, space: self.index, name: document }).outline()? {
+            let tips = base.tips();
+            wanted.retain(|change| {
+                let is_pruned = tips.get(&change.actor).is_some_and(|tip| change.seq <= tip.seq);
+                attested.extend(
+                    base.authors
+                        .get(&change.actor)
+                        .filter(|_| is_pruned)
+                        .map(|author| (change.hash, *author)),
+                );
+                !is_pruned
+            });
+        }
         // Newest first for each actor, so that most changes are referenced by one that is already verified.
         wanted.sort_unstable_by_key(|change| (change.actor, std::cmp::Reverse(change.seq)));
         wanted.dedup();
@@ -145,7 +164,7 @@ impl<'a> Witness<'a> {
             successor = Some((change.actor, change.seq, signed.chunk.dependencies.clone()));
             take(signed);
         }
-        Ok(())
+        Ok(attested)
     }
 
     fn verify_change(

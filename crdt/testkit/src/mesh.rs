@@ -198,6 +198,7 @@ impl Mesh {
                 Action::Entry { name, .. } => _ = self.nodes[index].entries.remove(name.as_str()),
                 Action::Synced(space) => _ = self.nodes[index].synced.insert(*space),
                 Action::Recovery(_, report) => self.nodes[index].recovery = report.clone(),
+                Action::Retention(_, status) => self.nodes[index].retention = (**status).clone(),
                 _ => {}
             }
         }
@@ -248,12 +249,14 @@ impl Mesh {
                 (traffic.answers, traffic.bytes) = (traffic.answers + 1, traffic.bytes + body.len());
                 if let Some(to) = self.index_of(peer).filter(|to| self.linked(index, *to)) {
                     let time = self.line.map_or(0, |line| body.len() as u64 * 1_000_000 / line);
-                    let answer = match time < REQUEST_TIMEOUT {
-                        true => Ok(self.nodes[to].replica.screener().screen_answer(&body)),
-                        false => Err("no answer in time".to_owned()),
-                    };
                     let peer = self.nodes[index].key;
-                    self.send_after(time.min(REQUEST_TIMEOUT), to, Input::Answered { peer, id, answer });
+                    let answer = match time < REQUEST_TIMEOUT {
+                        true => Event::answered(&self.nodes[to].replica.screener(), peer, id, &body),
+                        false => {
+                            Input::Answered { peer, id, answer: Err("no answer in time".to_owned()) }.into()
+                        }
+                    };
+                    self.send_after(time.min(REQUEST_TIMEOUT), to, answer);
                 }
             }
             Effect::Build { space, document } => {

@@ -34,6 +34,7 @@ mod recovery;
 mod relayed;
 mod replicas;
 mod restarts;
+mod retention;
 mod revocation;
 mod rights;
 mod stored_bytes;

@@ -172,7 +172,7 @@ fn validate(Unvalidated { event, token }: Unvalidated, screener: &Screener) -> O
         }
         Event::Request { peer, id, body } => Some(replica::Event::asked(screener, peer, id, &body)),
         Event::Response { peer, id, result: Ok(body) } => {
-            Some(Input::Answered { peer, id, answer: Ok(screener.screen_answer(&body)) }.into())
+            Some(replica::Event::answered(screener, peer, id, &body))
         }
         _ => None,
     }

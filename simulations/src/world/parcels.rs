@@ -157,14 +157,17 @@ impl World {
         if process.asked.remove(&(peer, id)).is_none() {
             return;
         }
-        let answer = process.screener.screen_answer(body);
-        let signatures = match &answer {
-            ScreenedAnswer::Deltas { deltas, .. } => deltas.len() as u64,
-            ScreenedAnswer::Statements { statements, .. } | ScreenedAnswer::Joined(statements) => {
-                statements.len() as u64
-            }
+        let event = replica::Event::answered(&process.screener, peer, id, body);
+        let signatures = match &event {
+            replica::Event::Input(Input::Answered { answer: Ok(answer), .. }) => match answer {
+                ScreenedAnswer::Deltas { deltas, .. } => deltas.len(),
+                ScreenedAnswer::Statements { statements, .. } | ScreenedAnswer::Joined(statements) => {
+                    statements.len()
+                }
+                _ => 0,
+            },
             _ => 0,
         };
-        self.deliver(to, Input::Answered { peer, id, answer: Ok(answer) }, signatures);
+        self.deliver(to, event, signatures as u64);
     }
 }

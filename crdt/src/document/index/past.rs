@@ -29,7 +29,7 @@ pub struct PastChange {
 impl Index {
     /// Up to `limit` hashes that begin with these lower-case hex digits.
     pub(in crate::document) fn with_prefix(&self, digits: &str, limit: usize) -> Vec<ChangeHash> {
-        if self.base().is_some() && digits.len() < TRIMMED_PREFIX_DIGITS_MIN {
+        if self.extent().changes > 1 && digits.len() < TRIMMED_PREFIX_DIGITS_MIN {
             return Vec::new();
         }
         let padded = format!("{digits:0<64}");
@@ -44,7 +44,12 @@ impl Index {
         let below = at.map(|heads| self.below(heads));
         let unlisted = self.snapshot_step_max();
         let kept = |node: &ChangeRef| below.as_ref().is_none_or(|below| below.contains(node));
-        let nodes = self.by_hash.iter().filter(|(_, node)| kept(node) && self.node(**node).step > unlisted);
+        // Nothing precedes the base of a pruned history, so all changes after it are listed.
+        let after_base = self.base().filter(|_| self.extent().changes == 1).map(|base| base.creates.len());
+        let is_listed = |node: ChangeRef| {
+            after_base.map_or(self.node(node).step > unlisted, |first| node as usize >= first)
+        };
+        let nodes = self.by_hash.iter().filter(|(_, node)| kept(node) && is_listed(**node));
         nodes
             .map(|(hash, place)| {
                 let node = &self.nodes[*place as usize];

@@ -42,7 +42,7 @@ pub(super) fn snapshot(
     actions: impl Fn(ChangeRef) -> Option<Vec<KeptAction>>,
 ) -> Option<Snapshot> {
     let scope = Scope::new(index, None);
-    let mut kept = needed_changes(&scope, pruned);
+    let mut kept = needed_changes(&scope, horizon, pruned);
     let retired = keep_tips(index, horizon, &mut kept);
     let extraction = Extraction {
         changes: Positions::new((0..index.changes() as ChangeRef).map(|change| kept.contains(&change))),
@@ -121,10 +121,13 @@ fn keep_tips(index: &Index, horizon: &Clock, kept: &mut BTreeSet<ChangeRef>) -> 
 }
 
 /// The changes that the kept operations and the merge rules refer to.
-fn needed_changes(scope: &Scope<'_>, pruned: &Pruned) -> BTreeSet<ChangeRef> {
+fn needed_changes(scope: &Scope<'_>, horizon: &Clock, pruned: &Pruned) -> BTreeSet<ChangeRef> {
     let index = scope.index;
-    let mut kept: BTreeSet<ChangeRef> =
-        index.deletions().chain(DeletionConflict::deciding_changes(scope)).collect();
+    // Every later change has seen the horizon, so only the latest of its deletions can still matter.
+    let (within, outside): (Vec<_>, Vec<_>) =
+        index.deletions().partition(|change| index.covers(horizon, *change));
+    let deletions = scope.latest(within.into_iter().collect()).into_iter().chain(outside);
+    let mut kept: BTreeSet<ChangeRef> = deletions.chain(DeletionConflict::deciding_changes(scope)).collect();
     let (mut values, has_settlements) = (BTreeSet::new(), index.settlements().next().is_some());
     for (op, keep) in (0..).zip(&pruned.keep).filter(|(_, keep)| **keep != Keep::Nothing) {
         kept.insert(scope.change(op));

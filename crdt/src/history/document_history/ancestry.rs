@@ -14,6 +14,11 @@ impl DocumentHistory {
         std::iter::successors(self.by_actor.keys().next_back().copied(), before)
     }
 
+    /// The actors that have a stored change, rather than only changes in the base.
+    pub(crate) fn signing_actors(&self) -> impl Iterator<Item = Actor> {
+        self.actors().filter(|(actor, last)| self.pruned.get(actor) != Some(last)).map(|(actor, _)| actor)
+    }
+
     /// The actor's changes after number `seq`, in order.
     pub(crate) fn chain_after(&self, actor: Actor, seq: u64) -> impl Iterator<Item = ChangeHash> {
         self.by_actor.range((actor, seq.saturating_add(1))..=(actor, u64::MAX)).map(|(_, hash)| *hash)

@@ -22,6 +22,7 @@ use minicbor::{Decode, Encode};
 use super::{DocumentHistory, Node};
 use crate::chunk::ChangeChunk;
 use crate::history::{Floor, Frontier, Growth, HistoryTotals, Source, Stream};
+use crate::history::{Outline, seqs};
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{FrontierRecord, SpaceIndex, Transaction, walk_prefix};
@@ -112,9 +113,18 @@ pub(super) struct Archive {
     absent: BTreeSet<ChangeHash>,
 }
 
+impl Archive {
+    pub(super) fn of_base(base: &Outline) -> Self {
+        Self { seqs: seqs(&base.tips()), changes: base.held.changes, ..Self::default() }
+    }
+}
+
 impl DocumentHistory {
     /// Restores the history as last saved. The flag is true if its heads are known.
-    pub(in crate::history) fn saved(Summary { tips, heads, held, growth }: Summary) -> (Self, bool) {
+    pub(in crate::history) fn saved(
+        Summary { tips, heads, held, growth }: Summary,
+        base: Option<&Outline>,
+    ) -> (Self, bool) {
         let seqs = tips.iter().map(|(_, tip)| (tip.actor, tip.seq)).collect();
         let mut history = Self {
             view_heads: heads.iter().copied().collect(),
@@ -126,6 +136,7 @@ impl DocumentHistory {
             archive: Archive { seqs, changes: held.changes, is_stored: true, ..Archive::default() },
             ..Self::default()
         };
+        base.inspect(|base| history.index_base(base));
         tips.into_iter().for_each(|(hash, tip)| history.index_node(hash, tip));
         (history, !heads.is_empty())
     }
@@ -160,7 +171,7 @@ impl DocumentHistory {
     }
 
     pub(crate) fn is_whole(&self) -> bool {
-        self.nodes.len() as u64 == self.changes
+        (self.nodes.len() - self.pruned_nodes) as u64 + u64::from(self.is_pruned()) == self.changes
     }
 
     /// Loads every change after `floor` into memory.
@@ -234,7 +245,8 @@ impl DocumentHistory {
         }
         (self.by_actor, self.bytes, self.floor) = (BTreeMap::new(), 0, None);
         for (hash, node) in std::mem::take(&mut self.nodes) {
-            if node.seq >= kept_from[&node.actor] || self.view_heads.contains(&hash) {
+            let is_in_base = self.pruned.get(&node.actor).is_some_and(|last| node.seq <= *last);
+            if node.seq >= kept_from[&node.actor] || is_in_base || self.view_heads.contains(&hash) {
                 self.index_node(hash, node);
             }
         }
@@ -313,7 +325,7 @@ impl DocumentHistory {
             return Ok(true);
         }
         let Some(locations) =
-            self.archive.find(source, |prefix| missing_prefixes.binary_search(&prefix).is_ok())?
+            self.find_archived(source, |prefix| missing_prefixes.binary_search(&prefix).is_ok())?
         else {
             return Ok(false);
         };

@@ -101,6 +101,12 @@ impl Core {
         {
             return Ok(());
         }
+        if let Some(space) = self.spaces.get(&id)
+            && (space.predates_erasure(&document, &incarnation)
+                || seq <= space.last_pruned(&step.transaction, &document, actor)?)
+        {
+            return Ok(());
+        }
         self.load_history(step, id, &document)?;
         let proof = ForkRecord { first, second, since: Some(step.now.wall) };
         if self.store_proof(step, id, author, (&document, actor, seq), &proof)?

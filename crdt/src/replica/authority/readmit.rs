@@ -29,6 +29,9 @@ impl Core {
         document: &DocumentName,
         change: ChangeHash,
     ) -> Result<(), Refusal> {
+        if self.readmit_overdue(step, id, document, &BTreeSet::from([change]))? {
+            return Ok(());
+        }
         if !self.readmissible(step, id, document)?.contains_key(&change) {
             return Err(Refusal::NotAllowed { action: "readmit a change that no removal or fork hides" });
         }
@@ -43,6 +46,7 @@ impl Core {
         document: &DocumentName,
         changes: &BTreeSet<ChangeHash>,
     ) -> Result<(), Refusal> {
+        self.readmit_overdue(step, id, document, changes)?;
         let rows = self.readmissible(step, id, document)?;
         let hidden = changes.iter().copied().filter(|change| rows.contains_key(change));
         let (cut, late): (BTreeSet<_>, BTreeSet<_>) = hidden.partition(|change| rows[change].is_forked());

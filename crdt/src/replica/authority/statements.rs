@@ -40,6 +40,9 @@ impl Core {
             {
                 return Err(IssueError::Void(VoidReason::NotAdmin).into());
             }
+            if charter.statement(statement.id()).is_none() {
+                self.spaces.require_mut(id)?.retention.on_submit(self.identity.key(), &statement);
+            }
             let payload = Frame::Statement(statement.to_bytes().into()).seal(&key);
             if self.insert_statement(step, id, statement)? != Inserted::Known {
                 step.effects.push(Effect::Publish { topic, payload });
@@ -185,6 +188,10 @@ impl Core {
         }
         // The grants behind this node's rights changed, so its next write needs a new incarnation.
         if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {
+            space.own = None;
+        }
+        if space.retention.on_statements(step, space.index, &space.charter, space.changes > 0) {
+            // Only an incarnation that cites an erasure may write the erased documents.
             space.own = None;
         }
         // A new member has not received this node's last heartbeat.

@@ -102,7 +102,10 @@ impl Core {
 
     /// Stores a snapshot. It is checked against the history on each use, not here.
     pub(crate) fn store_snapshot(&self, step: &mut Step<'_>, offer: Option<SnapshotOffer>) {
-        if let Some(offer) = offer.filter(|offer| self.spaces.by_index(offer.space).is_some()) {
+        let is_current = |offer: &SnapshotOffer| {
+            self.spaces.by_index(offer.space).is_some() && offer.is_outdated(&step.transaction) == Ok(false)
+        };
+        if let Some(offer) = offer.filter(is_current) {
             offer.store(&mut step.transaction);
         }
     }

@@ -5,7 +5,7 @@
 pub(crate) mod job;
 pub(crate) mod queue;
 
-use self::job::{Finished, Load, LoadResult, Part};
+use self::job::{DocumentLoad, Finished, LoadResult, Part, Task};
 use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
@@ -53,13 +53,20 @@ impl Core {
         let changes = Source { store: &step.transaction, space: key.0, name }.unsummarised()?;
         let is_slow = Size { changes, bytes: 0 }.is_slow();
         if is_slow {
-            self.loads.start(Load { id, key, part: Part::History });
+            self.loads.start(DocumentLoad { id, key, part: Part::History });
         }
         Ok(!is_slow)
     }
 
     /// Installs the result of a load and resumes the writes that waited for it.
-    pub(crate) fn loaded(&mut self, step: &mut Step<'_>, LoadResult { load, finished }: LoadResult) {
+    pub(crate) fn loaded(&mut self, step: &mut Step<'_>, result: LoadResult) {
+        let (load, finished) = match result.0 {
+            Task::Document(loaded) => loaded,
+            Task::Retention(result) => {
+                self.loads.finish_job();
+                return self.on_retention_job(*result);
+            }
+        };
         let is_installed = finished.is_some_and(|finished| self.install(step, &load, *finished).is_ok());
         // A review sweep may have skipped the document while it was loading.
         let (id, name) = (&load.id, &load.key.1);
@@ -78,7 +85,7 @@ impl Core {
     fn install(
         &mut self,
         step: &mut Step<'_>,
-        Load { id, key, .. }: &Load,
+        DocumentLoad { id, key, .. }: &DocumentLoad,
         finished: Finished,
     ) -> Result<(), Refusal> {
         if self.space(*id)?.index != key.0 {

@@ -7,8 +7,10 @@ use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Note, Refusal};
 use crate::replica::step::{Step, Touch};
+use crate::store::tables::OVERDUE;
 use crate::store::tables::{QuarantineRecord, document_record, record, walk_prefix};
 use crate::store::{StoreRead, Table};
+use std::collections::BTreeSet;
 
 impl Core {
     /// Excludes invalid changes and their descendants from the view.
@@ -34,10 +36,21 @@ impl Core {
         if !reasons.keys().any(|hash| history.contains(hash)) {
             return Ok(());
         }
+        // Every dependency of such a change is shown, but the change has not seen enough of the base.
+        let is_overdue = |reason: &PoisonReason| matches!(reason, PoisonReason::Dependency(hash) if history.is_pruned() && history.shows(hash) && !reasons.contains_key(hash));
+        let overdue = BTreeSet::from_iter(
+            reasons.iter().filter(|(_, reason)| is_overdue(reason)).map(|(hash, _)| *hash),
+        );
         for hash in history.exclude(reasons.keys().copied()) {
             let key = index.quarantined(document, hash);
             let since = step.quarantined_since.get(&key).copied().or(Some(step.now.wall));
             let row = match reasons.get(&hash) {
+                _ if overdue.contains(&hash) => QuarantineRecord {
+                    reason: "it needs history that was pruned; its author's node can readmit it".into(),
+                    code: Some(OVERDUE.into()),
+                    since,
+                    rules: Some(RULES),
+                },
                 Some(PoisonReason::Dependency(_)) | None => QuarantineRecord::of_what_rests(since),
                 Some(reason) => QuarantineRecord {
                     reason: reason.to_string(),

@@ -1,7 +1,7 @@
 //! Builds the replica's view of a document, which local edits use, and keeps it up to date with the history.
 
 use super::loads::WriteError;
-use super::loads::job::{Load, Part};
+use super::loads::job::{DocumentLoad, Part};
 use super::validation::takes_long;
 use crate::document::Poison;
 use crate::history::Source;
@@ -102,7 +102,7 @@ impl Core {
             } else {
                 let part = if is_long { Part::View(view.reach()) } else { Part::WholeView };
                 self.documents.invalidate_view(&key);
-                self.loads.start(Load { id: space, key, part });
+                self.loads.start(DocumentLoad { id: space, key, part });
                 return Err(WriteError::Loading);
             }
         }

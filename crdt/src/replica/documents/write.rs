@@ -87,6 +87,7 @@ impl Core {
         if let Some(full) = self.quota_refusal(write.space) {
             return Err(full.into());
         }
+        self.prepare_write(step, write.space, &write.document)?;
         if self.loads.is_loading(&self.document_key(write.space, &write.document)?)
             || !self.has_history(step, write.space, &write.document)?
         {
@@ -165,7 +166,8 @@ impl Core {
         Ok(())
     }
 
-    fn apply_edit(
+    /// Makes an edit in a loaded document.
+    pub(crate) fn apply_edit(
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
@@ -175,13 +177,12 @@ impl Core {
             let history = self.loaded_history(write.space, &write.document)?;
             !history.view_heads().is_empty() && !history.deleted()
         };
-        let message = annotation.commit_message();
-        let made = self
-            .edit(step, write, message.as_deref())?
-            .map_err(|error| self.edit_failed(step, write, error))?;
+        let made =
+            self.edit(step, write, annotation)?.map_err(|error| self.edit_failed(step, write, error))?;
         let objects = self.loaded_view(write.space, &write.document)?.objects();
         let (Made::Regular(_, edited) | Made::Concurrent(_, edited)) = &made;
         let (changed, created) = (!edited.changes.is_empty(), edited.created);
+        self.spaces.require_mut(write.space)?.own.iter_mut().for_each(|own| own.writes += u64::from(changed));
         match made {
             Made::Regular(actor, edited) => {
                 for change in edited.changes {
@@ -212,7 +213,7 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-        message: Option<&str>,
+        annotation: &Annotation,
     ) -> Result<Result<Made, EditError>, WriteError> {
         let may_mark_deleted = matches!(write.edit, Edit::Remove)
             && self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()
@@ -224,12 +225,20 @@ impl Core {
         loop {
             // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
-            let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message };
+            let serial = self.space(write.space)?.next_serial(changes == 0);
+            let message = serial
+                .map(|serial| annotation.numbered_message(serial))
+                .or_else(|| annotation.commit_message());
+            let commit = Commit {
+                actor,
+                time_seconds: step.now.wall.0.div_euclid(1_000),
+                message: message.as_deref(),
+            };
             let view = self.loaded_view(write.space, &write.document)?;
             view.limit_live_size(live_size_only);
             let snapshot_changes = view.extent().changes;
             let may_use_older_snapshot =
-                snapshot_changes > 0 && view.reach().is_none_or(|reach| snapshot_changes < reach);
+                snapshot_changes > 1 && view.reach().is_none_or(|reach| snapshot_changes < reach);
             let edited = match stale_put(&write.edit, &view.heads()) {
                 Some((base, value)) => {
                     match view.document_mut().map(|current| current.overlaps_since(base, value)) {
@@ -348,6 +357,7 @@ impl Core {
             created_at: step.now.monotonic,
             rights,
             spares: SpareActors::default(),
+            writes: 0,
         });
         Ok(actor)
     }

@@ -14,6 +14,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
 use crate::replica::effect::{Refusal, Reply};
 use crate::replica::step::Step;
+use crate::store::retention;
 use crate::store::tables::{
     DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,
 };
@@ -198,6 +199,13 @@ impl Core {
             match (table, value) {
                 (Table::Meta, None) if key.starts_with(cache::PREFIX) => {
                     step.transaction.remove(table, key.to_vec())
+                }
+                (Table::Meta, value) if key.starts_with(retention::PREFIX) => {
+                    match value {
+                        Some(value) => step.transaction.put_bytes(table, key.to_vec(), value.to_vec()),
+                        None => step.transaction.remove(table, key.to_vec()),
+                    }
+                    self.spaces.require_mut(id)?.retention.reinstall();
                 }
                 // These rows are updated as after any other change.
                 (Table::Documents | Table::Changed | Table::Meta, _) => {}

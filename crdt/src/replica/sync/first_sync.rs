@@ -143,6 +143,7 @@ pub(crate) fn tick(
             let is_seed = |key| reached_seeds().any(|seed| seed == key);
             let is_seed = is_seed(peer) && !(space.first_sync.withholds() && is_seed(own));
             space.first_sync.on_session(&space.charter, own, peer, theirs, is_seed);
+            space.retention.on_session(step, space.index, peer);
         }
     }
     let mut must_greet = false;

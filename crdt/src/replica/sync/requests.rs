@@ -86,6 +86,10 @@ impl Core {
             not_admitted()
         } else {
             match notice {
+                ScreenedNotice::Retention(space, request) => {
+                    let body = self.answer_retention(step, peer, space, request);
+                    return step.effects.push(Effect::Answer { peer, id, body });
+                }
                 ScreenedNotice::Acks(space, acks) => self.receive_acks(now, space, acks),
                 ScreenedNotice::Fetched(space, progress) => {
                     self.spaces.entry(space).and_modify(|space_state| {

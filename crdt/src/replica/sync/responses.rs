@@ -10,6 +10,7 @@ use super::sessions::rounds::Round;
 use super::sessions::{Goal, Goals, InFlight, Pull, Task};
 use crate::budget::Offence;
 use crate::charter::VerifiedStatement;
+use crate::exchange::retention::RetentionAnswer;
 use crate::exchange::{Greeting, RefusalCode, Response};
 use crate::gossip::{ScreenedAnswer, ScreenedDelta};
 use crate::history::ItemKey;
@@ -113,6 +114,36 @@ impl Core {
         Ok(())
     }
 
+    /// Handles the response to a request about retention.
+    pub(crate) fn on_retention_response(
+        &mut self,
+        step: &mut Step<'_>,
+        key: AuthorKey,
+        id: u64,
+        answer: RetentionAnswer,
+    ) -> Result<(), StoreError> {
+        let is_expected = |in_flight: &InFlight| {
+            matches!(in_flight, InFlight::Task(Task::Retention { .. } | Task::Blobs { .. }))
+        };
+        if !self
+            .anti_entropy
+            .peers()
+            .get(&key)
+            .and_then(|peer| peer.in_flight.get(&id))
+            .is_some_and(is_expected)
+        {
+            return self.on_response(step, key, id, Err("unexpected response".to_owned()));
+        }
+        if let Some(InFlight::Task(task)) = self.anti_entropy.take_in_flight(key, id)
+            && self.on_retention_answer(step, key, &task, answer)
+        {
+            return self.sessions().next_task(step, key);
+        }
+        self.peers.offend(step, key, Offence::Garbage, "unexpected_answer");
+        self.sessions().session_failed(step.now.monotonic, key, None);
+        Ok(())
+    }
+
     fn refused_by(
         &mut self,
         step: &mut Step<'_>,
@@ -132,6 +163,12 @@ impl Core {
                 step.note(Note::JoinRefused { space: space.id, peer: key, reason });
             }
             // Another peer may witness the join. Continue with the spaces shared with this one.
+            if self.sessions().next_task(step, key).is_ok() {
+                return;
+            }
+        } else if let InFlight::Task(Task::Retention { space }) = in_flight {
+            // The peer runs an older release, or withholds this space. Continue with the other spaces.
+            self.anti_entropy.leave_incomplete(key, space);
             if self.sessions().next_task(step, key).is_ok() {
                 return;
             }

@@ -140,12 +140,12 @@ impl Server {
     }
 
     /// The cost of a request is known only after most of the work, so a peer over its budget is rejected up front.
-    fn check_budget(&self, now: Moment, peer: AuthorKey) -> Result<(), OverBudget> {
+    pub(crate) fn check_budget(&self, now: Moment, peer: AuthorKey) -> Result<(), OverBudget> {
         let from = self.served_from.get(&peer).copied().unwrap_or(now);
         if now < from { Err(OverBudget { retry_after: from.since(now) }) } else { Ok(()) }
     }
 
-    fn charge(
+    pub(crate) fn charge(
         &mut self,
         now: Moment,
         peers: &mut Peers,

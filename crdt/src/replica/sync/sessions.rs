@@ -78,6 +78,7 @@ const TIME_SLICE: Duration = Duration::from_secs(60);
 /// - `Join` asks the peer to approve this node's pending join.
 /// - `Hello` exchanges greetings, which determine the remaining tasks.
 /// - `Statements` pulls the charter statements that this node lacks, and `Push` sends those that the peer lacks.
+/// - `Retention` exchanges baselines and receipts if the space has opted in, and `Blobs` fetches a baseline.
 /// - `Reconcile` finds the items that differ.
 /// - `Fetch` pulls deltas. `FetchAgain` retries items whose deltas lacked dependencies, and `Round` fetches a document
 ///   with too many items for one request.
@@ -92,6 +93,8 @@ pub(crate) enum Task {
     Fetch { space: SpaceId, goals: Goals },
     FetchAgain { space: SpaceId, goals: Goals, productive_fetches: u64 },
     Round { space: SpaceId, round: Box<Round> },
+    Retention { space: SpaceId },
+    Blobs { space: SpaceId },
 }
 
 /// A cursor for paging through a peer's statements. The tips stay those of the first request, so that the offset
@@ -463,10 +466,19 @@ impl<'a> Sessions<'a> {
         while let Some(task) = self.state.peers.get_mut(&key).and_then(Peer::take_task) {
             if let Some(peer) = self.state.peers.get_mut(&key) {
                 // These tasks do not count as work. A reconciliation counts at its end, if it found something new.
-                let compares = matches!(task, Task::Hello | Task::Reconcile { .. } | Task::Offer { .. });
+                let compares = matches!(
+                    task,
+                    Task::Hello
+                        | Task::Reconcile { .. }
+                        | Task::Offer { .. }
+                        | Task::Retention { .. }
+                        | Task::Blobs { .. }
+                );
                 peer.found_work |= !compares;
             }
-            if let Some((in_flight, request)) = self.task_request(key, task) {
+            if let Some((in_flight, request)) = self.retention_request(key, &task) {
+                self.ask(step, key, in_flight, &request);
+            } else if let Some((in_flight, request)) = self.task_request(key, task) {
                 self.ask(step, key, in_flight, &request);
             }
         }

@@ -1,7 +1,7 @@
 //! Checks a long history in bounded memory, and its cache rows.
 
 use super::{Checked, DocumentCheck, ValidDelta, verify_delta_row};
-use crate::history::{Frontier, Source, Start};
+use crate::history::{Source, Start};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{FrontierRecord, MetaRecord, QuarantineRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
@@ -22,8 +22,9 @@ impl DocumentCheck<'_> {
         {
             return Ok(None);
         }
+        self.base(store)?;
         let (prefix, mut tips, mut is_valid, mut quarantined) =
-            (authors.index.document_rows(&name), Frontier::new(), true, 0);
+            (authors.index.document_rows(&name), source.pruned().unwrap_or_default(), true, 0);
         walk_prefix(store, Table::Deltas, &prefix, |key, value| {
             match verify_delta_row(authors, &name, key, value) {
                 Ok(ValidDelta { stored, delta, .. }) => {
@@ -45,7 +46,11 @@ impl DocumentCheck<'_> {
             is_valid &= record::<QuarantineRecord>(value, "quarantine record").is_ok();
             Ok(())
         })?;
-        if !is_valid || self.result.arrival > meta.arrival || source.frontier() != Ok(tips) {
+        if !is_valid
+            || !self.result.wrong.findings.is_empty()
+            || self.result.arrival > meta.arrival
+            || source.frontier() != Ok(tips)
+        {
             return Ok(None);
         }
         let Ok((history, _)) =

@@ -9,6 +9,7 @@ use super::BuiltView;
 use crate::document::{Document, Extent, Poison, PoisonReason, Snapshot, fits};
 use crate::history::{Frontier, HistoryTotals, Source};
 use crate::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};
+use crate::store::retention::BlobId;
 use crate::store::{StoreError, cache};
 use crate::view::SnapshotOffer;
 use crate::view::replay::{Replay, Replayed, Stop};
@@ -76,18 +77,23 @@ struct Goal<'a> {
     frontier: Frontier,
     size: Size,
     effort: Effort,
+    /// The blobs of the base, if the history is pruned.
+    base: Vec<BlobId>,
 }
 
 impl<'a> Goal<'a> {
     fn new(source: Source<'a>, frontier: Frontier, effort: Effort) -> Result<Self, StoreError> {
-        let changes = frontier.values().map(|tip| tip.seq).sum();
+        let outline = source.outline()?;
+        let sum = |tips: &Frontier| tips.values().map(|tip| tip.seq).sum::<u64>();
+        let changes = sum(&frontier).saturating_sub(outline.as_ref().map_or(0, |base| sum(&base.tips()) - 1));
+        let base = outline.map(|outline| outline.parts).unwrap_or_default();
         // Estimate the bytes pro rata, because the record includes quarantined changes and lacks those of the current
         // step.
         let bytes = source.record()?.map_or(0, |record| {
             (u128::from(record.bytes.unwrap_or(0)) * u128::from(changes) / u128::from(record.changes.max(1)))
                 as u64
         });
-        Ok(Self { source, frontier, size: Size { changes, bytes }, effort })
+        Ok(Self { source, frontier, size: Size { changes, bytes }, effort, base })
     }
 
     fn exceeds_effort(&self, from: Extent) -> bool {
@@ -100,6 +106,11 @@ impl BuiltView {
     /// fits the node's limits. With 0 it builds the whole history.
     pub(crate) fn before(changes: u64) -> Self {
         Self { before: Some(changes), ..Self::empty() }
+    }
+
+    /// Empties the view, keeping its reach.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { before: self.before, ..Self::empty() };
     }
 
     /// The argument of [`BuiltView::before`]; `None` for a view that starts from the newest snapshot.
@@ -125,7 +136,7 @@ impl BuiltView {
         // Rebuild when a new snapshot is due, unless this is a view of the past or only a catch-up is allowed.
         let may_catch_up =
             before.is_some() || effort == Effort::CatchUp || !goal.size.outgrows(view.document.extent());
-        if may_catch_up && !view.known.is_empty() && view.catch_up(&goal)? {
+        if may_catch_up && !view.known.is_empty() && view.base == goal.base && view.catch_up(&goal)? {
             *self = view;
             return Ok(Some(Refreshed::default()));
         }
@@ -138,7 +149,7 @@ impl BuiltView {
             None => Self::rebuild(&goal)?,
         };
         Ok(built.map(|(view, refreshed)| {
-            *self = Self { before, ..view };
+            *self = Self { before, base: goal.base, ..view };
             refreshed
         }))
     }
@@ -153,7 +164,7 @@ impl BuiltView {
 
     /// Replays from the newest snapshot to which all later changes can be applied.
     fn rebuild(goal: &Goal<'_>) -> Result<Option<(Self, Refreshed)>, StoreError> {
-        let (source, mut offer) = (goal.source, SnapshotOffer::new(goal.source.space));
+        let (source, mut offer) = (goal.source, SnapshotOffer::new(goal.source, goal.base.clone()));
         let mut candidates = source.snapshots_before(u64::MAX);
         loop {
             let stored = candidates.next().transpose()?;
@@ -164,7 +175,7 @@ impl BuiltView {
             }
             let base = stored.as_ref().map(|stored| stored.open(source, &goal.frontier)).transpose()?;
             let extent = base.iter().flatten().next().map(Snapshot::extent).unwrap_or_default();
-            let mut replay = Replay { source, until: &goal.frontier, offer: &mut offer };
+            let mut replay = Replay { source, until: &goal.frontier, offer: Some(&mut offer), later: &[] };
             // `base` is `Some(None)` for an unusable snapshot, and `None` when no snapshot is left to try.
             let outcome = match base {
                 Some(None) => Err(Stop::Defect),

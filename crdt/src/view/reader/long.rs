@@ -85,8 +85,10 @@ impl Reader {
         name: &DocumentName,
     ) -> Result<(ExportedHistory, Vec<Poison>), ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        // The remaining changes of a pruned history do not load without its base.
+        let is_pruned = source.outline()?.is_some();
         let ((mut exported, tips), poison) = self.view(space, name, |view, record| {
-            let (document, is_whole) = (view.document(), view.trimmed() == 0);
+            let (document, is_whole) = (view.document(), view.is_complete() || is_pruned);
             let bytes = is_whole.then(|| document.to_automerge_file());
             let tips = (!is_whole && document.held().bytes <= DOCUMENT_BYTES_MAX).then(|| document.tips());
             (ExportedHistory { bytes, heads: document.heads(), deleted: record.deleted }, tips)

@@ -155,7 +155,7 @@ fn each_change(
     tips: &Frontier,
     mut visit: impl FnMut(&ChangeChunk, &Annotation) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let (mut stream, mut carried) = (Stream::new(source, &Frontier::new(), tips)?, BTreeMap::new());
+    let (mut stream, mut carried) = (Stream::new(source, &source.pruned()?, tips)?, BTreeMap::new());
     while let Some(group) = stream.next_group()? {
         for change in group.into_iter().map(|change| change.chunk) {
             let mut annotation = carried

@@ -105,6 +105,9 @@ impl Reader {
         time_seconds: i64,
     ) -> Result<Option<Document>, ReadFault> {
         let Some(source) = self.long_source(space, name)? else { return Ok(None) };
+        if source.outline()?.is_some_and(|base| time_seconds < base.time_seconds) {
+            return Ok(None);
+        }
         Ok(BuiltView::version(source, tips_at(source, time_seconds)?)?)
     }
 
@@ -135,7 +138,7 @@ fn version_within(
 /// The frontier of the shown changes whose timestamp, and that of every ancestor, is at most `time_seconds`.
 fn tips_at(source: Source<'_>, time_seconds: i64) -> Result<Frontier, StoreError> {
     let snapshot = source.snapshot(|snapshot| snapshot.latest_time <= time_seconds)?;
-    let mut tips = snapshot.map(|snapshot| snapshot.floor().tips).unwrap_or_default();
+    let mut tips = snapshot.map_or_else(|| source.pruned(), |snapshot| Ok(snapshot.floor().tips))?;
     let (mut stream, mut later) = (Stream::new(source, &tips, &source.shown_frontier()?)?, BTreeSet::new());
     loop {
         let is_later = |chunk: &ChangeChunk, later: &BTreeSet<ChangeHash>| {

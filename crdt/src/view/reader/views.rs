@@ -7,7 +7,9 @@ use crate::document::Poison;
 use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::limits::DOCUMENT_OBJECTS_ADVISED;
+use crate::store::StoreError;
 use crate::store::Table;
+use crate::store::retention::Kind;
 use crate::store::tables::DocumentRecord;
 use crate::view::{BuiltView, Effort, Refreshed, Size, SnapshotOffer, ViewCache};
 
@@ -60,8 +62,9 @@ impl Reader {
     ) -> Result<(T, Vec<Poison>), ReadFault> {
         let mut reach = Reach::Present;
         loop {
-            let ((output, trimmed), poison) =
-                self.look(space, name, reach, |view, known| (look(view, known), view.trimmed()))?;
+            let ((output, trimmed), poison) = self.look(space, name, reach, |view, known| {
+                (look(view, known), if view.is_complete() { 0 } else { view.trimmed() })
+            })?;
             // Stop at the whole history, or if the limits prevented a build from an older snapshot.
             let is_furthest = trimmed == 0 || matches!(reach, Reach::Before(changes) if trimmed >= changes);
             if is_furthest || suffices(&output) {
@@ -92,9 +95,13 @@ impl Reader {
         // Start over if the cached view begins too late, or is a new entry that has no reach yet.
         if let Reach::Before(changes) = reach
             && is_long
-            && (view.trimmed() >= changes.max(1) || view.reach().is_none())
+            && ((view.trimmed() >= changes && !view.is_complete()) || view.reach().is_none())
         {
             *view = BuiltView::before(changes);
+        }
+        // Pruning keeps the heads and lowers the number of changes.
+        if view.document().changes() as u64 > record.changes && view.predates_prune(source)? {
+            view.clear();
         }
         let mut poison = Vec::new();
         for _ in 0..VIEW_PASSES_MAX {
@@ -102,12 +109,8 @@ impl Reader {
                 break;
             }
             let (was_built, commit) = (view.document().changes() > 0, record.commit);
-            let mut offer = None;
-            if is_long {
-                Refreshed { poison, offer } = view.refresh_recent(source, Effort::Full)?.unwrap_or_default();
-            } else {
-                poison = view.refresh(self.store(), key.0, name)?;
-            }
+            let offer;
+            Refreshed { poison, offer } = refresh(&mut view, source, is_long)?;
             if let Some(offer) = offer {
                 let mut offers = lock(&self.offers);
                 offers.push(offer);
@@ -134,6 +137,24 @@ impl Reader {
         views.trim();
         Ok((output, poison))
     }
+}
+
+/// Brings a view up to date. A prune can commit between two reads, so any fault is confirmed on a snapshot of the store.
+fn refresh(view: &mut BuiltView, source: Source<'_>, is_long: bool) -> Result<Refreshed, StoreError> {
+    let attempt = |view: &mut BuiltView, source: Source<'_>| match is_long {
+        true => view.refresh_recent(source, Effort::Full).map(Option::unwrap_or_default),
+        false => {
+            Ok(Refreshed { poison: view.refresh(source.store, source.space, source.name)?, offer: None })
+        }
+    };
+    let first = attempt(view, source);
+    if first.as_ref().is_ok_and(|refreshed| refreshed.poison.is_empty())
+        || !matches!(source.store.value(Table::Meta, &Kind::State.key(source.space, &[])), Ok(Some(_)))
+    {
+        return first;
+    }
+    view.clear();
+    attempt(view, Source { store: &*source.store.snapshot()?, ..source })
 }
 
 fn shared(views: &mut ViewCache<Shared>, key: &crate::view::DocumentKey) -> Shared {

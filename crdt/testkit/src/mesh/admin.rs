@@ -1,8 +1,12 @@
 //! Administers the spaces of a mesh, as the service does.
 
-use starling_crdt::admin::{Plan, PlanError, Planner, Removal};
+use std::time::Duration;
+
+use starling_crdt::admin::{Erased, Plan, PlanError, Planner, Removal};
+use starling_crdt::charter::RetentionPolicy;
 use starling_crdt::charter::{Charter, Grant, Role};
 use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::replica::RetentionStatus;
 use starling_crdt::replica::{Command, Recovery};
 use starling_crdt::view::KeptOut;
 
@@ -46,6 +50,28 @@ impl Mesh {
     pub fn recovery(&mut self, index: usize, space: SpaceId) -> Recovery {
         self.command(index, space, Command::Recovery).unwrap();
         self.nodes[index].recovery.clone()
+    }
+
+    pub fn retention(&mut self, index: usize, space: SpaceId) -> RetentionStatus {
+        self.command(index, space, Command::Retention).unwrap();
+        self.nodes[index].retention.clone()
+    }
+
+    /// Sets a retention and a grace period in seconds, as node 0.
+    pub fn set_retention(&mut self, space: SpaceId, [period, grace]: [u64; 2], keepers: &[usize]) {
+        let keepers = keepers.iter().map(|index| self.nodes[*index].key).collect();
+        let policy = RetentionPolicy::new(
+            Duration::from_secs(period),
+            Duration::from_secs(grace),
+            keepers,
+            Vec::new(),
+        );
+        self.administer(0, space, |planner| planner.retention(policy.unwrap())).unwrap();
+    }
+
+    pub fn erase(&mut self, admin: usize, space: SpaceId, name: &str) -> Plan {
+        let (erased, key) = (Erased::Document(DocumentName::new(name).unwrap()), self.nodes[admin].key);
+        self.administer(admin, space, |planner| planner.erase(&erased, key)).unwrap()
     }
 
     /// Restores all hidden changes that can be, and returns their number.

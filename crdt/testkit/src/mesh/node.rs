@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::charter::{Label, VerifiedStatement};
 use starling_crdt::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
-use starling_crdt::replica::{Effect, Event, Options, Recovery, Refusal, Replica, Reply};
+use starling_crdt::replica::{
+    AwaitedSync, Effect, Event, Options, Recovery, Refusal, Replica, Reply, RetentionStatus,
+};
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
-use starling_crdt::store::{MemoryStore, Store, StoreRead, Table, WriteBatch};
+use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
 use starling_crdt::view::Reader;
 
 use super::failing::{Failing, How};
@@ -27,6 +29,7 @@ pub struct Node {
     /// The spaces that have completed a sync in this run.
     pub synced: BTreeSet<SpaceId>,
     pub(super) recovery: Recovery,
+    pub(super) retention: RetentionStatus,
     pub key: AuthorKey,
     pub(super) store: Failing,
     pub(super) seed: u8,
@@ -79,10 +82,11 @@ impl Node {
         let identity = Identity::from_seed(&[seed + 1; 32]);
         let (store, at) =
             stored.unwrap_or_else(|| (Failing::new(MemoryStore::new(StoreId([seed; 16]))), 1_000_000));
-        let mut count = 0_u8;
+        let mut count = 0_u32;
         let nonces = Box::new(move || {
             count += 1;
-            [seed, starts, count, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]
+            let [a, b, c, d] = count.to_le_bytes();
+            [seed, starts, a, b, c, d, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]
         });
         let options = Options {
             name: Label::new(format!("node-{seed}")).unwrap(),
@@ -112,6 +116,7 @@ impl Node {
             entries: BTreeSet::new(),
             synced: BTreeSet::new(),
             recovery: Recovery::default(),
+            retention: RetentionStatus::default(),
             key,
             store,
             seed,
@@ -142,6 +147,16 @@ impl Node {
         self.store.now(how);
     }
 
+    /// Copies the node's rows, as a backup does.
+    pub fn backup(&self) -> WriteBatch {
+        let mut rows = WriteBatch::default();
+        for table in Table::ALL {
+            let found = self.store.rows(table, KeyRange::ALL, usize::MAX).unwrap();
+            found.into_iter().for_each(|(key, value)| rows.put(table, key, value));
+        }
+        rows
+    }
+
     pub fn identity(&self) -> Identity {
         Identity::from_seed(&[self.seed + 1; 32])
     }
@@ -155,6 +170,16 @@ impl Mesh {
     /// Simulates a kill and restarts the node on the same store.
     pub fn restart(&mut self, index: usize) {
         self.restart_with_quota(index, None);
+    }
+
+    /// Restarts a node on a backup of its store.
+    pub fn restore(&mut self, index: usize, space: SpaceId, backup: &WriteBatch) {
+        self.nodes[index].forget();
+        self.nodes[index].commit(backup);
+        self.restart(index);
+        let mut awaited = AwaitedSync::default();
+        awaited.is_restored = true;
+        self.nodes[index].replica.await_sync(space, awaited);
     }
 
     /// Restarts a node with its clock reset to the mesh's start time during startup.

@@ -1,9 +1,9 @@
 //! Finds archived changes by hash prefix.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::{Archive, DocumentHistory, PREFIX_BYTES, PrefixRow, Summary, prefix_row_key};
+use super::{DocumentHistory, PREFIX_BYTES, PrefixRow, Summary, prefix_row_key};
 use crate::chunk::ChangeChunk;
 use crate::history::{Source, Stream};
 use crate::id::{Actor, ChangeHash};
@@ -24,7 +24,11 @@ impl Source<'_> {
         else {
             return Ok(None);
         };
-        let history = Summary::of(self)?.map(|summary| DocumentHistory::saved(summary).0).unwrap_or_default();
+        let base = self.outline()?;
+        let history = match Summary::of(self)? {
+            Some(summary) => DocumentHistory::saved(summary, base.as_ref()).0,
+            None => DocumentHistory::starting_from(base.as_ref()),
+        };
         let is_wanted = |prefix: u32| {
             (&first.0[..PREFIX_BYTES]..=&last.0[..PREFIX_BYTES]).contains(&prefix.to_be_bytes().as_slice())
         };
@@ -37,7 +41,7 @@ impl Source<'_> {
         };
         // Search the prefix rows, if the summary still matches the store. Then scan the changes after the summary.
         let locations =
-            self.starts_with(&tips, &history.tips())?.then(|| history.archive.find(self, is_wanted));
+            self.starts_with(&tips, &history.tips())?.then(|| history.find_archived(self, is_wanted));
         let Some(locations) = locations.transpose()?.flatten() else { return Ok(None) };
         for (actor, seq) in locations {
             self.chunk(actor, seq)?.into_iter().try_for_each(&mut check)?;
@@ -84,25 +88,24 @@ impl DocumentHistory {
         }
         Ok(found)
     }
-}
 
-impl Archive {
     /// Searches all prefix rows and returns the actor and sequence number of each match. `None` unless the rows cover
     /// every archived change.
-    pub(super) fn find(
+    pub(super) fn find_archived(
         &self,
         source: Source<'_>,
         is_wanted: impl Fn(u32) -> bool,
     ) -> Result<Option<Vec<(Actor, u64)>>, StoreError> {
         let (prefix, mut found, mut covered) =
-            (Cache::Hashes.key(source.space, source.name, &[]), Vec::new(), BTreeMap::new());
+            (Cache::Hashes.key(source.space, source.name, &[]), Vec::new(), self.pruned.clone());
+        let archive = &self.archive;
         let mut search = |key: &[u8], value: &[u8]| {
             if let Some(prefix_row) = cache::open::<PrefixRow<'_>>(key, value) {
                 let last = covered.entry(prefix_row.actor).or_insert(0);
                 // Use only rows that continue the actor's previous row, up to the last archived change. A reader may
                 // see rows that are newer than its summary.
                 if prefix_row.first_seq == *last + 1
-                    && self.seqs.get(&prefix_row.actor).is_some_and(|saved| *last < *saved)
+                    && archive.seqs.get(&prefix_row.actor).is_some_and(|saved| *last < *saved)
                 {
                     *last += (prefix_row.prefixes.len() / PREFIX_BYTES) as u64;
                     found.extend(prefix_row.find(&is_wanted));
@@ -110,10 +113,10 @@ impl Archive {
             }
             Ok(())
         };
-        if self.is_stored {
+        if archive.is_stored {
             walk_prefix(source.store, Table::Meta, &prefix, &mut search)?;
         }
-        self.unsaved.range(prefix..).try_for_each(|(key, value)| search(key, value))?;
-        Ok(self.seqs.iter().all(|(actor, seq)| covered.get(actor) == Some(seq)).then_some(found))
+        archive.unsaved.range(prefix..).try_for_each(|(key, value)| search(key, value))?;
+        Ok(archive.seqs.iter().all(|(actor, seq)| covered.get(actor) == Some(seq)).then_some(found))
     }
 }

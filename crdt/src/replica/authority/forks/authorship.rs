@@ -56,7 +56,7 @@ impl Space {
     ) -> Result<Authorship, StoreError> {
         let mut found =
             Authorship { equivocators: self.equivocators(store, document)?, ..Authorship::default() };
-        for (actor, _) in history.actors() {
+        for actor in history.signing_actors() {
             let author = self.author(store, actor)?;
             found.authors.extend(history.chain_after(actor, 0).map(|hash| (hash, author)));
             if let Some(cutoff) = self.cutoff(store, document, actor)? {

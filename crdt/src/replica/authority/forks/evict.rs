@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::history::{Source, seqs};
 use crate::history::{chunks_up_to, frontier};
 use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
 use crate::replica::authority::review::quarantine_rows;
@@ -94,7 +95,8 @@ fn keep_lost_edits(
         return Ok(());
     }
     let tips = frontier(&step.transaction, index, document)?;
-    for chunk in chunks_up_to(&step.transaction, index, document, &tips, &BTreeMap::new(), &|_| true)? {
+    let pruned = seqs(&Source { store: &step.transaction, space: index, name: document }.pruned()?);
+    for chunk in chunks_up_to(&step.transaction, index, document, &tips, &pruned, &|_| true)? {
         let Some(row) = rows.remove(&chunk.hash) else { continue };
         let author = space.author(&step.transaction, chunk.actor)?;
         let edit = EvictedRecord {

@@ -10,12 +10,13 @@
 //! An edit of a list or text may refer to elements from another author's lost change. It then waits for that change's
 //! re-issue: briefly if only the order of elements depends on it, and indefinitely if it removes or alters them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::authorship::Authorship;
 use super::replay::{Outcome, Replay};
 use crate::document::{Commit, Document, Fit, RULES, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
+use crate::history::{Source, seqs};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::planted::is_planted;
 use crate::replica::authority::review::quarantine_rows;
@@ -110,11 +111,15 @@ impl Core {
             return Ok(progress);
         }
         let tips = frontier(&step.transaction, index, document)?;
-        let changes = changes_up_to(&step.transaction, index, document, &tips, &BTreeMap::new(), &|_| false)?;
+        let origin = Source { store: &step.transaction, space: index, name: document }.origin()?;
+        let changes =
+            changes_up_to(&step.transaction, index, document, &tips, &seqs(&origin.tips()), &|hash| {
+                origin.can_follow(hash)
+            })?;
         let after_others = history.descendants(others.into_iter().filter(is_trusted));
         let overwriters: Hashes = history.excluded().difference(&lost).copied().filter(is_trusted).collect();
-        let full = build(&changes, &history.ancestors(overwriters.union(&lost).copied()));
-        let base = build(&changes, &base(history, &changes, &lost, &authorship));
+        let full = build(&origin, &changes, &history.ancestors(overwriters.union(&lost).copied()));
+        let base = build(&origin, &changes, &base(history, (&origin, &changes), &lost, &authorship));
         let mut replay = Replay::new(full, base, &changes, &overwriters);
         let incarnation = self.single_use_actor(id)?;
         let commit = Commit {
@@ -181,7 +186,7 @@ impl Core {
 /// re-issue an edit indefinitely by proving ever earlier forks.
 fn base(
     history: &DocumentHistory,
-    changes: &[StoredChange],
+    (origin, changes): (&Document, &[StoredChange]),
     lost: &Hashes,
     authorship: &Authorship,
 ) -> Hashes {
@@ -197,16 +202,19 @@ fn base(
     for StoredChange { chunk, .. } in changes {
         let is_wanted = causal_past.contains(&chunk.hash) || repeats.contains(&chunk.hash);
         let is_safe = history.shows(&chunk.hash) && !(is_repeated && authorship.is_suspect(&chunk.hash));
-        if is_wanted && is_safe && chunk.dependencies.iter().all(|hash| base.contains(hash)) {
+        if is_wanted
+            && is_safe
+            && chunk.dependencies.iter().all(|hash| base.contains(hash) || origin.can_follow(hash))
+        {
             base.insert(chunk.hash);
         }
     }
     base
 }
 
-fn build(changes: &[StoredChange], wanted: &Hashes) -> Document {
+fn build(origin: &Document, changes: &[StoredChange], wanted: &Hashes) -> Document {
     let wanted = changes.iter().filter(|change| wanted.contains(&change.chunk.hash));
-    let mut document = Document::new();
+    let mut document = origin.clone();
     document.apply(&Vec::from_iter(wanted.map(|change| change.bytes.as_slice())));
     document
 }

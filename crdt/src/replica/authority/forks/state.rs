@@ -36,9 +36,11 @@ impl Forks {
         *cut = seq.min(*cut);
     }
 
-    /// Removes the cut of a proof that a store repair set aside.
+    /// Removes the cut of a proof that a store repair set aside, or whose changes were pruned.
     pub(crate) fn remove_cut(&mut self, document: &DocumentName, actor: Actor) {
-        self.cuts.get_mut(document).map(|cuts| cuts.remove(&actor));
+        if self.cuts.get_mut(document).is_some_and(|cuts| cuts.remove(&actor).is_some() && cuts.is_empty()) {
+            self.cuts.remove(document);
+        }
     }
 
     pub(crate) fn cut(&self, document: &DocumentName, actor: Actor) -> Option<u64> {

@@ -95,7 +95,7 @@ impl Space {
         kept_by_pin: &BTreeSet<ChangeHash>,
         excluded: &BTreeMap<ChangeHash, Exclusion>,
     ) -> Result<Vec<ChangeHash>, StoreError> {
-        let authors = history.actors().map(|(actor, _)| Ok((actor, self.author(store, actor)?)));
+        let authors = history.signing_actors().map(|actor| Ok((actor, self.author(store, actor)?)));
         let authors = authors.collect::<Result<BTreeMap<_, _>, StoreError>>()?;
         let author = |hash: &ChangeHash| authors.get(&history.actor_of(hash)?).copied();
         let (equivocators, mut superseded) = (self.equivocators(store, document)?, Vec::new());

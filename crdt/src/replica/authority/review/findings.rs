@@ -58,6 +58,21 @@ impl Findings {
         self.documents.keys()
     }
 
+    pub(crate) fn has(&self, document: &DocumentName) -> bool {
+        self.documents.contains_key(document)
+    }
+
+    pub(crate) fn forget(&mut self, document: &DocumentName) {
+        self.set(document, DocumentFindings::default());
+    }
+
+    /// Returns true if a removal hides changes that no operator has dismissed, or none are known.
+    pub(crate) fn has_open_exclusion(&self, dismissed: &BTreeSet<[u8; 16]>) -> bool {
+        let mut excluded = self.incidents();
+        excluded.retain(|incident| matches!(incident.kind, IncidentKind::Excluded(..)));
+        excluded.is_empty() || excluded.iter().any(|incident| !dismissed.contains(&incident.id))
+    }
+
     /// Groups the findings into one incident per removal and kind, and one per forked document.
     pub(crate) fn incidents(&self) -> Vec<Incident> {
         let mut groups = BTreeMap::<_, (u128, Affected)>::new();

@@ -62,6 +62,10 @@ impl Review {
         self.warrants.get(&actor).cloned()
     }
 
+    pub(crate) fn forget(&mut self, actor: Actor) {
+        self.warrants.remove(&actor);
+    }
+
     pub(super) fn remember(&mut self, actor: Actor, warrant: Option<Arc<Warrant>>) {
         if self.warrants.len() >= WARRANTS_MAX {
             self.warrants.clear();

@@ -27,26 +27,29 @@ impl Space {
             return Ok(None);
         }
         if self.review.warrant(actor).is_none() {
-            let warrant = self.incarnation(store, actor)?.and_then(|incarnation| {
-                let (author, charter) = (incarnation.author(), &self.charter);
-                // A store repair can lose statements. The sweep after they are fetched again re-evaluates this.
-                charter.warrant(author, incarnation.tips()).ok().filter(|warrant| charter.limits(warrant, 0))
-            });
-            self.review.remember(actor, warrant.map(Arc::new));
+            // An actor that only a base names has no incarnation here, until it writes again.
+            let Some(incarnation) = self.incarnation(store, actor)? else { return Ok(None) };
+            // A store repair can lose statements. The sweep after they are fetched again re-evaluates this.
+            let warrant = self.charter.warrant(incarnation.author(), incarnation.tips()).ok();
+            self.review
+                .remember(actor, warrant.filter(|warrant| self.charter.limits(warrant, 0)).map(Arc::new));
         }
         let warrant = self.review.warrant(actor).flatten();
-        Ok(warrant.and_then(|warrant| self.charter.cutoff(&warrant, document, ItemKey::of(document, actor))))
+        let cutoff =
+            warrant.and_then(|warrant| self.charter.cutoff(&warrant, document, ItemKey::of(document, actor)));
+        let Some(mut cutoff) = cutoff else { return Ok(None) };
+        cutoff.seq = cutoff.seq.max(self.last_pruned(store, document, actor)?);
+        Ok(Some(cutoff))
     }
 
     /// Returns true if a removal accepts none of a delta's changes.
     pub(crate) fn is_late(&mut self, store: &dyn StoreRead, delta: &Delta) -> Result<bool, StoreError> {
         let writer = self.writer(delta.actor).and_then(|writer| writer.unstored.as_ref());
         let cutoff = match writer {
-            // `cutoff` would cache that no removal limits an actor whose incarnation it cannot find.
             Some(new) => self.charter.warrant(new.author(), new.tips()).ok().and_then(|warrant| {
                 self.charter.cutoff(&warrant, &delta.document, ItemKey::of(&delta.document, delta.actor))
             }),
-            None if self.incarnation(store, delta.actor)?.is_none() => None,
+
             None => self.cutoff(store, &delta.document, delta.actor)?,
         };
         Ok(cutoff.is_some_and(|cutoff| cutoff.seq < delta.first_seq))

@@ -1,4 +1,4 @@
-//! A document load that runs on another thread.
+//! A document load, or a page of retention work, that runs on another thread.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,6 +7,7 @@ use crate::history::{Loaded, Source, Start};
 use crate::id::SpaceId;
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::event::Event;
+use crate::replica::retention::job::{Job, JobResult};
 use crate::replica::space::stored_incarnation;
 use crate::store::tables::DocumentRecord;
 use crate::store::{StoreError, StoreRead};
@@ -25,7 +26,16 @@ pub(crate) enum Part {
 /// A background load from [`crate::replica::Replica::take_loads`]. The event it produces must reach the replica, or
 /// writes to the document wait indefinitely.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub struct Load(pub(super) Task<DocumentLoad, Job>);
+
+#[derive(Clone, Debug)]
+pub(super) enum Task<D, R> {
+    Document(D),
+    Retention(R),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct DocumentLoad {
     pub(crate) id: SpaceId,
     pub(crate) key: DocumentKey,
     pub(crate) part: Part,
@@ -38,24 +48,31 @@ pub(super) enum Finished {
 }
 
 /// The result of [`Load::run`].
-pub struct LoadResult {
-    pub(super) load: Load,
-    pub(super) finished: Option<Box<Finished>>,
-}
+pub struct LoadResult(pub(super) Task<(DocumentLoad, Option<Box<Finished>>), Box<JobResult>>);
 
 impl std::fmt::Debug for LoadResult {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.load.fmt(formatter)
+        match &self.0 {
+            Task::Document((load, _)) => load.fmt(formatter),
+            Task::Retention(result) => result.fmt(formatter),
+        }
     }
 }
 
 impl Load {
     /// Runs the load, on any thread.
     pub fn run(self, store: &dyn StoreRead) -> Event {
-        let finished = catch_unwind(AssertUnwindSafe(|| self.read(store).ok())).ok().flatten();
-        Event::Loaded(LoadResult { load: self, finished: finished.map(Box::new) })
+        Event::Loaded(LoadResult(match self.0 {
+            Task::Document(load) => {
+                let finished = catch_unwind(AssertUnwindSafe(|| load.read(store).ok())).ok().flatten();
+                Task::Document((load, finished.map(Box::new)))
+            }
+            Task::Retention(job) => Task::Retention(Box::new(job.run(store))),
+        }))
     }
+}
 
+impl DocumentLoad {
     fn read(&self, store: &dyn StoreRead) -> Result<Finished, StoreError> {
         let source @ Source { space, name, .. } = Source { store, space: self.key.0, name: &self.key.1 };
         let mut view = Box::new(BuiltView::empty());

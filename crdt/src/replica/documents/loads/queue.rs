@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::job::Load;
+use super::job::{DocumentLoad, Load, Task};
 use crate::document::Annotation;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use crate::replica::input::{RequestTicket, Write};
+use crate::replica::retention::job::Job;
 use crate::view::{DocumentKey, Effort};
 
 /// Maximum number of concurrent loads.
@@ -32,6 +33,9 @@ pub(crate) struct Loads {
     is_enabled: bool,
     documents: BTreeMap<DocumentKey, Tracked>,
     queued: VecDeque<Load>,
+    /// At most one retention job runs, so that it never delays the load that a write waits for.
+    jobs: VecDeque<Load>,
+    is_job_running: bool,
     running: usize,
 }
 
@@ -41,7 +45,19 @@ impl Loads {
         self.is_enabled = true;
         let count = self.queued.len().min(RUNNING_MAX - self.running);
         self.running += count;
-        self.queued.drain(..count).collect()
+        let job = if self.is_job_running { None } else { self.jobs.pop_front() };
+        self.is_job_running |= job.is_some();
+        self.queued.drain(..count).chain(job).collect()
+    }
+
+    /// Queues a retention job. Returns false if the shell runs no loads, so that the step must run it.
+    pub(crate) fn start_job(&mut self, job: &Job) -> bool {
+        self.jobs.extend(self.is_enabled.then(|| Load(Task::Retention(job.clone()))));
+        self.is_enabled
+    }
+
+    pub(crate) fn finish_job(&mut self) {
+        self.is_job_running = false;
     }
 
     /// Returns `Effort::Brief` if a slow load of this document can run in the background, or `Effort::Full` if the step
@@ -60,9 +76,9 @@ impl Loads {
     }
 
     /// Queues a load, unless the document is already loading.
-    pub(crate) fn start(&mut self, load: Load) {
+    pub(crate) fn start(&mut self, load: DocumentLoad) {
         if !std::mem::replace(&mut self.documents.entry(load.key.clone()).or_default().is_loading, true) {
-            self.queued.push_back(load);
+            self.queued.push_back(Load(Task::Document(load)));
         }
     }
 

@@ -92,6 +92,10 @@ impl Core {
             self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
             return Ok(DeltaOutcome::Refused(NOT_ALLOWED));
         }
+        let delta = match self.without_pruned(step, from, delta, writer.unstored.as_ref())? {
+            Ok(delta) => delta,
+            Err(outcome) => return Ok(outcome),
+        };
         if !self.has_history(step, space, &document)? {
             return Ok(DeltaOutcome::Deferred);
         }
@@ -114,6 +118,7 @@ impl Core {
             self.store_admitted(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
             step.count(Counted::Admitted, admitted.len() as u64);
             woken.extend(admitted.iter().map(|(_, hash)| *hash));
+            self.note_reissues(step, &delta)?;
         }
         self.note_forked_delta(step, from, &delta);
         match stopped_by {

@@ -54,7 +54,8 @@ impl Chunk {
         (actor, after): (Actor, u64),
         delta: Vec<u8>,
     ) -> Result<(), StoreError> {
-        if after == 0
+        // A base names its actors without their incarnations.
+        if (after == 0 || space.retention.is_enabled())
             && !self.included.contains(&actor)
             && let Some(incarnation) = space.incarnation(&step.transaction, actor)?
         {

@@ -54,6 +54,7 @@ impl Sessions<'_> {
                 }
                 Some(_) | None => {}
             }
+            peer.tasks.extend(theirs.contains_key(&space.id).then_some(Task::Retention { space: space.id }));
         }
     }
 
@@ -68,7 +69,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Records the spaces whose first sync the current session may complete.
+    /// Records the spaces whose first sync the current session may complete, or whose receipts wait for one.
     pub(crate) fn plan_first_syncs(
         &mut self,
         key: AuthorKey,
@@ -77,9 +78,27 @@ impl Sessions<'_> {
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for (id, greeting) in theirs {
-            if self.context.spaces.get(id).is_some_and(|space| !space.first_sync.is_done()) {
+            if self
+                .context
+                .spaces
+                .get(id)
+                .is_some_and(|space| !space.first_sync.is_done() || space.retention.is_enabled())
+            {
                 peer.first_syncs.insert(*id, Freshness::of(greetings, greeting.tag));
             }
+        }
+    }
+
+    /// Plans a reconciliation unless one is planned. The greetings may be older than the receipts that followed them.
+    pub(crate) fn ensure_reconcile(&mut self, key: AuthorKey, id: SpaceId) {
+        let Some((peer, space)) = self.state.peers.get_mut(&key).zip(self.context.spaces.get(&id)) else {
+            return;
+        };
+        if !peer.tasks.iter().any(|task| matches!(task, Task::Reconcile { space, .. } if *space == id)) {
+            let fingerprints =
+                Fingerprints { mine: space.items.fingerprint(), theirs: space.items.fingerprint() };
+            let reconciliation = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
+            peer.tasks.push_back(Task::Reconcile { space: id, fingerprints, reconciliation });
         }
     }
 

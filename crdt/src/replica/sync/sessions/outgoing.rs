@@ -9,6 +9,7 @@ use super::greetings::greetings_for;
 use super::{InFlight, Sessions, Task};
 use crate::charter::JoinRequest;
 use crate::codec;
+use crate::exchange::notice::Notice;
 use crate::exchange::{Request, encode_message};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::EXCHANGE_CHUNK_BYTES;
@@ -44,6 +45,22 @@ impl Sessions<'_> {
         step.effects.push(Effect::Ask { peer: key, id, body: encode_message(request) });
     }
 
+    /// Builds the request for a task about retention. Returns `None` for any other, or if there is nothing to request.
+    pub(super) fn retention_request(&self, peer: AuthorKey, task: &Task) -> Option<(InFlight, Notice)> {
+        let (&Task::Retention { space } | &Task::Blobs { space }) = task else { return None };
+        let held =
+            self.context.spaces.shared_with(peer, space).filter(|held| !held.first_sync.withholds())?;
+        let retention = Some(&held.retention).filter(|retention| retention.is_enabled())?;
+        let (task, request) = match task {
+            Task::Retention { .. } => (Task::Retention { space }, retention.status_request(peer)),
+            _ => (
+                Task::Blobs { space },
+                retention.blobs_request(peer, self.state.peers.get(&peer)?.pace.bytes_max())?,
+            ),
+        };
+        Some((InFlight::Task(task), Notice::Retention(space, request)))
+    }
+
     /// Builds the request for a task. Returns `None` if the task has nothing to request now.
     pub(super) fn task_request(&mut self, peer: AuthorKey, task: Task) -> Option<(InFlight, Request)> {
         match task {
@@ -58,6 +75,17 @@ impl Sessions<'_> {
                     .get(&space)
                     .is_some_and(|space| space.first_sync.withholds() || !space.charter.syncs_with(peer)) =>
             {
+                None
+            }
+            Task::Retention { .. } | Task::Blobs { .. } => None,
+            Task::Reconcile { space, .. }
+                if self
+                    .context
+                    .spaces
+                    .get(&space)
+                    .is_some_and(|space| !space.retention.agrees_with(peer)) =>
+            {
+                self.state.leave_incomplete(peer, space);
                 None
             }
             Task::Hello => {

@@ -1,0 +1,135 @@
+//! Plans retention policies and erasures.
+
+use super::frontier::walk_documents;
+use super::{Plan, PlanError, Planner};
+use crate::charter::{AcceptBaseline, Accepted, Amendment, Drafts, Erasure, RetentionPolicy, Role, covers};
+use crate::document::{Annotation, Commit, Document, Edit};
+use crate::exchange::Signed;
+use crate::history::Source;
+use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use crate::retention::Header;
+use crate::store::StoreError;
+use crate::store::retention::{Kind, name_in};
+use crate::view::BuiltView;
+
+/// The documents whose history is erased.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Erased {
+    /// One document.
+    Document(DocumentName),
+    /// Every document whose name starts with this text.
+    Prefix(String),
+}
+
+impl Planner<'_> {
+    fn installed(&self) -> Result<Option<Signed<Header>>, StoreError> {
+        Signed::installed(self.store, self.charter.space(), self.index)
+    }
+
+    /// The statement that keeps this node's baseline valid, if its signer is a keeper that `may_lose_role`.
+    pub(super) fn acceptance(
+        &self,
+        may_lose_role: impl Fn(AuthorKey) -> bool,
+    ) -> Result<Option<Amendment>, StoreError> {
+        let is_needed = |header: &Signed<Header>| {
+            self.charter.keepers().contains(&header.author()) && may_lose_role(header.author())
+        };
+        Ok(self
+            .installed()?
+            .filter(is_needed)
+            .map(|header| Amendment::AcceptBaseline(AcceptBaseline { baseline: header.digest() })))
+    }
+
+    fn drafts(&self) -> Drafts {
+        Drafts::new(self.charter.space(), self.issuer, self.charter.tips_for(self.issuer), self.time)
+    }
+
+    /// Plans a retention policy. The default policy stops pruning. The plan is empty if the policy is in force.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`], [`PlanError::NotKeeper`], or an error of the store.
+    pub fn retention(&self, policy: RetentionPolicy) -> Result<Plan, PlanError> {
+        if !self.charter.is_admin(self.issuer) {
+            return Err(PlanError::NotAdmin);
+        }
+        let may_keep = |key| {
+            covers(&self.charter.rights_of(key), Role::Writer, None) && !self.charter.is_offline_key(key)
+        };
+        if let Some(key) = policy.keepers().iter().find(|key| !may_keep(**key)) {
+            return Err(PlanError::NotKeeper(*key));
+        }
+        if self.charter.retention_policy().cloned().unwrap_or_default() == policy {
+            return Ok(Plan::default());
+        }
+        let mut drafts = self.drafts();
+        self.acceptance(|signer| !policy.keepers().contains(&signer))?.map(|accepted| drafts.amend(accepted));
+        drafts.amend(Amendment::Retention(policy));
+        Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
+    }
+
+    /// Plans the erasure of every change to some documents that this store holds. `node` is the key of the node that
+    /// owns the store. The plan must be submitted there, because that node writes the present values again.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`], [`PlanError::NothingToErase`], [`PlanError::NotWritable`], [`PlanError::TooLarge`], or an
+    /// error of the store.
+    pub fn erase(&self, erased: &Erased, node: AuthorKey) -> Result<Plan, PlanError> {
+        if !self.charter.is_admin(self.issuer) {
+            return Err(PlanError::NotAdmin);
+        }
+        let (mut plan, mut entries, mut names) = (Plan::default(), Vec::new(), Vec::new());
+        let rows = match erased {
+            Erased::Document(name) => self.index.document_rows(name),
+            Erased::Prefix(prefix) => self.index.document(prefix),
+        };
+        walk_documents(self.store, &rows, |name, tips| {
+            entries.extend(tips.iter().map(|(actor, tip)| Accepted::new(name, *actor, tip.seq, tip.hash)));
+            names.push(name.clone());
+            Ok(())
+        })?;
+        for name in &names {
+            plan.changes += self.check_value(name, node)?;
+        }
+        // A document without rows may survive in overdue edits, and in the unused pages of a store file.
+        let (installed, mut absent) = (self.installed()?, std::collections::BTreeSet::new());
+        match erased {
+            Erased::Document(name) => {
+                absent.extend(self.charter.has_retention_formats().then(|| name.clone()))
+            }
+            Erased::Prefix(prefix) => Kind::Overdue.each(self.store, self.index, |key, _| {
+                absent.extend(name_in(key).filter(|name| name.as_str().starts_with(prefix)));
+                Ok(())
+            })?,
+        }
+        absent.retain(|name| names.binary_search(name).is_err());
+        entries.extend(absent.iter().map(|name| Accepted::new(name, Actor([0; 16]), 1, ChangeHash([0; 32]))));
+        let mut drafts = self.drafts();
+        let frontier = drafts.frontier(entries).ok_or(PlanError::NothingToErase)?;
+        let height = installed.map_or(0, |header| header.height);
+        drafts.amend(Amendment::Erasure(Erasure { frontier, height, writer: node }));
+        Ok(Plan { drafts: drafts.finish(), documents: names.len() as u64, ..plan })
+    }
+
+    /// Checks that `node` can write a document's value as one change. Returns the number of its changes.
+    fn check_value(&self, name: &DocumentName, node: AuthorKey) -> Result<u64, PlanError> {
+        let source = Source { store: self.store, space: self.index, name };
+        let Some(record) = source.record()? else { return Ok(0) };
+        if record.deleted {
+            return Ok(record.changes);
+        }
+        if !self.charter.may_write(node, name) {
+            return Err(PlanError::NotWritable(name.clone()));
+        }
+        let unreadable = || StoreError::Corrupt(format!("document {name:?} cannot be built"));
+        let document = BuiltView::version(source, source.shown_frontier()?)?.ok_or_else(unreadable)?;
+        let put = Edit::Put { value: document.read(None, None).map_err(|_| unreadable())?, base: None };
+        // The real message is shorter.
+        let message =
+            Annotation::default().with_message(&"-".repeat(64)).unwrap_or_default().commit_message();
+        let commit =
+            Commit { actor: Actor([0; 16]), time_seconds: self.time.0 / 1_000, message: message.as_deref() };
+        Document::new().edit(commit, &put).map_err(|_| PlanError::TooLarge(name.clone()))?;
+        Ok(record.changes)
+    }
+}

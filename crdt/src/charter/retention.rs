@@ -1,0 +1,214 @@
+//! Statements about retention: the policy, erasures, and the acceptance of a baseline. See `retention` for the terms.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use minicbor::{Decode, Encode};
+
+use super::{Accepted, Charter, Prefix, Role, StatementKind, covers};
+use crate::id::{AuthorKey, StatementId};
+
+/// A policy that breaks a limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RetentionError {
+    /// A period is too short or too long.
+    #[error("the retention, the grace period and each expiry age must be between 5 seconds and 100 years")]
+    Period,
+    /// There are no keepers, or too many, or one is named twice.
+    #[error("a retention needs 1 to {} different keepers", RetentionPolicy::KEEPERS_MAX)]
+    Keepers,
+    /// There are too many expiry rules, or two for one prefix.
+    #[error(
+        "at most {} prefixes can expire, each named once, with {} bytes in total",
+        RetentionPolicy::EXPIRY_RULES_MAX,
+        RetentionPolicy::EXPIRY_PREFIX_BYTES_MAX
+    )]
+    Expiry,
+}
+
+/// How long a space keeps history, and which members prune it. The default keeps everything.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[cbor(map)]
+pub struct RetentionPolicy {
+    #[n(0)]
+    period_seconds: u64,
+    #[n(1)]
+    grace_seconds: u64,
+    #[n(2)]
+    keepers: Vec<AuthorKey>,
+    #[n(3)]
+    expiry: Vec<(Prefix, u64)>,
+}
+
+impl RetentionPolicy {
+    /// **P** The shortest retention, grace period and expiry age.
+    pub const PERIOD_MIN: Duration = Duration::from_secs(5);
+    /// **P** The longest.
+    pub const PERIOD_MAX: Duration = Duration::from_secs(100 * 366 * 24 * 60 * 60);
+    /// **P** Most keepers.
+    pub const KEEPERS_MAX: usize = 8;
+    /// **P** Most expiry rules.
+    pub const EXPIRY_RULES_MAX: usize = 16;
+    /// **P** Most bytes in the prefixes of all expiry rules, so that the statement fits its size limit.
+    pub const EXPIRY_PREFIX_BYTES_MAX: usize = 640;
+
+    /// A policy that keeps history for `period` and waits up to `grace` for an absent member. The first keeper prunes,
+    /// and the others stand by. Times are rounded down to seconds.
+    ///
+    /// # Errors
+    /// [`RetentionError`].
+    pub fn new(
+        period: Duration,
+        grace: Duration,
+        keepers: Vec<AuthorKey>,
+        expiry: Vec<(Prefix, Duration)>,
+    ) -> Result<Self, RetentionError> {
+        let expiry = expiry.into_iter().map(|(prefix, age)| (prefix, age.as_secs())).collect();
+        let policy =
+            Self { period_seconds: period.as_secs(), grace_seconds: grace.as_secs(), keepers, expiry };
+        policy.check_limits().map(|()| policy)
+    }
+
+    fn check_limits(&self) -> Result<(), RetentionError> {
+        let mut periods = [self.period_seconds, self.grace_seconds]
+            .into_iter()
+            .chain(self.expiry.iter().map(|rule| rule.1));
+        if !periods
+            .all(|seconds| (Self::PERIOD_MIN..=Self::PERIOD_MAX).contains(&Duration::from_secs(seconds)))
+        {
+            return Err(RetentionError::Period);
+        }
+        let keepers = BTreeSet::from_iter(&self.keepers).len();
+        if keepers != self.keepers.len() || !(1..=Self::KEEPERS_MAX).contains(&keepers) {
+            return Err(RetentionError::Keepers);
+        }
+        let prefixes = BTreeSet::from_iter(self.expiry.iter().map(|(prefix, _)| prefix.as_str()));
+        let fits = prefixes.len() == self.expiry.len()
+            && prefixes.len() <= Self::EXPIRY_RULES_MAX
+            && prefixes.iter().map(|prefix| prefix.len()).sum::<usize>() <= Self::EXPIRY_PREFIX_BYTES_MAX;
+        fits.then_some(()).ok_or(RetentionError::Expiry)
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        *self == Self::default() || self.check_limits().is_ok()
+    }
+
+    /// The minimum time for which history is kept; `None` if nothing is pruned.
+    #[must_use]
+    pub fn period(&self) -> Option<Duration> {
+        (self.period_seconds > 0).then(|| Duration::from_secs(self.period_seconds))
+    }
+
+    /// The time for which pruning waits for an absent member.
+    #[must_use]
+    pub fn grace(&self) -> Duration {
+        Duration::from_secs(self.grace_seconds)
+    }
+
+    /// The keys that were named as keepers. [`Charter::keepers`] gives the current ones.
+    #[must_use]
+    pub fn keepers(&self) -> &[AuthorKey] {
+        &self.keepers
+    }
+
+    /// The prefixes whose documents are deleted, each with the time without a change after which they are.
+    pub fn expiry(&self) -> impl Iterator<Item = (&Prefix, Duration)> {
+        self.expiry.iter().map(|(prefix, seconds)| (prefix, Duration::from_secs(*seconds)))
+    }
+}
+
+/// Drops the whole history of every document in a frontier. The statement names no document and holds no value.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct Erasure {
+    /// The last part of the frontier, which lists the erased changes.
+    #[n(0)]
+    pub(crate) frontier: StatementId,
+    /// The height of the issuing node's baseline. The frontier omits the changes that it had pruned.
+    #[n(1)]
+    pub(crate) height: u64,
+    /// The node that planned it, which writes the present values again.
+    #[n(2)]
+    pub(crate) writer: AuthorKey,
+}
+
+/// Keeps a baseline valid after its signer stops being a keeper.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct AcceptBaseline {
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub(crate) baseline: [u8; 32],
+}
+
+impl Charter {
+    /// Returns true if the space has a retention policy or an erasure, or ever had. Releases before 0.3.0 cannot read it.
+    #[must_use]
+    pub fn has_retention_formats(&self) -> bool {
+        !self.retention.is_empty()
+    }
+
+    /// The standing statements about retention, in the order of [`Charter::log`].
+    fn retention_log(&self) -> impl DoubleEndedIterator<Item = (usize, StatementKind<'_>)> {
+        let standing = self.retention.values().filter(|at| self.authority.stands(**at));
+        standing.map(|at| (*at, self.graph.statement(*at).kind()))
+    }
+
+    /// The latest standing policy.
+    #[must_use]
+    pub fn retention_policy(&self) -> Option<&RetentionPolicy> {
+        self.retention_log().rev().find_map(|(_, kind)| match kind {
+            StatementKind::Retention(policy) => Some(policy),
+            _ => None,
+        })
+    }
+
+    /// The members that may prune, in the policy's order. A keeper must be a writer of the whole space, and the role
+    /// follows a key rotation.
+    #[must_use]
+    pub fn keepers(&self) -> Vec<AuthorKey> {
+        let named = self.retention_policy().map_or(&[][..], RetentionPolicy::keepers);
+        let holder = |named: &AuthorKey| match self.is_member(*named) {
+            true => Some(*named),
+            false => {
+                self.authority.keys().find(|key| self.is_member(*key) && self.lineage(*key).contains(named))
+            }
+        };
+        named
+            .iter()
+            .filter_map(holder)
+            .filter(|key| covers(&self.rights_of(*key), Role::Writer, None))
+            .collect()
+    }
+
+    /// Returns true if an admin, or the signer before it rotated its key, has accepted a baseline.
+    pub(crate) fn accepts_baseline(&self, id: [u8; 32], signer: AuthorKey) -> bool {
+        self.retention_log().any(|(at, kind)| {
+            matches!(kind, StatementKind::AcceptBaseline(accepted) if accepted.baseline == id)
+                && (self.authority.is_by_admin(at)
+                    || (self.graph.statement(at).issuer == signer && self.was_named_keeper(signer)))
+        })
+    }
+
+    /// Returns true if the policy names the key or a predecessor, and a current keeper has inherited its rights.
+    fn was_named_keeper(&self, key: AuthorKey) -> bool {
+        self.keepers().iter().any(|keeper| self.lineage(*keeper).contains(&key))
+    }
+
+    /// The standing erasures, oldest first, each with the changes that it lists.
+    pub(crate) fn erasures(
+        &self,
+    ) -> impl Iterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {
+        self.retention_log().filter_map(|(at, kind)| {
+            let StatementKind::Erasure(erasure) = kind else { return None };
+            let entries = self.frontiers.get(&at)?.iter().flat_map(|part| self.entries(*part));
+            Some((self.graph.statement(at).id(), erasure, entries))
+        })
+    }
+
+    /// Returns a test for the statements in the causal past of `tips`; `None` if a tip is unknown.
+    pub(crate) fn past_of(&self, tips: &[StatementId]) -> Option<impl Fn(StatementId) -> bool> {
+        let past = self.cited(tips).ok()?;
+        Some(move |id| self.graph.position(id).is_some_and(|at| past.contains(at)))
+    }
+}

@@ -1,0 +1,203 @@
+//! The messages of retention: baselines, their blobs, and receipts.
+
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Decoder, Encode};
+
+use super::confirm::{Body, Envelope, Signed};
+use super::{MessageError, decode_message};
+use crate::bounded::decode_list;
+use crate::codec::CodecError;
+use crate::id::{SpaceId, StatementId};
+use crate::presence::{BeaconError, ShortKey};
+use crate::retention::{BLOB_BYTES_MAX, Header};
+use crate::store::retention::{BlobId, Kind};
+use crate::store::tables::SpaceIndex;
+use crate::store::{StoreError, StoreRead};
+
+/// Most baselines that a node offers: the installed one and its rivals.
+pub(crate) const OFFERED_MAX: usize = 8;
+/// Most other baselines that a node remembers having processed.
+pub(crate) const PROCESSED_MAX: usize = 32;
+/// Most blobs or receipts in one message.
+pub(crate) const LISTED_MAX: usize = 1_024;
+/// Most absent members, and most erasures, in a receipt.
+pub(crate) const ABSENT_MAX: usize = 1_024;
+pub(crate) const ERASED_MAX: usize = 8;
+/// Largest body of a receipt, with a margin for fields of newer versions.
+const RECEIPT_BYTES_MAX: usize = 16 * 1024;
+
+/// The hash of a baseline's signed header.
+pub(crate) type BaselineId = BlobId;
+
+impl Body for Header {
+    const DOMAIN: &'static str = "starling/baseline";
+}
+
+impl Signed<Header> {
+    pub(crate) fn id(&self) -> BaselineId {
+        BlobId(self.digest())
+    }
+
+    /// The header of the baseline that a node has installed.
+    pub(crate) fn installed(
+        store: &dyn StoreRead,
+        id: SpaceId,
+        space: SpaceIndex,
+    ) -> Result<Option<Self>, StoreError> {
+        let header = Kind::Header.read(store, space, &[])?.map(|envelope| Self::verify(id, envelope));
+        header.transpose().map_err(|error| StoreError::Corrupt(format!("the installed baseline: {error}")))
+    }
+}
+
+/// A member's progress. A node accepts a receipt only after a complete sync with the peer that passed it on, so it
+/// then holds every change that the member held when signing.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[cbor(map)]
+pub struct Receipt {
+    /// Increases with each receipt of its author.
+    #[n(0)]
+    pub(crate) counter: u64,
+    /// A keeper's current mark.
+    #[n(1)]
+    pub(crate) mark: Option<u64>,
+    /// The members for which the keeper's grace period has ended.
+    #[n(2)]
+    pub(crate) absent: Vec<ShortKey>,
+    /// The keepers' marks whose changes the author holds. It no longer writes as an actor from before them.
+    #[n(3)]
+    pub(crate) confirmed: Vec<u64>,
+    /// The mark of the author's baseline.
+    #[n(4)]
+    pub(crate) installed: Option<u64>,
+    /// The latest erasures that the author has applied, together with those that they cite.
+    #[n(5)]
+    pub(crate) erased: Vec<StatementId>,
+    /// True if erased bytes may remain in the author's store file until it restarts.
+    #[n(6)]
+    pub(crate) needs_restart: bool,
+    #[n(7)]
+    pub(crate) overdue: Option<OverdueSummary>,
+}
+
+/// The overdue edits that a member holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct OverdueSummary {
+    /// The ID of their incident.
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub(crate) id: [u8; 16],
+    #[n(1)]
+    pub(crate) changes: u64,
+    #[n(2)]
+    pub(crate) documents: u64,
+}
+
+impl Body for Receipt {
+    const DOMAIN: &'static str = "starling/receipt";
+}
+
+/// A node's baselines and receipts in one space.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Summary {
+    /// The baselines whose blobs it serves.
+    #[cbor(n(0), decode_with = "decode_ids")]
+    pub(crate) offered: Vec<BaselineId>,
+    /// The baselines that it has installed completely, or will not install.
+    #[cbor(n(1), decode_with = "decode_ids")]
+    pub(crate) processed: Vec<BaselineId>,
+    /// A digest of its receipts.
+    #[n(2)]
+    pub(crate) receipts: u64,
+}
+
+fn decode_ids<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<BaselineId>, minicbor::decode::Error> {
+    decode_list(d, ctx, OFFERED_MAX + PROCESSED_MAX, "baselines")
+}
+
+fn decode_listed<'b, C, T: Decode<'b, C>>(
+    d: &mut Decoder<'b>,
+    ctx: &mut C,
+) -> Result<Vec<T>, minicbor::decode::Error> {
+    decode_list(d, ctx, LISTED_MAX, "elements in one list")
+}
+
+/// A request about retention.
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+pub enum RetentionRequest {
+    /// Asks for the headers that the requester has not processed, and for the receipts after a cursor.
+    #[n(0)]
+    Status(#[n(0)] Summary, #[n(1)] u64),
+    /// Asks for blobs, up to a number of bytes but at least one.
+    #[n(1)]
+    Blobs(#[cbor(n(0), decode_with = "decode_listed")] Vec<BlobId>, #[n(1)] Option<u64>),
+}
+
+/// Further kinds of [`super::Response`], in the same numbering.
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+pub(crate) enum RetentionResponse {
+    #[n(40)]
+    Status {
+        #[n(0)]
+        space: SpaceId,
+        #[n(1)]
+        summary: Summary,
+        #[cbor(n(2), decode_with = "decode_listed")]
+        headers: Vec<Envelope>,
+        #[cbor(n(3), decode_with = "decode_listed")]
+        receipts: Vec<Envelope>,
+        /// The cursor after these receipts, and true if more follow.
+        #[n(4)]
+        next: (u64, bool),
+    },
+    #[n(41)]
+    Blobs(#[cbor(n(0), decode_with = "decode_listed")] Vec<ByteVec>),
+}
+
+/// A response about retention, with its signatures and hashes checked.
+#[derive(Clone, Debug)]
+pub struct RetentionAnswer(pub(crate) Screened);
+
+#[derive(Clone, Debug)]
+pub(crate) enum Screened {
+    Status(SpaceId, Status),
+    Blobs(Vec<(BlobId, Vec<u8>)>),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Status {
+    pub(crate) summary: Summary,
+    pub(crate) headers: Vec<Signed<Header>>,
+    pub(crate) receipts: Vec<Signed<Receipt>>,
+    pub(crate) next: (u64, bool),
+}
+
+impl RetentionAnswer {
+    pub(crate) fn screen(body: &[u8]) -> Result<Self, MessageError> {
+        let malformed = |error: BeaconError| CodecError::Malformed {
+            what: "baseline or receipt",
+            why: error.to_string(),
+        };
+        Ok(decode_message::<RetentionResponse>(body)?.screen().map_err(malformed)?)
+    }
+}
+
+impl RetentionResponse {
+    fn screen(self) -> Result<RetentionAnswer, BeaconError> {
+        Ok(RetentionAnswer(match self {
+            Self::Status { space, summary, headers, receipts, next } => {
+                let headers =
+                    headers.into_iter().take(OFFERED_MAX).map(|header| Signed::verify(space, header));
+                let receipts = receipts.into_iter().filter(|receipt| receipt.body.len() <= RECEIPT_BYTES_MAX);
+                let receipts =
+                    receipts.map(|receipt| Signed::verify(space, receipt)).collect::<Result<_, _>>()?;
+                Screened::Status(
+                    space,
+                    Status { summary, headers: headers.collect::<Result<_, _>>()?, receipts, next },
+                )
+            }
+            Self::Blobs(blobs) => {
+                let blobs = blobs.into_iter().filter(|blob| blob.len() <= BLOB_BYTES_MAX);
+                Screened::Blobs(blobs.map(|blob| (BlobId::of(&blob), blob.into())).collect())
+            }
+        }))
+    }
+}

@@ -1,0 +1,235 @@
+//! Schedules pruning and erasure in one space. `crate::retention` defines the terms and does the reading.
+//!
+//! - `work` is the state machine that fetches, checks, cuts and installs baselines, one page per step.
+//! - `keeper` decides when to cut, and which documents have expired.
+//! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
+//! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
+//! - `erase` applies erasures, and `overdue` lists and readmits the edits that no longer apply.
+
+mod admission;
+mod apply;
+mod erase;
+pub(super) mod job;
+mod keeper;
+mod links;
+mod overdue;
+mod receipts;
+pub(super) mod report;
+mod tick;
+mod work;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use minicbor::{Decode, Encode};
+
+use self::keeper::Keeper;
+use self::links::Link;
+use self::overdue::OverdueIndex;
+use self::receipts::Receipts;
+use self::work::{Candidate, Work};
+use super::step::Step;
+use crate::charter::{Charter, RetentionPolicy};
+use crate::codec::Signable;
+use crate::exchange::Signed;
+use crate::exchange::retention::BaselineId;
+use crate::id::{AuthorKey, StatementId};
+use crate::retention::{Erasures, Header, Ledger};
+use crate::store::retention::Kind;
+use crate::store::tables::SpaceIndex;
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+use crate::time::Moment;
+
+/// The row of kind [`Kind::State`].
+#[derive(Default, Encode, Decode)]
+#[cbor(map)]
+struct State {
+    /// The erasures that this node has applied to every document.
+    #[n(0)]
+    applied: BTreeSet<StatementId>,
+    /// The pending erasures for which this node writes the present values again.
+    #[n(1)]
+    own: BTreeSet<StatementId>,
+    /// True if the store file may hold bytes that a pending erasure covers.
+    #[n(2)]
+    must_rewrite: bool,
+    /// The mark of the installed baseline, while this node keeps that mark's deleted documents dormant.
+    #[n(3)]
+    dormant: Option<u64>,
+    /// The last baseline that was replaced by one that does not include it, and its signer.
+    #[n(4)]
+    withdrawn: Option<(BaselineId, AuthorKey)>,
+}
+
+/// The parts of the charter that retention depends on.
+#[derive(Default)]
+struct Terms {
+    is_enabled: bool,
+    policy: Option<RetentionPolicy>,
+    keepers: Vec<AuthorKey>,
+    erasures: Arc<Erasures>,
+    /// A digest of the keepers and the erasures. When it changes, a keeper signs the baseline again.
+    context: u64,
+}
+
+/// The retention state of one space.
+#[derive(Default)]
+pub(crate) struct Retention {
+    terms: Terms,
+    state: State,
+    installed: Option<Signed<Header>>,
+    /// The installed baseline's ledger; `None` while it is damaged.
+    ledger: Option<Arc<Ledger>>,
+    progress: Progress,
+    work: Work,
+    rivals: Vec<Candidate>,
+    /// Baselines that this node will not install, newest first.
+    ignored: VecDeque<BaselineId>,
+    /// The last baseline that failed its check, with its signer and the first faulty document.
+    refused: Option<(BaselineId, AuthorKey, crate::id::DocumentName)>,
+    keeper: Option<Keeper>,
+    receipts: Receipts,
+    links: BTreeMap<AuthorKey, Link>,
+    overdue: OverdueIndex,
+    schedule: tick::Schedule,
+}
+
+/// The state of the documents with respect to the installed baseline.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Progress {
+    #[default]
+    Complete,
+    Unfinished,
+    /// Some of its blobs are damaged. The node works without them until a peer sends them.
+    Damaged,
+}
+
+impl Retention {
+    /// Loads the state. Damage is appended to `faults`, and repaired by fetching the baseline again.
+    pub(super) fn load(
+        store: &dyn StoreRead,
+        index: SpaceIndex,
+        charter: &Charter,
+        now: Moment,
+        faults: &mut Vec<StoreError>,
+    ) -> Result<Self, StoreError> {
+        let mut retention = Self::default();
+        if !charter.has_retention_formats() {
+            return Ok(retention);
+        }
+        retention.read_terms(charter);
+        retention.state = readable(Kind::State.read(store, index, &[]), faults)?.unwrap_or_default();
+        retention.installed = readable(Signed::installed(store, charter.space(), index), faults)?;
+        if let Some(header) = &retention.installed {
+            retention.ledger = header.read_ledger(store, index)?.map(Arc::new);
+            if retention.ledger.is_none()
+                || store.value(Table::Meta, &Kind::Unfinished.key(index, &[]))?.is_some()
+            {
+                retention.progress = Progress::Unfinished;
+            }
+        }
+        retention.keeper =
+            readable(Kind::Keeper.read(store, index, &[]), faults)?.map(|record| Keeper::resume(record, now));
+        retention.receipts = Receipts::load(store, charter.space(), index, now)?;
+        retention.overdue = OverdueIndex::load(store, index)?;
+        retention.schedule.restart();
+        Ok(retention)
+    }
+
+    /// Returns true if the space has opted in to retention or erasure.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.terms.is_enabled
+    }
+
+    fn read_terms(&mut self, charter: &Charter) {
+        let terms = &mut self.terms;
+        if !terms.erasures.ids().eq(charter.erasures().map(|(id, ..)| id)) {
+            terms.erasures = Arc::new(Erasures::of(charter));
+        }
+        (terms.is_enabled, terms.keepers) = (true, charter.keepers());
+        terms.policy = charter.retention_policy().cloned();
+        let fields = terms.keepers.iter().map(|key| key.0).chain(terms.erasures.ids().map(|id| id.0));
+        terms.context =
+            digest(fields.fold(Signable::new("starling/retention-context"), |all, field| all.bytes(&field)));
+    }
+
+    /// Handles new statements. `has_data` is true if the store holds documents. Returns true if there is a new erasure.
+    pub(super) fn on_statements(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        charter: &Charter,
+        has_data: bool,
+    ) -> bool {
+        if !charter.has_retention_formats() {
+            return false;
+        }
+        let (was_enabled, context, erasures) =
+            (self.is_enabled(), self.terms.context, self.terms.erasures.clone());
+        self.read_terms(charter);
+        let is_erasure = !erasures.ids().eq(self.terms.erasures.ids());
+        self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
+        if is_erasure || !was_enabled {
+            self.save(step, index);
+        }
+        // A baseline may have been ignored for lack of these statements.
+        self.ignored.clear();
+        if self.terms.context != context {
+            self.work = Work::default();
+            self.rivals.clear();
+        }
+        self.schedule.restart();
+        is_erasure
+    }
+
+    /// Installs the baseline again, after a repair removed damaged rows.
+    pub(super) fn reinstall(&mut self) {
+        if self.installed.is_some() {
+            (self.progress, self.work) = (Progress::Unfinished, Work::default());
+            self.schedule.restart();
+        }
+    }
+
+    fn save(&self, step: &mut Step<'_>, index: SpaceIndex) {
+        step.transaction.put(Table::Meta, Kind::State.key(index, &[]), &self.state);
+    }
+
+    fn height(&self) -> u64 {
+        self.installed.as_ref().map_or(0, |header| header.height)
+    }
+
+    fn pending_erasures(&self) -> impl Iterator<Item = StatementId> {
+        self.terms.erasures.ids().filter(|id| !self.state.applied.contains(id))
+    }
+
+    /// Returns true if a baseline's signer is a keeper, or the charter has accepted it.
+    fn stands(&self, charter: &Charter, header: &Signed<Header>) -> bool {
+        self.terms.keepers.contains(&header.author())
+            || charter.accepts_baseline(header.digest(), header.author())
+    }
+}
+
+/// Treats a corrupt row as a missing one.
+fn readable<T>(
+    row: Result<Option<T>, StoreError>,
+    faults: &mut Vec<StoreError>,
+) -> Result<Option<T>, StoreError> {
+    match row {
+        Err(error @ StoreError::Corrupt(_)) => {
+            faults.push(error);
+            Ok(None)
+        }
+        row => row,
+    }
+}
+
+fn digest(fields: Signable) -> u64 {
+    let hash = fields.hash();
+    u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
+}
+
+/// Returns true if any key of [`Table::Meta`] starts with `prefix`.
+fn has_rows(store: &dyn StoreRead, prefix: &[u8]) -> Result<bool, StoreError> {
+    let end = after_prefix(prefix).unwrap_or_default();
+    Ok(!store.rows(Table::Meta, KeyRange::between(prefix, &end), 1)?.is_empty())
+}

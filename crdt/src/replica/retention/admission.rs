@@ -1,0 +1,172 @@
+//! Keeps pruned and erased changes out of history, and prepares a document for a new first change.
+
+use super::Progress;
+use super::apply::IfEmpty;
+use crate::chunk::Serial;
+use crate::delta::VerifiedDelta;
+use crate::history::{ItemKey, Source, originals};
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::incarnation::VerifiedIncarnation;
+use crate::planted::is_planted;
+use crate::replica::core::{Core, store_error};
+use crate::replica::documents::receive::DeltaOutcome;
+use crate::replica::effect::{Counted, Refusal};
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::retention::Deleted;
+use crate::store::retention::DormantRecord;
+use crate::store::{StoreError, StoreRead, Table};
+
+impl Space {
+    /// The serial number for this node's next write, if the space has a retention policy.
+    pub(crate) fn next_serial(&self, is_first_change: bool) -> Option<Serial> {
+        let own = self.own.as_ref().filter(|_| self.retention.terms.policy.is_some())?;
+        let baseline = Some(self.retention.height()).filter(|height| is_first_change && *height > 0);
+        Some(Serial { number: own.writes, baseline })
+    }
+
+    /// Returns true if the document was erased, and the actor is from before that.
+    pub(crate) fn predates_erasure(&self, name: &DocumentName, incarnation: &VerifiedIncarnation) -> bool {
+        self.retention.terms.erasures.last(name).is_some_and(|erasure| {
+            !is_planted("admit-erased-changes")
+                && self.charter.past_of(incarnation.tips()).is_none_or(|cites| !cites(erasure))
+        })
+    }
+
+    pub(crate) fn last_pruned(
+        &self,
+        store: &dyn StoreRead,
+        name: &DocumentName,
+        actor: Actor,
+    ) -> Result<u64, StoreError> {
+        if self.retention.installed.is_none() {
+            Ok(0)
+        } else {
+            Source { store, space: self.index, name }.last_pruned(actor)
+        }
+    }
+
+    /// The number of a delta's first changes that the ledger lists.
+    fn pruned_prefix(&self, store: &dyn StoreRead, delta: &VerifiedDelta) -> Result<usize, StoreError> {
+        let (sent, Some(ledger)) = (delta.delta(), &self.retention.ledger) else { return Ok(0) };
+        let count = delta
+            .chunks()
+            .iter()
+            .take_while(|chunk| ledger.contains(&sent.document, (*chunk).into()))
+            .count();
+        let previous = sent.first_seq - 1;
+        // After a change that is not pruned, a listed serial number can only have been used twice.
+        let follows_stored = count > 0
+            && self
+                .items
+                .item(ItemKey::of(&sent.document, sent.actor))
+                .is_some_and(|item| item.tip.seq >= previous)
+            && previous > self.last_pruned(store, &sent.document, sent.actor)?;
+        Ok(if follows_stored || is_planted("admit-pruned-changes") { 0 } else { count })
+    }
+
+    /// Returns true if a first change must wait for a baseline, which may drop the document that has its name here.
+    fn awaits_baseline(&self, from: AuthorKey, delta: &VerifiedDelta) -> bool {
+        let (retention, first) = (&self.retention, delta.chunks().first());
+        let Some(height) = first.and_then(|first| Serial::of(first.message.as_deref())?.baseline) else {
+            return false;
+        };
+        // Beyond the next baseline, only until a sync shows that the claim is false.
+        retention.progress == Progress::Unfinished
+            || height
+                .checked_sub(retention.height())
+                .is_some_and(|ahead| ahead == 1 || (ahead > 1 && !retention.agrees_with(from)))
+    }
+}
+
+impl Core {
+    /// Returns the part of a delta that may be admitted, or the outcome if there is none.
+    pub(crate) fn without_pruned(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        delta: VerifiedDelta,
+        unstored: Option<&VerifiedIncarnation>,
+    ) -> Result<Result<VerifiedDelta, DeltaOutcome>, StoreError> {
+        let Some(space) = self.spaces.get(&delta.delta().space).filter(|space| space.retention.is_enabled())
+        else {
+            return Ok(Ok(delta));
+        };
+        let (id, name, actor) = (space.id, delta.delta().document.clone(), delta.delta().actor);
+        let mut is_erased = false;
+        if space.retention.terms.erasures.last(&name).is_some() {
+            let known = unstored.cloned().or_else(|| self.screener.incarnation(actor));
+            let incarnation =
+                known.map_or_else(|| self.stored_incarnation(step, id, actor), |known| Ok(Some(known)))?;
+            is_erased = incarnation.is_none_or(|incarnation| space.predates_erasure(&name, &incarnation));
+        }
+        let pruned = space.pruned_prefix(&step.transaction, &delta)?;
+        let Some(delta) = delta.without_first(pruned).filter(|_| !is_erased) else {
+            step.count(Counted::Refused(if is_erased { "erased" } else { "pruned" }), 1);
+            return Ok(Err(DeltaOutcome::AuthorsFault));
+        };
+        let source = Source { store: &step.transaction, space: space.index, name: &name };
+        if delta.chunks()[0].dependencies.is_empty() {
+            if space.awaits_baseline(from, &delta) && source.has_rows(Table::Frontiers)? {
+                return Ok(Err(DeltaOutcome::Waiting));
+            }
+            if self.quota_refusal(id).is_none() {
+                self.erase_document(step, id, &name, IfEmpty::Replace).map_err(store_error)?;
+                self.drop_dormant(step, id, &name).map_err(store_error)?;
+            }
+        } else if space.retention.keeper.is_some()
+            && space.retention.state.dormant.is_some()
+            && DormantRecord::of(source.store, space.index, &name)?.is_some()
+            && let Some(space) = self.spaces.get_mut(&id)
+        {
+            space.retention.schedule.needs_repair = true;
+            space.retention.schedule.wake();
+        }
+        Ok(Ok(delta))
+    }
+
+    /// Clears the overdue edits that an admitted delta writes again.
+    pub(crate) fn note_reissues(
+        &mut self,
+        step: &mut Step<'_>,
+        delta: &VerifiedDelta,
+    ) -> Result<(), StoreError> {
+        let (id, name) = (delta.delta().space, &delta.delta().document);
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.retention.overdue.has(name)) else {
+            return Ok(());
+        };
+        let named = Vec::from_iter(
+            delta.chunks().iter().filter_map(|chunk| originals(chunk.message.as_deref()?)).flatten(),
+        );
+        if !named.is_empty() && !space.is_late(&step.transaction, delta.delta())? {
+            space.retention.overdue.remove(step, space.index, name, &named);
+            space.retention.schedule.wake();
+        }
+        Ok(())
+    }
+
+    /// Finishes this node's own erasure of a document, and drops a dormant one, so that a local write starts afresh.
+    pub(crate) fn prepare_write(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+    ) -> Result<(), Refusal> {
+        let retention = &self.space(id)?.retention;
+        if retention.terms.erasures.last(name).is_some_and(|erasure| retention.state.own.contains(&erasure)) {
+            self.erase_document(step, id, name, IfEmpty::Report)?;
+        }
+        self.drop_dormant(step, id, name)
+    }
+
+    fn drop_dormant(&mut self, step: &mut Step<'_>, id: SpaceId, name: &DocumentName) -> Result<(), Refusal> {
+        let space = self.space(id)?;
+        if space.retention.state.dormant.is_none()
+            || DormantRecord::of(&step.transaction, space.index, name)?.is_none()
+        {
+            return Ok(());
+        }
+        let rules = space.rules(step.now, self.identity.key(), None, Deleted::DropUnused);
+        self.install_document(step, id, name, &rules, None)
+    }
+}

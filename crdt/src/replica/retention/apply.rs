@@ -1,0 +1,286 @@
+//! Writes the plan for one document.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::history::{Frontier, Source};
+use crate::id::{Actor, DocumentName, SpaceId};
+use crate::replica::core::Core;
+use crate::replica::effect::Refusal;
+use crate::replica::space::Space;
+use crate::replica::step::{Step, Touch};
+use crate::retention::{Plan, Prune, Rules};
+use crate::store::cache::Cache;
+use crate::store::retention::{DormantRecord, Kind, name_in};
+use crate::store::tables::{DeltaRecord, DocumentRecord, delta_key, evicted_key, record, walk_prefix};
+use crate::store::{StoreError, StoreRead, Table};
+use crate::time::WallTime;
+
+/// The treatment of a document that has no change left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfEmpty {
+    /// Watchers learn that it is gone, unless it was already deleted.
+    Report,
+    /// A new first change follows in this step.
+    Replace,
+}
+
+impl Space {
+    /// Leaves a dormant document's pruned changes out of anti-entropy.
+    fn withdraw(&mut self, name: &DocumentName, mut frontier: Frontier, dormant: &DormantRecord) {
+        frontier.retain(|actor, tip| dormant.tips.get(actor) != Some(tip));
+        self.items.replace(&Arc::new(name.clone()), &frontier);
+    }
+
+    pub(crate) fn withdraw_dormant(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+        Kind::Dormant.each(store, self.index, |name, row| {
+            if let Some((name, dormant)) = name_in(name).zip(record(row, "dormant document").ok()) {
+                self.withdraw(&name, Source { store, space: self.index, name: &name }.frontier()?, &dormant);
+            }
+            Ok(())
+        })
+    }
+
+    /// Removes the dropped and the overdue changes, and replaces the base. Returns the new frontier.
+    fn rewrite(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        prune: &Prune,
+    ) -> Result<Frontier, StoreError> {
+        let (index, rows) = (self.index, self.index.document_rows(name));
+        let source = Source { store: &step.transaction, space: index, name };
+        let (old, mut new) =
+            (source.frontier()?, prune.base.as_ref().map(|base| base.tips()).unwrap_or_default());
+        let dropped = |actor: Actor| prune.dropped.get(&actor).map_or(0, |tip| tip.seq);
+        for (&actor, &tip) in &old {
+            let last = match prune.rejected.get(&actor).map(|first| first - 1) {
+                Some(seq) => source
+                    .chunk(actor, seq)?
+                    .map(|chunk| crate::store::tables::FrontierRecord { seq, hash: chunk.hash }),
+                None => Some(tip),
+            };
+            new.extend(last.filter(|last| last.seq > dropped(actor)).map(|last| (actor, last)));
+        }
+        let (mut removed, mut shortened) = (Vec::new(), Vec::new());
+        for actor in BTreeSet::from_iter(prune.dropped.keys().chain(prune.rejected.keys()).copied()) {
+            let (first_kept, end) =
+                (dropped(actor) + 1, prune.rejected.get(&actor).copied().unwrap_or(u64::MAX));
+            walk_prefix(source.store, Table::Deltas, &index.actor_rows(name, actor), |key, row| {
+                let (first, mut delta) =
+                    (delta_key(key).map_or(0, |key| key.1), record::<DeltaRecord>(row, "delta record")?);
+                let (from, until) = (first.max(first_kept), (delta.last_admitted(first) + 1).min(end));
+                if (from, until) != (first, delta.last_admitted(first) + 1) || from >= until {
+                    removed.push((Table::Deltas, key.to_vec()));
+                    if from < until {
+                        // The signature also covers the rest of a delta.
+                        delta.changes.drain(..(from - first) as usize);
+                        shortened.push((
+                            index.delta(name, actor, from),
+                            DeltaRecord { admitted: until - from, ..delta },
+                        ));
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        let mut settled = Vec::new();
+        walk_prefix(source.store, Table::Forks, &rows, |key, row| {
+            if let Some((actor, _)) =
+                delta_key(key).filter(|(actor, cut)| new.is_empty() || *cut <= dropped(*actor))
+            {
+                settled.push((actor, row.len() as u64));
+                removed.push((Table::Forks, key.to_vec()));
+            }
+            Ok(())
+        })?;
+        let caches = Cache::ALL.map(|cache| cache.key(index, name, &[]));
+        for prefix in caches.into_iter().chain(new.is_empty().then(|| evicted_key(&rows))) {
+            walk_prefix(source.store, Table::Meta, &prefix, |key, _| {
+                removed.push((Table::Meta, key.to_vec()));
+                Ok(())
+            })?;
+        }
+        if DormantRecord::of(source.store, index, name) != Ok(None) {
+            removed.push((Table::Meta, Kind::Dormant.of_document(index, name)));
+        }
+
+        let transaction = &mut step.transaction;
+        removed.extend(
+            prune.unquarantined.iter().map(|hash| (Table::Quarantine, index.quarantined(name, *hash))),
+        );
+        removed.extend(old.keys().map(|actor| (Table::Frontiers, index.actor_rows(name, *actor))));
+        removed.into_iter().for_each(|(table, key)| transaction.remove(table, key));
+        shortened.into_iter().for_each(|(key, delta)| transaction.put(Table::Deltas, key, &delta));
+        new.iter()
+            .for_each(|(actor, tip)| transaction.put(Table::Frontiers, index.actor_rows(name, *actor), tip));
+        match &prune.base {
+            Some(base) => transaction.put(Table::Meta, Kind::Base.of_document(index, name), base),
+            None => transaction.remove(Table::Meta, Kind::Base.of_document(index, name)),
+        }
+        for (actor, bytes) in settled {
+            self.forks.remove_cut(name, actor);
+            self.proof_bytes = self.proof_bytes.saturating_sub(bytes);
+        }
+        self.items.replace(&Arc::new(name.clone()), &new);
+        // An actor's next change must depend on its last one.
+        self.own.take_if(|own| old.get(&own.incarnation.actor()) != new.get(&own.incarnation.actor()));
+        self.retention.overdue.add(step, index, name, &prune.overdue);
+        Ok(new)
+    }
+
+    /// Replaces or removes a document's record without an entry in the change feed.
+    fn amend_record(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        old: &DocumentRecord,
+        new: Option<DocumentRecord>,
+    ) {
+        self.update_counters(Some(old), new.as_ref());
+        let key = self.index.document(name.as_str());
+        match new {
+            Some(new) => step.transaction.put(Table::Documents, key, &new),
+            None => {
+                step.transaction.remove(Table::Documents, key);
+                step.transaction.remove(Table::Changed, self.index.changed(old.commit, name));
+            }
+        }
+    }
+
+    /// Records that the change feed lacks a deletion of this commit.
+    fn raise_feed_start(&self, step: &mut Step<'_>, commit: u64) -> Result<(), StoreError> {
+        if Kind::FeedStart.read(&step.transaction, self.index, &[])?.is_none_or(|start: u64| start < commit) {
+            step.transaction.put(Table::Meta, Kind::FeedStart.key(self.index, &[]), &commit);
+        }
+        Ok(())
+    }
+}
+
+impl Core {
+    /// Writes this step's changes to a document, so that a plan can read them.
+    pub(super) fn flush_document(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+    ) -> Result<(), Refusal> {
+        self.sign_pending(step, id, name)?;
+        step.touched
+            .remove(&(id, name.clone()))
+            .map_or(Ok(()), |touch| self.write_record(step, id, name, touch))
+    }
+
+    /// Installs a baseline in one document. The plan is made again if it is absent or the document has changed.
+    pub(super) fn install_document(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+        rules: &Rules,
+        plan: Option<Plan>,
+    ) -> Result<(), Refusal> {
+        self.flush_document(step, id, name)?;
+        let space = self.spaces.require_mut(id)?;
+        let source = Source { store: &step.transaction, space: space.index, name };
+        let plan = match plan {
+            Some(plan) if plan.is_current(source, rules)? => Some(plan),
+            _ => rules.install(source)?,
+        };
+        match plan {
+            Some(Plan::Prune(prune)) => self.apply_prune(step, id, name, &prune, IfEmpty::Report)?,
+            Some(Plan::Dormant { record, is_revived }) => {
+                // A repair that failed must not start another.
+                space.retention.schedule.needs_repair |=
+                    is_revived && DormantRecord::of(source.store, space.index, name)?.is_none();
+                space.withdraw(name, source.frontier()?, &record);
+                step.transaction.put(Table::Meta, Kind::Dormant.of_document(space.index, name), &record);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_prune(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+        prune: &Prune,
+        if_empty: IfEmpty,
+    ) -> Result<(), Refusal> {
+        let space = self.spaces.require_mut(id)?;
+        let old = Source { store: &step.transaction, space: space.index, name }.record()?;
+        let frontier = space.rewrite(step, name, prune)?;
+        self.documents.invalidate(&(space.index, name.clone()));
+        if !prune.overdue.is_empty() {
+            space.retention.schedule.wake();
+        }
+        match (old, prune.base.as_ref().zip(prune.removed)) {
+            (Some(old), _) if frontier.is_empty() => {
+                space.review.findings.forget(name);
+                step.unreviewed.remove(&(id, name.clone()));
+                if if_empty == IfEmpty::Report {
+                    space.raise_feed_start(step, if old.deleted { old.commit } else { step.commit })?;
+                }
+                match old.deleted || if_empty == IfEmpty::Replace {
+                    true => space.amend_record(step, name, &old, None),
+                    false => self.put_record(step, id, name, None)?,
+                }
+            }
+            (None, _) if frontier.is_empty() => {}
+            (Some(old @ DocumentRecord { bytes: Some(bytes), pending: None, .. }), Some((base, removed))) => {
+                let changes = (old.changes + 1).saturating_sub(removed.0);
+                let bytes = Some((bytes + base.held.bytes).saturating_sub(removed.1));
+                space.amend_record(step, name, &old, Some(DocumentRecord { changes, bytes, ..old.clone() }));
+                if space.review.findings.has(name) {
+                    self.mark_for_review(step, id, name);
+                }
+            }
+            (old, _) => self.record_pruned(step, id, name, old, prune)?,
+        }
+        Ok(())
+    }
+
+    /// Derives a pruned document's record from its history. Watchers are told only if its heads changed.
+    fn record_pruned(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+        old: Option<DocumentRecord>,
+        prune: &Prune,
+    ) -> Result<(), Refusal> {
+        // The old record describes a history that is gone, and would mislead the load.
+        old.iter().try_for_each(|old| {
+            self.spaces.require_mut(id).map(|space| {
+                space.amend_record(step, name, old, Some(DocumentRecord { changes: 0, ..old.clone() }))
+            })
+        })?;
+        self.load_history(step, id, name)?;
+        let history = self.loaded_history(id, name)?;
+        match old.filter(|old| old.heads == history.view_heads()) {
+            Some(old) => {
+                let (changes, bytes, pending) =
+                    (history.changes(), Some(history.change_bytes()), history.pending_bytes());
+                let old = DocumentRecord { changes: 0, ..old };
+                self.spaces.require_mut(id)?.amend_record(
+                    step,
+                    name,
+                    &old,
+                    Some(DocumentRecord { changes, bytes, pending, ..old.clone() }),
+                );
+            }
+            None => {
+                let last = prune.base.as_ref().and_then(|base| {
+                    let author = base.last_author()?;
+                    Some(Touch { author, time: WallTime(base.time_seconds.saturating_mul(1_000)) })
+                });
+                let touch = last.map_or_else(|| self.last_touch(step, id, name), Ok)?;
+                self.write_record(step, id, name, touch)?;
+            }
+        }
+        self.mark_for_review(step, id, name);
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! Applies erasures.
+//!
+//! The node on which an erasure is submitted drops each document's history and writes its value again, in one commit.
+//! Another node drops the history in the commit that admits that value, so that the document never seems absent. It
+//! drops the remaining documents once a receipt shows that it has all the new values.
+
+use std::collections::BTreeSet;
+
+use super::Retention;
+use super::apply::IfEmpty;
+use crate::charter::{Charter, StatementKind, VerifiedStatement};
+use crate::document::{Annotation, Edit, Json};
+use crate::history::Source;
+use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
+use crate::replica::core::Core;
+use crate::replica::documents::loads::WriteError;
+use crate::replica::effect::Refusal;
+use crate::replica::input::{Condition, Write};
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::retention::{Deleted, Manifest, Names, Page};
+use crate::store::{StoreError, StoreRead};
+use crate::view::BuiltView;
+
+/// The cost of erasing a document, in row writes.
+const ERASE_WRITES: u64 = 32;
+
+impl Retention {
+    /// Records that a statement is being submitted on this node. If it is an erasure that this node planned, the node
+    /// also takes over the pending ones, because its receipt will vouch for them.
+    pub(crate) fn on_submit(&mut self, own: AuthorKey, statement: &VerifiedStatement) {
+        if matches!(statement.kind(), StatementKind::Erasure(erasure) if erasure.writer == own) {
+            let pending = Vec::from_iter(self.pending_erasures());
+            self.state.own.extend(pending.into_iter().chain([statement.id()]));
+        }
+    }
+
+    /// The pending erasures whose new values this node has, or writes itself.
+    pub(super) fn released_erasures(&self, charter: &Charter) -> BTreeSet<StatementId> {
+        let mut released = BTreeSet::from_iter(self.pending_erasures());
+        if !released.is_empty() {
+            let erased = self.receipts.all().flat_map(|receipt| receipt.erased.iter().copied());
+            let erased = Vec::from_iter(BTreeSet::from_iter(erased.filter(|id| charter.stands(*id))));
+            let is_vouched = charter.past_of(&erased);
+            released.retain(|id| {
+                self.state.own.contains(id) || is_vouched.as_ref().is_some_and(|cites| cites(*id))
+            });
+        }
+        released
+    }
+}
+
+impl Space {
+    /// The pending erasure of a document that still has history from before it.
+    fn unapplied_erasure(
+        &self,
+        store: &dyn StoreRead,
+        name: &DocumentName,
+    ) -> Result<Option<StatementId>, StoreError> {
+        let Retention { terms, state, .. } = &self.retention;
+        let Some(erasure) = terms.erasures.last(name).filter(|id| !state.applied.contains(id)) else {
+            return Ok(None);
+        };
+        let source = Source { store, space: self.index, name };
+        let outline = source.outline()?;
+        if outline
+            .as_ref()
+            .is_some_and(|base| base.erasure.is_none_or(|seen| seen != erasure && self.charter.stands(seen)))
+        {
+            return Ok(Some(erasure));
+        }
+        let pruned = outline.map(|base| base.tips()).unwrap_or_default();
+        for (actor, _) in source.frontier()?.into_iter().filter(|(actor, tip)| pruned.get(actor) != Some(tip))
+        {
+            if self
+                .incarnation(store, actor)?
+                .is_none_or(|incarnation| self.predates_erasure(name, &incarnation))
+            {
+                return Ok(Some(erasure));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A document's value at the changes that its erasure lists; `None` if it is deleted.
+    fn erased_value(&self, store: &dyn StoreRead, name: &DocumentName) -> Result<Option<Json>, Refusal> {
+        let (source, erasures) = (Source { store, space: self.index, name }, &self.retention.terms.erasures);
+        let tips = source
+            .shorten(source.shown_frontier()?, |chunk| Ok(chunk.seq <= erasures.listed(name, chunk.actor)))?;
+        if tips.is_empty() {
+            return Ok(None);
+        }
+        let document = BuiltView::version(source, tips)?.ok_or(Refusal::Internal)?;
+        (!document.is_deleted(None))
+            .then(|| document.read(None, None).map_err(|_| Refusal::Internal))
+            .transpose()
+    }
+}
+
+impl Core {
+    /// Applies erasures to one page of documents. The last page also removes their overdue edits.
+    pub(super) fn erase_page(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        released: &BTreeSet<StatementId>,
+        page: &Page,
+    ) -> Result<Page, Refusal> {
+        let (space, mut names) = (self.spaces.require_mut(id)?, Vec::new());
+        let erasures = space.retention.terms.erasures.clone();
+        let next = page.next((&step.transaction, space.index), Names::All(&Manifest::new()), |source| {
+            let is_erased = erasures.last(source.name).is_some_and(|erasure| released.contains(&erasure));
+            names.extend(is_erased.then(|| source.name.clone()));
+            Ok(u64::from(is_erased) * ERASE_WRITES)
+        })?;
+        if next.is_last {
+            space.retention.overdue.erase(step, space.index, &erasures, released)?;
+        }
+        let mut outcome = Ok(next);
+        for name in names {
+            // The erasure stays pending, but the other documents are still erased.
+            if let Err(refusal) = self.erase_document(step, id, &name, IfEmpty::Report) {
+                outcome = Err(refusal);
+            }
+        }
+        outcome
+    }
+
+    /// Drops a document's history if a pending erasure covers it, and writes its value again if the erasure is this
+    /// node's.
+    pub(super) fn erase_document(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+        if_empty: IfEmpty,
+    ) -> Result<(), Refusal> {
+        let retention = &self.space(id)?.retention;
+        if retention
+            .terms
+            .erasures
+            .last(name)
+            .is_none_or(|erasure| retention.state.applied.contains(&erasure))
+        {
+            return Ok(());
+        }
+        self.flush_document(step, id, name)?;
+        let (space, store) = (self.space(id)?, &step.transaction);
+        let Some(erasure) = space.unapplied_erasure(store, name)? else { return Ok(()) };
+        let value = if space.retention.state.own.contains(&erasure) {
+            space.erased_value(store, name)?
+        } else {
+            None
+        };
+        let prune = space.rules(step.now, self.identity.key(), None, Deleted::Drop).erase(Source {
+            store,
+            space: space.index,
+            name,
+        })?;
+        if value.is_some() {
+            self.check_write_permission(id, name)?;
+        }
+        self.apply_prune(step, id, name, &prune, if value.is_some() { IfEmpty::Replace } else { if_empty })?;
+        let space = self.spaces.require_mut(id)?;
+        if !std::mem::replace(&mut space.retention.state.must_rewrite, true) {
+            space.retention.save(step, space.index);
+        }
+        let Some(value) = value else { return Ok(()) };
+        let edit = Edit::Put { value, base: None };
+        let write = Write {
+            space: id,
+            document: name.clone(),
+            edit,
+            condition: Condition::default(),
+            request_id: None,
+        };
+        let annotation = Annotation::default().with_message("erased").unwrap_or_default();
+        let written = self.load(step, id, name).and_then(|()| self.apply_edit(step, &write, &annotation));
+        if let Err(error) = written.map_err(WriteError::into_refusal) {
+            // Committing now would lose the value.
+
+            step.abort = Some(error);
+        }
+        Ok(())
+    }
+}

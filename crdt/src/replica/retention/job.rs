@@ -1,0 +1,63 @@
+//! The reading for one page of retention work, which the shell runs beside the replica.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use crate::id::{DocumentName, SpaceId};
+use crate::retention::{Baseline, Checked, CutPage, Garbage, Page, Plan};
+use crate::store::retention::BlobId;
+use crate::store::{StoreError, StoreRead};
+
+pub(crate) enum Output {
+    /// These blobs must be fetched first.
+    Missing(Vec<BlobId>),
+    /// The baseline is malformed, or the installed one supersedes it.
+    Ignored,
+    /// The baseline is complete. The flag is true if its ledger includes the installed one.
+    Opened(Baseline, bool),
+    Checked(Checked, Page),
+    Cut(CutPage, Page),
+    Planned(Vec<(DocumentName, Result<Plan, StoreError>)>, Page),
+    Garbage(Garbage),
+}
+
+pub(super) type Read = dyn Fn(&dyn StoreRead) -> Result<Output, StoreError> + Send + Sync;
+
+#[derive(Clone)]
+pub(crate) struct Job {
+    pub(super) space: SpaceId,
+    /// Identifies the result, which is discarded if the work was abandoned.
+    pub(super) id: u64,
+    pub(super) read: Arc<Read>,
+}
+
+pub(crate) struct JobResult {
+    pub(super) space: SpaceId,
+    pub(super) id: u64,
+    pub(super) output: Result<Output, StoreError>,
+}
+
+impl std::fmt::Debug for Job {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "Job({})", self.id)
+    }
+}
+
+impl std::fmt::Debug for JobResult {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "JobResult({})", self.id)
+    }
+}
+
+impl Job {
+    /// Runs the job on a snapshot of the last commit.
+    pub(crate) fn run(&self, store: &dyn StoreRead) -> JobResult {
+        let output = store.snapshot().and_then(|snapshot| self.read(&*snapshot));
+        JobResult { space: self.space, id: self.id, output }
+    }
+
+    pub(super) fn read(&self, store: &dyn StoreRead) -> Result<Output, StoreError> {
+        catch_unwind(AssertUnwindSafe(|| (self.read)(store)))
+            .unwrap_or_else(|_| Err(StoreError::Corrupt("pruning failed; please report this bug".into())))
+    }
+}

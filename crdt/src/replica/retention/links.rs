@@ -1,0 +1,246 @@
+//! The exchange of baselines and receipts with one peer, which precedes reconciliation in every sync session.
+//!
+//! Two nodes reconcile only when each has processed the other's baselines. Otherwise one would fetch what it has just
+//! pruned, or changes whose base it lacks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use minicbor::bytes::ByteVec;
+
+use super::{Progress, Retention};
+
+use crate::exchange::retention::{
+    BaselineId, Receipt, RetentionAnswer, RetentionRequest, RetentionResponse, Screened, Status, Summary,
+};
+use crate::exchange::{Signed, encode_message};
+use crate::id::{AuthorKey, SpaceId};
+use crate::replica::core::Core;
+use crate::replica::step::Step;
+use crate::replica::sync::server::chunk::CHUNK_BYTES;
+use crate::replica::sync::server::{busy, not_admitted, store_failing_response};
+use crate::replica::sync::sessions::Task;
+use crate::store::tables::SpaceIndex;
+use crate::store::{StoreError, StoreRead};
+use crate::time::Moment;
+
+/// Bounds on the delay before another session, while receipts wait for a complete one.
+const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+
+#[derive(Default)]
+pub(super) struct Link {
+    /// The peer's last known state.
+    pub(super) summary: Option<Summary>,
+    cursor: u64,
+    /// Receipts to accept once a session with the peer is complete.
+    held_back: BTreeMap<AuthorKey, Signed<Receipt>>,
+    retry_at: Option<Moment>,
+    retry_delay: Duration,
+}
+
+impl Link {
+    pub(super) fn offers(&self, id: BaselineId) -> bool {
+        self.summary.as_ref().is_some_and(|summary| summary.offered.contains(&id))
+    }
+
+    pub(super) fn wakeup(&self) -> Option<Moment> {
+        self.retry_at
+    }
+
+    /// Returns true if another session is due.
+    pub(super) fn take_retry(&mut self, now: Moment) -> bool {
+        let is_due = self.retry_at.is_some_and(|at| at <= now);
+        if is_due {
+            self.retry_delay = (self.retry_delay * 2).clamp(RETRY.0, RETRY.1);
+            self.retry_at = Some(now + self.retry_delay);
+        }
+        is_due
+    }
+}
+
+impl Retention {
+    pub(super) fn summary(&self) -> Summary {
+        let installed = self.installed.iter().map(Signed::id);
+        let rivals = self.rivals.iter().map(|rival| rival.header.id());
+        let finished = installed.clone().filter(|_| self.progress != Progress::Unfinished);
+        Summary {
+            offered: installed.chain(rivals.clone()).collect(),
+            processed: finished.chain(rivals).chain(self.ignored.iter().copied()).collect(),
+            receipts: self.receipts.digest(),
+        }
+    }
+
+    /// Returns true if both nodes have processed every baseline that either offers.
+    pub(crate) fn agrees_with(&self, peer: AuthorKey) -> bool {
+        let Some(theirs) = self.links.get(&peer).and_then(|link| link.summary.as_ref()) else {
+            return !self.is_enabled();
+        };
+        let own = self.summary();
+        own.offered
+            .iter()
+            .chain(&theirs.offered)
+            .all(|id| own.processed.contains(id) && theirs.processed.contains(id))
+    }
+
+    pub(crate) fn status_request(&self, peer: AuthorKey) -> RetentionRequest {
+        RetentionRequest::Status(self.summary(), self.links.get(&peer).map_or(0, |link| link.cursor))
+    }
+
+    /// The request for the blobs that this node needs, if the peer offers them.
+    pub(crate) fn blobs_request(&self, peer: AuthorKey, bytes_max: Option<u64>) -> Option<RetentionRequest> {
+        let (id, missing) = self.work.missing()?;
+        self.links.get(&peer)?.offers(id).then(|| RetentionRequest::Blobs(missing, bytes_max))
+    }
+
+    pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
+        if self.links.remove(&peer).is_some() {
+            self.schedule.wake();
+        }
+    }
+
+    /// Accepts the receipts that waited for a complete session with a peer.
+    pub(crate) fn on_session(&mut self, step: &mut Step<'_>, index: SpaceIndex, peer: AuthorKey) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        (link.retry_at, link.retry_delay) = (None, Duration::ZERO);
+        for (author, receipt) in std::mem::take(&mut link.held_back) {
+            if self.receipts.accept(step, index, receipt) {
+                self.schedule.wake();
+                let keeper = self.keeper.as_mut();
+                if let Some(keeper) = keeper.filter(|keeper| {
+                    keeper.mark().is_some_and(|mark| self.receipts.has_confirmed(author, mark.id))
+                }) {
+                    keeper.confirm(author);
+                }
+            }
+        }
+    }
+
+    fn respond(
+        &self,
+        (store, index): (&dyn StoreRead, SpaceIndex),
+        space: SpaceId,
+        request: &RetentionRequest,
+    ) -> Result<RetentionResponse, StoreError> {
+        Ok(match request {
+            RetentionRequest::Status(theirs, cursor) => {
+                let offered = self.installed.iter().chain(self.rivals.iter().map(|rival| &rival.header));
+                let headers = offered.filter(|header| !theirs.processed.contains(&header.id()));
+                let headers = headers.map(|header| header.envelope().clone()).collect();
+                let (receipts, next) = self.receipts.after(*cursor, theirs.receipts);
+                RetentionResponse::Status { space, summary: self.summary(), headers, receipts, next }
+            }
+            RetentionRequest::Blobs(ids, bytes_max) => {
+                let (mut blobs, mut left) =
+                    (Vec::new(), bytes_max.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64));
+                for id in ids {
+                    let Some(blob) = id.read(store, index)? else { continue };
+                    if blob.len() as u64 > left && !blobs.is_empty() {
+                        break;
+                    }
+                    left = left.saturating_sub(blob.len() as u64);
+                    blobs.push(ByteVec::from(blob));
+                }
+                RetentionResponse::Blobs(blobs)
+            }
+        })
+    }
+}
+
+impl Core {
+    /// Answers a member's request, and returns the encoded response.
+    pub(crate) fn answer_retention(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        id: SpaceId,
+        request: RetentionRequest,
+    ) -> Vec<u8> {
+        let now = step.now.monotonic;
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.serves(peer)) else {
+            return encode_message(&not_admitted());
+        };
+        if let Err(over) = self.server.check_budget(now, peer) {
+            return encode_message(&busy(over));
+        }
+        let body = match space.retention.respond((&step.transaction, space.index), id, &request) {
+            Ok(response) => encode_message(&response),
+            Err(_) => return store_failing_response(),
+        };
+        if let Err(over) = self.server.charge(now, &mut self.peers, peer, body.len() as u64) {
+            return encode_message(&busy(over));
+        }
+        if let RetentionRequest::Status(theirs, _) = request
+            && self.anti_entropy.peers().contains_key(&peer)
+        {
+            let own = space.retention.summary();
+            let has_news = theirs.receipts != own.receipts
+                || theirs.offered.iter().any(|id| !own.processed.contains(id));
+            let known = &mut space.retention.links.entry(peer).or_default().summary;
+            if known.replace(theirs) != *known && has_news {
+                self.sessions().sync_soon(now, peer);
+            }
+        }
+        body
+    }
+
+    /// Applies a response, and plans the request that follows it. Returns false if it does not match the request.
+    pub(crate) fn on_retention_answer(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        task: &Task,
+        answer: RetentionAnswer,
+    ) -> bool {
+        match (task, answer.0) {
+            (Task::Retention { space }, Screened::Status(id, status)) if id == *space => {
+                self.on_status(step, peer, id, status)
+            }
+            (Task::Blobs { space: id }, Screened::Blobs(blobs)) => {
+                let Some(space) = self.spaces.get_mut(id) else { return true };
+                if space.retention.on_blobs(step, space.index, peer, blobs) {
+                    self.sessions().push_task(peer, Task::Blobs { space: *id });
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn on_status(&mut self, step: &Step<'_>, peer: AuthorKey, id: SpaceId, status: Status) {
+        let Status { summary, headers, receipts, next: (cursor, has_more) } = status;
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(peer)) else {
+            return;
+        };
+        let retention = &mut space.retention;
+        let link = retention.links.entry(peer).or_default();
+        let has_more = has_more && cursor > link.cursor && !receipts.is_empty();
+        let mut has_unknown_author = false;
+        for receipt in receipts.into_iter().filter(|receipt| retention.receipts.is_new(receipt)) {
+            match space.charter.is_member(receipt.author()) {
+                true => _ = link.held_back.insert(receipt.author(), receipt),
+                false => has_unknown_author |= !space.charter.is_removed(receipt.author()),
+            }
+        }
+        let has_more = has_more && !has_unknown_author;
+        if !has_unknown_author {
+            link.cursor = cursor;
+        }
+        link.summary = Some(summary);
+        let must_reconcile = !link.held_back.is_empty();
+        if must_reconcile {
+            link.retry_at.get_or_insert(step.now.monotonic + RETRY.0 * 4);
+        }
+        headers.into_iter().for_each(|header| retention.on_header(&space.charter, peer, header));
+        let (agrees, mut sessions) = (retention.agrees_with(peer), self.sessions());
+        if must_reconcile && agrees {
+            sessions.ensure_reconcile(peer, id);
+        }
+        sessions.push_task(
+            peer,
+            if has_more { Task::Retention { space: id } } else { Task::Blobs { space: id } },
+        );
+        if !agrees {
+            self.anti_entropy.leave_incomplete(peer, id);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Reports on pruning and erasure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::work::Stage;
+use super::{Progress, Retention};
+use crate::charter::RetentionPolicy;
+use crate::id::{AuthorKey, StatementId};
+use crate::replica::recovery::{Affected, Incident, IncidentKind};
+use crate::replica::space::Space;
+use crate::store::tables::DocumentRecord;
+use crate::time::{Moment, WallTime};
+
+/// The reply to [`Command::Retention`](crate::replica::Command::Retention).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RetentionStatus {
+    /// True if the space has ever had a policy or an erasure.
+    pub has_opted_in: bool,
+    /// The policy; `None` if nothing is pruned.
+    pub policy: Option<RetentionPolicy>,
+    /// The named keepers that can still prune, in order.
+    pub keepers: Vec<AuthorKey>,
+    /// The last prune that this node has installed.
+    pub last_prune: Option<Prune>,
+    /// True while this node fetches, makes or installs a baseline, or applies an erasure.
+    pub is_busy: bool,
+    /// On a keeper, the running time until its next cut, unless a member holds that up.
+    pub next_prune_in: Option<Duration>,
+    /// The members that hold up the next prune. A keeper also knows the rest of each one's grace period.
+    pub waiting_for: Vec<(AuthorKey, Option<Duration>)>,
+    /// The members whose grace period has ended.
+    pub absent: Vec<AuthorKey>,
+    /// The progress of the last erasure.
+    pub erasure: Option<ErasureStatus>,
+    /// The contents of the store.
+    pub usage: Usage,
+}
+
+/// A baseline that a node has installed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Prune {
+    /// Increases with each baseline.
+    pub height: u64,
+    /// The keeper that signed it.
+    pub keeper: AuthorKey,
+    /// The time of the cut, by the keeper's clock.
+    pub time: WallTime,
+}
+
+/// The members' progress with an erasure and all that it cites.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ErasureStatus {
+    /// The erasure.
+    pub statement: StatementId,
+    /// The members that have applied it, and whose store file no longer has the bytes.
+    pub erased: Vec<AuthorKey>,
+    /// The members that have applied it, and must restart to remove the bytes from their store file.
+    pub needs_restart: Vec<AuthorKey>,
+    /// The members that have not reported it.
+    pub pending: Vec<AuthorKey>,
+}
+
+/// The bytes of a space's changes, by what they are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Usage {
+    /// An estimate for present values: one change of average size for each document.
+    pub live: u64,
+    /// The remaining changes of existing documents.
+    pub history: u64,
+    /// The changes of deleted documents.
+    pub deleted: u64,
+    /// The changes that a removal hides.
+    pub quarantined: u64,
+    /// Number of deleted documents.
+    pub deleted_documents: u64,
+}
+
+impl Usage {
+    /// Updates the totals when a document's record is replaced.
+    pub(crate) fn update(&mut self, old: Option<&DocumentRecord>, new: Option<&DocumentRecord>) {
+        for (record, apply) in [(old, u64::saturating_sub as fn(u64, u64) -> u64), (new, u64::saturating_add)]
+        {
+            let Some(record) = record else { continue };
+            let bytes = record.stored_bytes();
+            if record.deleted {
+                (self.deleted, self.deleted_documents) =
+                    (apply(self.deleted, bytes), apply(self.deleted_documents, 1));
+            } else {
+                let live = bytes / record.changes.max(1);
+                (self.live, self.history) = (apply(self.live, live), apply(self.history, bytes - live));
+            }
+        }
+    }
+}
+
+impl Retention {
+    pub(super) fn last_prune(&self) -> Option<Prune> {
+        self.installed.as_ref().map(|header| Prune {
+            height: header.height,
+            keeper: header.author(),
+            time: header.time,
+        })
+    }
+
+    /// The overdue edits of all members, and the baselines that this node refused or gave up.
+    pub(crate) fn incidents(&self, own: AuthorKey) -> Vec<Incident> {
+        let reported = self.receipts.all().filter(|receipt| receipt.author() != own);
+        let held = reported
+            .map(|receipt| (receipt.author(), receipt.overdue))
+            .chain([(own, self.overdue.summary())]);
+        let mut groups = BTreeMap::<_, (Vec<AuthorKey>, Affected)>::new();
+        for (holder, summary) in held.filter_map(|(holder, summary)| Some((holder, summary?))) {
+            let (holders, affected) = groups.entry(summary.id).or_default();
+            (affected.changes, affected.documents) = (summary.changes, summary.documents);
+            holders.push(holder);
+            if holder == own {
+                self.overdue.describe(affected);
+            }
+        }
+        let overdue = groups
+            .into_iter()
+            .map(|(id, (holders, affected))| (id, IncidentKind::Overdue(holders, affected)));
+        let half = |id: &super::BaselineId| std::array::from_fn(|at| id.0[at]);
+        let refused = self
+            .refused
+            .iter()
+            .map(|(id, keeper, name)| (half(id), IncidentKind::RefusedPrune(*keeper, name.clone())));
+        let withdrawn =
+            self.state.withdrawn.iter().map(|(id, keeper)| (half(id), IncidentKind::WithdrawnPrune(*keeper)));
+        overdue.chain(refused).chain(withdrawn).map(|(id, kind)| Incident { id, kind }).collect()
+    }
+}
+
+impl Space {
+    pub(crate) fn retention_status(&self, now: Moment, own: AuthorKey) -> RetentionStatus {
+        let retention = &self.retention;
+        let policy = retention.terms.policy.as_ref().filter(|policy| policy.period().is_some());
+        // Late changes belong to documents, which are counted in full.
+        let quarantined = self.review.findings.late_bytes();
+        let mut status = RetentionStatus {
+            has_opted_in: retention.is_enabled(),
+            policy: policy.cloned(),
+            keepers: retention.terms.keepers.clone(),
+            last_prune: retention.last_prune(),
+            is_busy: !matches!(retention.work.stage, Stage::Idle)
+                || retention.progress == Progress::Unfinished,
+            erasure: retention.terms.erasures.ids().next_back().map(|id| self.erasure_status(id)),
+            usage: Usage {
+                quarantined,
+                history: self.usage.history.saturating_sub(quarantined),
+                ..self.usage
+            },
+            ..RetentionStatus::default()
+        };
+        let waiting: Vec<(AuthorKey, Option<Duration>)> = match retention.keeper.as_ref().zip(policy) {
+            Some((keeper, policy)) => {
+                status.next_prune_in = policy.period().and_then(|period| keeper.time_left(now, period));
+                keeper.waiting(now, policy.grace()).map(|(key, left)| (key, Some(left))).collect()
+            }
+            None => {
+                let (receipts, absent) = (&retention.receipts, retention.absent());
+                let marks =
+                    Vec::from_iter(status.keepers.iter().filter_map(|keeper| receipts.of(*keeper)?.mark));
+                let is_behind = |key: &AuthorKey| {
+                    !status.keepers.is_empty()
+                        && (marks.is_empty() || !marks.iter().all(|mark| receipts.has_confirmed(*key, *mark)))
+                };
+                let members =
+                    self.charter.nodes().map(|member| member.key).filter(|key| *key != own).filter(is_behind);
+                members.map(|key| (key, absent.contains(&key.into()).then_some(Duration::ZERO))).collect()
+            }
+        };
+        let (absent, waiting_for): (Vec<_>, _) =
+            waiting.into_iter().partition(|(_, left)| *left == Some(Duration::ZERO));
+        RetentionStatus { waiting_for, absent: absent.into_iter().map(|(key, _)| key).collect(), ..status }
+    }
+
+    fn erasure_status(&self, statement: StatementId) -> ErasureStatus {
+        let mut status =
+            ErasureStatus { statement, erased: Vec::new(), needs_restart: Vec::new(), pending: Vec::new() };
+        for key in self.charter.nodes().map(|member| member.key) {
+            match self.retention.receipts.of(key).filter(|receipt| receipt.erased.contains(&statement)) {
+                Some(receipt) if receipt.needs_restart => status.needs_restart.push(key),
+                Some(_) => status.erased.push(key),
+                None => status.pending.push(key),
+            }
+        }
+        status
+    }
+}

@@ -1,0 +1,420 @@
+//! The work of each step: starts what is due, continues what is running, and keeps this node's receipt current.
+
+mod advance;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand_chacha::rand_core::Rng;
+
+use super::keeper::{Keeper, KeeperRecord};
+use super::work::{Cutting, Stage};
+use super::{Progress, Retention};
+use crate::document::{Annotation, Edit};
+use crate::exchange::Signed;
+use crate::exchange::retention::{ABSENT_MAX, ERASED_MAX, Receipt, Summary};
+use crate::id::{AuthorKey, SpaceId};
+use crate::presence::ShortKey;
+use crate::replica::core::Core;
+use crate::replica::effect::Note;
+use crate::replica::input::{Condition, Write};
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::retention::{Baseline, Cut, Deleted, Header};
+use crate::store::retention::Kind;
+use crate::store::tables::REWRITE_KEY;
+use crate::store::{StoreError, StoreRead, Table};
+use crate::time::{Moment, Now};
+
+/// Bounds on the delay before work that failed is tried again.
+const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60 * 60));
+/// The pause between two rounds of sessions that spread news, for each member of the space.
+const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
+/// The delay before a keeper merges or repairs a baseline, for each keeper before it in the policy.
+const RANK_DELAY: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Schedule {
+    /// Set when something changed that may start work or alter this node's receipt.
+    is_dirty: bool,
+    /// Set when the charter changed.
+    has_new_terms: bool,
+    retry_at: Option<Moment>,
+    retry_delay: Duration,
+    /// The state that peers were last told about, and the earliest time to tell them again.
+    announced: Summary,
+    announce_at: Moment,
+    has_news: bool,
+    /// Set if a peer offered a baseline while this node was busy.
+    pub(super) missed_header: bool,
+    /// Set on a keeper if a dormant document was created again, and so needs a base.
+    pub(super) needs_repair: bool,
+    /// The time at which this keeper signs a baseline outside its period.
+    sign_at: Option<Moment>,
+    /// Set until unused rows have been removed.
+    pub(super) has_garbage: bool,
+    /// Set if the installation has skipped a damaged document.
+    has_damage: bool,
+}
+
+impl Schedule {
+    pub(super) fn wake(&mut self) {
+        self.is_dirty = true;
+    }
+
+    pub(super) fn restart(&mut self) {
+        (self.is_dirty, self.has_new_terms, self.retry_at) = (true, true, None);
+    }
+
+    fn back_off(&mut self, now: Moment) {
+        self.retry_delay = (self.retry_delay * 2).clamp(RETRY.0, RETRY.1);
+        self.retry_at = Some(now + self.retry_delay);
+    }
+}
+
+impl Retention {
+    fn wakeup(&self, now: Moment) -> Option<Moment> {
+        let Schedule { is_dirty, retry_at, has_news, announce_at, sign_at, .. } = self.schedule;
+        let is_idle = matches!(self.work.stage, Stage::Idle) && retry_at.is_none();
+        let timers = [
+            (is_dirty || self.work.is_ready()).then_some(now),
+            retry_at,
+            has_news.then_some(announce_at),
+            sign_at.filter(|_| is_idle),
+            self.keeper.as_ref().map(|keeper| keeper.check_at),
+        ];
+        timers.into_iter().chain(self.links.values().map(|link| link.wakeup())).flatten().min()
+    }
+
+    /// The arrival number at this keeper's mark. Compaction must not merge deltas across it.
+    pub(crate) fn mark_arrival(&self) -> Option<u64> {
+        Some(self.keeper.as_ref()?.mark()?.arrival)
+    }
+
+    /// The members that a keeper no longer waits for.
+    pub(super) fn absent(&self) -> BTreeSet<ShortKey> {
+        let receipts = self.terms.keepers.iter().filter_map(|keeper| self.receipts.of(*keeper));
+        receipts.flat_map(|receipt| receipt.absent.iter().copied()).collect()
+    }
+
+    fn rank(&self, own: AuthorKey) -> Option<u32> {
+        self.terms.keepers.iter().position(|keeper| *keeper == own).map(|rank| rank as u32)
+    }
+
+    /// This node's receipt, without a counter.
+    fn receipt(&self, store: &dyn StoreRead, now: Moment, own: AuthorKey) -> Result<Receipt, StoreError> {
+        let mark = self.keeper.as_ref().and_then(Keeper::mark).map(|mark| mark.id);
+        let marks = self
+            .terms
+            .keepers
+            .iter()
+            .map(|key| if *key == own { mark } else { self.receipts.of(*key)?.mark });
+        let waiting = self
+            .keeper
+            .iter()
+            .zip(&self.terms.policy)
+            .flat_map(|(keeper, policy)| keeper.waiting(now, policy.grace()));
+        let applied = self.terms.erasures.ids().rev().filter(|id| self.state.applied.contains(id));
+        let erased = Vec::from_iter(applied.take(ERASED_MAX));
+        Ok(Receipt {
+            counter: 0,
+            mark,
+            absent: waiting
+                .filter(|(_, left)| left.is_zero())
+                .map(|(key, _)| key.into())
+                .take(ABSENT_MAX)
+                .collect(),
+            confirmed: marks.flatten().collect(),
+            installed: self
+                .installed
+                .as_ref()
+                .filter(|_| self.progress != Progress::Unfinished)
+                .map(|header| header.mark),
+            needs_restart: !erased.is_empty() && store.value(Table::Meta, REWRITE_KEY)?.is_some(),
+            erased,
+            overdue: self.overdue.summary(),
+        })
+    }
+}
+
+impl Space {
+    fn other_nodes(&self) -> impl Iterator<Item = AuthorKey> {
+        self.presence.members().map(|(key, _)| key)
+    }
+
+    /// Returns true if every member that is not absent has installed the baseline, and so no longer builds on the
+    /// deletions in it.
+    fn all_have_installed(&self, own: AuthorKey, mark: u64) -> bool {
+        let (retention, absent) = (&self.retention, self.retention.absent());
+        self.other_nodes().all(|key| {
+            key == own
+                || absent.contains(&key.into())
+                || retention.receipts.of(key).is_some_and(|receipt| receipt.installed == Some(mark))
+        })
+    }
+
+    /// Chooses the next work, if any is due.
+    fn next_stage(&mut self, now: Now, own: AuthorKey, is_cut_due: bool) -> Stage {
+        let (released, retention) = (self.retention.released_erasures(&self.charter), &self.retention);
+        if let Some(header) = retention.installed.as_ref() {
+            let is_offered = retention.links.values().any(|link| link.offers(header.id()));
+            if retention.progress == Progress::Unfinished
+                || (retention.progress == Progress::Damaged && is_offered)
+            {
+                return Stage::Open(header.clone());
+            }
+        }
+        if !released.is_empty() {
+            return Stage::Erase(released);
+        }
+        let may_cut = retention.pending_erasures().next().is_none() && !self.first_sync.is_awaited();
+        if let Some(stage) = self.next_cut(now, own, may_cut, is_cut_due) {
+            return stage;
+        }
+        let retention = &self.retention;
+        if retention.state.dormant.is_some_and(|mark| self.all_have_installed(own, mark)) {
+            return Stage::Install(Arc::new(self.rules(now, own, None, Deleted::DropUnused)));
+        }
+        if retention.schedule.has_garbage { Stage::Collect(BTreeSet::new(), None) } else { Stage::Idle }
+    }
+
+    /// Starts a periodic cut, or one that only merges a rival, repairs a document or renews the signature.
+    fn next_cut(&mut self, now: Now, own: AuthorKey, may_cut: bool, is_due: bool) -> Option<Stage> {
+        let members = BTreeSet::from_iter(self.other_nodes().chain([own]));
+        let retention = &mut self.retention;
+        let is_outdated =
+            retention.installed.as_ref().is_some_and(|header| header.context != retention.terms.context);
+        let must_sign = is_outdated || retention.schedule.needs_repair || !retention.rivals.is_empty();
+        let Some(rank) = retention.rank(own).filter(|_| may_cut && (must_sign || is_due)) else {
+            retention.schedule.sign_at = None;
+            return None;
+        };
+        if must_sign
+            && *retention.schedule.sign_at.get_or_insert(now.monotonic + RANK_DELAY * rank) > now.monotonic
+        {
+            return None;
+        }
+        (retention.schedule.sign_at, retention.schedule.needs_repair) = (None, false);
+        let (mark, rival) = (
+            retention.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign),
+            retention.rivals.first(),
+        );
+        let installed = retention.ledger.clone().unwrap_or_default();
+        let mut ledger = (*installed).clone();
+        rival.inspect(|rival| ledger.merge(&rival.baseline.ledger));
+        let last = retention.installed.as_deref().cloned().unwrap_or_default();
+        let header = Header {
+            height: last.height.max(rival.map_or(0, |rival| rival.header.height)).saturating_add(1),
+            mark: mark.map_or(last.mark, |mark| mark.id),
+            time: if mark.is_some() { now.wall } else { last.time },
+            tips: self.charter.tips_for(own),
+            context: retention.terms.context,
+            ..Header::default()
+        };
+        let is_unconfirmed =
+            |key: &AuthorKey| mark.is_none_or(|mark| !retention.receipts.has_confirmed(*key, mark.id));
+        let cut = Cut {
+            height: header.height,
+            time: now.wall,
+            arrival: mark.map_or(0, |mark| mark.arrival),
+            required: if rival.is_some() { Arc::new(ledger.clone()) } else { installed.clone() },
+            installed,
+            rival: rival.map(|rival| rival.baseline.clone()),
+            unconfirmed: members.into_iter().filter(is_unconfirmed).collect(),
+            erasures: retention.terms.erasures.clone(),
+        };
+        let cutting =
+            Cutting { cut: Arc::new(cut), header, ledger, manifest: Default::default(), is_retry: false };
+        Some(Stage::Cut(Box::new(cutting)))
+    }
+
+    /// The rules for installing a baseline. Without one, they have the installed ledger and no bases.
+    pub(super) fn rules(
+        &self,
+        now: Now,
+        own: AuthorKey,
+        baseline: Option<Baseline>,
+        deleted: Deleted,
+    ) -> crate::retention::Rules {
+        let retention = &self.retention;
+        let ledger_only =
+            || Baseline { ledger: retention.ledger.clone().unwrap_or_default(), ..Baseline::default() };
+        crate::retention::Rules {
+            saves_revoked: baseline.is_none()
+                || self.review.findings.has_open_exclusion(&self.charter.dismissed(own)),
+            baseline: baseline.unwrap_or_else(ledger_only),
+            erasures: retention.terms.erasures.clone(),
+            pending: retention.pending_erasures().collect(),
+            deleted,
+            time: now.wall,
+        }
+    }
+}
+
+impl Core {
+    pub(crate) fn retention_wakeup(&self) -> Option<Moment> {
+        let due = self.spaces.values().filter_map(|space| space.retention.wakeup(self.now)).min();
+        due.map(|due| self.anti_entropy.after_backoff(due))
+    }
+
+    pub(crate) fn retention_tick(&mut self, step: &mut Step<'_>) {
+        let now = step.now.monotonic;
+        if self.retention_wakeup().is_none_or(|due| due > now) {
+            return;
+        }
+        let is_due = |space: &&Space| space.retention.wakeup(now).is_some_and(|due| due <= now);
+        for id in Vec::from_iter(self.spaces.values().filter(is_due).map(|space| space.id)) {
+            if let Err(error) = self.tend(step, id) {
+                step.note(Note::StoreFault { error });
+                self.spaces.entry(id).and_modify(|space| {
+                    space.retention.work = Stage::Idle.into();
+                    space.retention.schedule.back_off(now);
+                });
+            }
+            self.announce(now, id);
+        }
+    }
+
+    fn tend(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
+        let (now, own) = (step.now.monotonic, self.identity.key());
+        let Some(retention) = self.spaces.get_mut(&id).map(|space| &mut space.retention) else {
+            return Ok(());
+        };
+        let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
+        let is_dirty = is_dirty | retention.schedule.retry_at.take_if(|at| *at <= now).is_some();
+        let is_cut_due = self.keep(step, id)?;
+
+        let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
+        let retention = &mut space.retention;
+        if retention
+            .work
+            .missing()
+            .is_some_and(|(id, _)| !retention.links.values().any(|link| link.offers(id)))
+        {
+            retention.work = Stage::Idle.into();
+            retention.schedule.back_off(now);
+        }
+        let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry_at.is_none();
+        if is_idle && (is_dirty || is_cut_due.is_some() || retention.schedule.sign_at.is_some()) {
+            space.retention.work = space.next_stage(step.now, own, is_cut_due == Some(true)).into();
+        }
+        if space.retention.work.is_ready() {
+            self.advance_work(step, id)?;
+        }
+        if is_dirty || is_cut_due.is_some() { self.update_receipt(step, id) } else { Ok(()) }
+    }
+
+    /// Runs a keeper's periodic check if it is due. The result is true if it is time to cut.
+    fn keep(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<Option<bool>, StoreError> {
+        let (now, own) = (step.now.monotonic, self.identity.key());
+        let Some(space) = self.spaces.get_mut(&id) else { return Ok(None) };
+        let (key, rank) = (Kind::Keeper.key(space.index, &[]), space.retention.rank(own));
+        let Retention { keeper, terms, schedule, receipts, .. } = &mut space.retention;
+        if std::mem::take(&mut schedule.has_new_terms) {
+            receipts.retain(step, space.index, |key| space.charter.is_member(key));
+            if let Some(keeper) = keeper {
+                keeper.rescan();
+                keeper.check_at = now;
+            }
+        }
+        let Some((rank, policy)) = rank.zip(terms.policy.as_ref()) else {
+            keeper.take().inspect(|_| step.transaction.remove(Table::Meta, key));
+            return Ok(None);
+        };
+        let keeper = keeper.get_or_insert_with(|| Keeper::resume(KeeperRecord::default(), now));
+        if keeper.check_at > now {
+            return Ok(None);
+        }
+        keeper.advance(now, step.commit, policy);
+        let mark = keeper.mark().map_or_else(|| self.rng.next_u64(), |mark| mark.id);
+        if keeper.mark().is_none() {
+            keeper.set_mark(now, mark, self.arrival);
+        }
+        let others = space.presence.members().map(|(key, _)| key).filter(|key| *key != own);
+        keeper.wait_for(now, others.filter(|key| !receipts.has_confirmed(*key, mark)).collect());
+        step.transaction.put(Table::Meta, key, keeper.record());
+        let is_cut_due = keeper.is_due(now, policy, rank);
+
+        // A keeper that is out of touch may not have seen that a document changed.
+        let is_alone = space.presence.members().all(|(key, _)| key == own);
+        let is_in_touch = space.first_sync.is_done() && space.presence.isolated_since().is_none();
+        if !space.first_sync.is_awaited() && (is_alone || is_in_touch) {
+            let (expired, has_more) = keeper.expired((&step.transaction, space.index), policy)?;
+            if has_more {
+                keeper.check_at = now;
+            }
+            self.expire(step, id, expired);
+        }
+        Ok(Some(is_cut_due))
+    }
+
+    fn expire(&mut self, step: &mut Step<'_>, id: SpaceId, documents: Vec<crate::id::DocumentName>) {
+        let annotation = Annotation::default().with_message("expired").unwrap_or_default();
+        for document in documents {
+            // The change feed does not show this step's changes yet.
+            if step.touched.contains_key(&(id, document.clone())) {
+                continue;
+            }
+            let write = Write {
+                space: id,
+                document,
+                edit: Edit::Remove,
+                condition: Condition::default(),
+                request_id: None,
+            };
+            if self.try_write(step, &write, &annotation).is_err()
+                && let Some(keeper) =
+                    self.spaces.get_mut(&id).and_then(|space| space.retention.keeper.as_mut())
+            {
+                keeper.retry_expiry();
+            }
+        }
+    }
+
+    /// Signs a new receipt if this node's progress differs from its last.
+    fn update_receipt(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
+        let own = self.identity.key();
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(own)) else {
+            return Ok(());
+        };
+        let last = space.retention.receipts.of(own).map(|last| (**last).clone()).unwrap_or_default();
+        let receipt = Receipt {
+            counter: last.counter,
+            ..space.retention.receipt(&step.transaction, step.now.monotonic, own)?
+        };
+        if receipt == last {
+            return Ok(());
+        }
+        if receipt.confirmed.iter().any(|mark| !last.confirmed.contains(mark)) {
+            // The keeper may now forget this node's earlier actors.
+            space.own = None;
+        }
+        let counter = last.counter.saturating_add(1).max(u64::try_from(step.now.wall.0).unwrap_or(0));
+        let receipt = Signed::sign(&self.identity, id, Receipt { counter, ..receipt });
+        space.retention.receipts.accept(step, space.index, receipt);
+        // Work can depend on it, as the sweep of dormant documents does on the absent members.
+        space.retention.schedule.wake();
+        Ok(())
+    }
+
+    /// Starts sessions with the peers that should learn of this node's state, or whose receipts it holds back.
+    fn announce(&mut self, now: Moment, id: SpaceId) {
+        let Some(space) = self.spaces.get_mut(&id) else { return };
+        let (summary, Retention { schedule, links, work, .. }) =
+            (space.retention.summary(), &mut space.retention);
+        let mut peers = BTreeSet::from_iter(
+            links.iter_mut().filter_map(|(peer, link)| link.take_retry(now).then_some(*peer)),
+        );
+        schedule.has_news =
+            summary != schedule.announced || (schedule.missed_header && matches!(work.stage, Stage::Idle));
+        if schedule.has_news && schedule.announce_at <= now {
+            let members = u32::try_from(space.presence.members().count()).unwrap_or(u32::MAX);
+            (schedule.announced, schedule.announce_at) = (summary, now + ANNOUNCE_PAUSE * members);
+            schedule.has_news = false;
+            schedule.missed_header &= !matches!(work.stage, Stage::Idle);
+            peers.extend(self.anti_entropy.peers().keys().filter(|peer| space.charter.is_member(**peer)));
+        }
+        peers.into_iter().for_each(|peer| self.sessions().sync_soon(now, peer));
+    }
+}

@@ -1,0 +1,352 @@
+//! The transitions of the state machine in `work`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand_chacha::rand_core::Rng;
+
+use super::super::job::{JobResult, Output};
+use super::super::work::{Candidate, Cutting, Stage, Work};
+use super::super::{Progress, has_rows};
+use crate::exchange::Signed;
+use crate::id::{DocumentName, SpaceId, StatementId};
+use crate::replica::core::{Core, store_error};
+use crate::replica::effect::Note;
+use crate::replica::event::Action;
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::retention::{Baseline, Checked, Cut, CutPage, Deleted, Garbage, Header, Page, Plan, Rules};
+use crate::store::retention::{BlobId, Kind};
+use crate::store::tables::REWRITE_KEY;
+use crate::store::{StoreError, Table};
+
+/// Most unused blobs removed in one step.
+const BLOBS_REMOVED_MAX: usize = 512;
+
+impl Space {
+    fn on_missing(&mut self, header: Signed<Header>, missing: Vec<BlobId>) -> Work {
+        // The check for a peer that offers the baseline runs in the next step.
+        self.retention.schedule.wake();
+        if self.retention.is_installed(&header) && self.retention.ledger.is_some() {
+            self.retention.progress = Progress::Damaged;
+        }
+        Stage::Fetch(header, missing.into_iter().collect()).into()
+    }
+
+    /// Stores one page of a cut.
+    fn on_cut(&mut self, step: &mut Step<'_>, cutting: &mut Cutting, page: CutPage) {
+        cutting.ledger.merge(&page.ledger);
+        cutting.manifest.extend(page.manifest);
+        page.blobs
+            .into_iter()
+            .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(self.index), bytes));
+        page.overdue
+            .into_iter()
+            .for_each(|(name, edit)| self.retention.overdue.add(step, self.index, &name, &[edit]));
+    }
+
+    /// Stores the header of a baseline, so that its ledger applies, and returns the work of installing it.
+    fn begin_install(
+        &mut self,
+        step: &mut Step<'_>,
+        own: crate::id::AuthorKey,
+        Candidate { header, baseline }: Candidate,
+    ) -> Work {
+        let retention = &mut self.retention;
+        if !retention.is_installed(&header) {
+            if let Some((old, ledger)) = retention.installed.as_ref().zip(retention.ledger.as_ref()) {
+                let id = old.id();
+                if !baseline.ledger.includes(ledger) {
+                    retention.state.withdrawn = Some((id, old.author()));
+                }
+                retention.ignore(id);
+            }
+            // Only a node that the keeper waited for can be sure that the keeper still has the dormant documents.
+            let keeps = retention.state.dormant == Some(header.mark)
+                || retention.receipts.has_confirmed(own, header.mark);
+            retention.state.dormant = keeps.then_some(header.mark);
+            retention.save(step, self.index);
+            if retention.installed.as_ref().is_none_or(|old| old.mark != header.mark) {
+                retention.keeper.iter_mut().for_each(|keeper| keeper.clear_mark(step.now.monotonic));
+            }
+            step.transaction.put(Table::Meta, Kind::Header.key(self.index, &[]), header.envelope());
+            (retention.rivals, retention.refused) = (Vec::new(), None);
+        }
+        step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(self.index, &[]), Vec::new());
+        (retention.installed, retention.ledger) = (Some(header), Some(baseline.ledger.clone()));
+        (retention.progress, retention.schedule.has_damage) = (Progress::Unfinished, false);
+        let deleted = retention.state.dormant.map_or(Deleted::Drop, |mark| Deleted::Keep { mark });
+        Stage::Install(Arc::new(self.rules(step.now, own, Some(baseline), deleted))).into()
+    }
+
+    fn finish_install(&mut self, step: &mut Step<'_>, rules: &Rules) -> Result<Work, StoreError> {
+        let retention = &mut self.retention;
+        if rules.deleted == Deleted::DropUnused
+            || !has_rows(&step.transaction, &Kind::Dormant.key(self.index, &[]))?
+        {
+            retention.state.dormant = None;
+            retention.save(step, self.index);
+        }
+        retention.schedule.has_garbage = true;
+        if rules.deleted == Deleted::DropUnused {
+            return Ok(Work::default());
+        }
+        if retention.schedule.has_damage {
+            retention.progress = Progress::Damaged;
+            retention.schedule.back_off(step.now.monotonic);
+        } else {
+            (retention.progress, retention.schedule.retry_delay) = (Progress::Complete, Duration::ZERO);
+            step.transaction.remove(Table::Meta, Kind::Unfinished.key(self.index, &[]));
+        }
+        retention.overdue.clear_applied(step, self.index, &rules.baseline.ledger)?;
+        step.actions.extend(retention.last_prune().map(|prune| Action::Pruned(self.id, prune)));
+        Ok(Stage::Collect(Default::default(), None).into())
+    }
+
+    /// Removes the incarnations that are still unused.
+    fn remove_incarnations(&mut self, step: &mut Step<'_>, garbage: &mut Garbage) {
+        if garbage.actors.is_empty() {
+            return;
+        }
+        let writing = step
+            .unsigned
+            .values()
+            .map(|unsigned| unsigned.actor)
+            .chain(self.own.iter().map(|own| own.incarnation.actor()));
+        for actor in
+            self.items.range(crate::history::ItemKey::LOWEST, None).map(|(_, item)| item.actor).chain(writing)
+        {
+            garbage.actors.remove(&actor);
+        }
+        for actor in std::mem::take(&mut garbage.actors) {
+            step.transaction.remove(Table::Incarnations, self.index.incarnation(actor));
+            self.forget_writer(actor);
+            self.review.forget(actor);
+        }
+    }
+
+    fn collect(
+        &mut self,
+        step: &mut Step<'_>,
+        erasures: std::collections::BTreeSet<StatementId>,
+        mut garbage: Garbage,
+    ) -> Work {
+        step.transaction.make_room();
+        self.remove_incarnations(step, &mut garbage);
+        for id in garbage.blobs.split_off(garbage.blobs.len().saturating_sub(BLOBS_REMOVED_MAX)) {
+            step.transaction.remove(Table::Meta, id.key(self.index));
+        }
+        if !garbage.blobs.is_empty() {
+            return Stage::Collect(erasures, Some(garbage)).into();
+        }
+        let retention = &mut self.retention;
+        retention.schedule.has_garbage = false;
+        if !erasures.is_empty() {
+            retention.state.own.retain(|id| !erasures.contains(id));
+            retention.state.applied.extend(erasures);
+            if retention.state.must_rewrite {
+                step.transaction.put_bytes(Table::Meta, REWRITE_KEY.to_vec(), Vec::new());
+            }
+            let has_more = retention.pending_erasures().next().is_some();
+            retention.state.must_rewrite &= has_more;
+            retention.save(step, self.index);
+        }
+        Work::default()
+    }
+}
+
+impl Core {
+    pub(crate) fn on_retention_job(&mut self, result: JobResult) {
+        if let Some(space) = self.spaces.get_mut(&result.space) {
+            space.retention.on_job(result);
+        }
+    }
+
+    /// Starts the job for the current page, or handles its output.
+    pub(super) fn advance_work(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
+        let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
+        let retention = &mut space.retention;
+        if retention.work.output.is_none()
+            && let Some(job) = retention.next_job(&space.charter, space.index, self.rng.next_u64())
+        {
+            if self.loads.start_job(&job) {
+                retention.work.job = Some(job.id);
+                return Ok(());
+            }
+            retention.work.output = Some(job.read(&step.transaction));
+        }
+        let Work { stage, page, output, .. } = std::mem::take(&mut retention.work);
+        let next = self.transition(step, id, (stage, page), output.transpose()?)?;
+        let Some(retention) = self.spaces.get_mut(&id).map(|space| &mut space.retention) else {
+            return Ok(());
+        };
+        retention.work = next;
+        if matches!(retention.work.stage, Stage::Idle | Stage::Collect(..)) {
+            retention.schedule.wake();
+        }
+        let wanted = retention.work.missing().map(|(id, _)| id);
+        let offering = retention.links.iter().find(|(_, link)| wanted.is_some_and(|id| link.offers(id)));
+        if let Some(peer) = offering.map(|(peer, _)| *peer) {
+            self.sessions().sync_now(step.now.monotonic, peer);
+        }
+        Ok(())
+    }
+
+    fn transition(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        (stage, page): (Stage, Page),
+        output: Option<Output>,
+    ) -> Result<Work, StoreError> {
+        let (own, space) = (self.identity.key(), self.spaces.require_mut(id).map_err(store_error)?);
+        let at = |stage, page| Work { stage, page, ..Work::default() };
+        Ok(match (stage, output) {
+            (Stage::Open(header), Some(Output::Missing(missing))) => space.on_missing(header, missing),
+            (Stage::Open(header), Some(Output::Opened(baseline, includes))) => {
+                let candidate = Candidate { header, baseline };
+                if space.retention.is_installed(&candidate.header) {
+                    space.begin_install(step, own, candidate)
+                } else if includes {
+                    Stage::Check(candidate, Checked::default(), None).into()
+                } else {
+                    space.retention.add_rival(candidate);
+                    Work::default()
+                }
+            }
+            (Stage::Open(header), _) => {
+                space.retention.ignore(header.id());
+                space.retention.schedule.has_garbage = true;
+                Work::default()
+            }
+            (Stage::Check(candidate, mut checked, cut), Some(Output::Checked(found, next))) => {
+                checked.merge(found);
+                match next.is_last || checked.wrong.is_some() {
+                    true => space.on_checked(step, own, candidate, checked, cut)?,
+                    false => at(Stage::Check(candidate, checked, cut), next),
+                }
+            }
+            (Stage::Cut(mut cutting), Some(Output::Cut(results, next))) => {
+                space.on_cut(step, &mut cutting, results);
+                if next.is_last { self.sign_cut(step, id, *cutting)? } else { at(Stage::Cut(cutting), next) }
+            }
+            (Stage::Install(rules), Some(Output::Planned(_, next))) if next.is_last => {
+                space.finish_install(step, &rules)?
+            }
+            (Stage::Install(rules), Some(Output::Planned(plans, next))) => {
+                self.install_page(step, id, &rules, plans)?;
+                at(Stage::Install(rules), next)
+            }
+            (Stage::Erase(erasures), _) => {
+                match self.erase_page(step, id, &erasures, &page).map_err(store_error)? {
+                    next if next.is_last => Stage::Collect(erasures, None).into(),
+                    next => at(Stage::Erase(erasures), next),
+                }
+            }
+            (Stage::Collect(erasures, _), Some(Output::Garbage(garbage)))
+            | (Stage::Collect(erasures, Some(garbage)), _) => space.collect(step, erasures, garbage),
+            _ => Work::default(),
+        })
+    }
+
+    fn install_page(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        rules: &Rules,
+        plans: Vec<(DocumentName, Result<Plan, StoreError>)>,
+    ) -> Result<(), StoreError> {
+        for (name, plan) in plans {
+            match plan.and_then(|plan| {
+                self.install_document(step, id, &name, rules, Some(plan)).map_err(store_error)
+            }) {
+                Err(error @ StoreError::Corrupt(_)) => {
+                    step.note(Note::StoreFault { error });
+                    self.spaces.entry(id).and_modify(|space| space.retention.schedule.has_damage = true);
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Signs a finished cut, unless it would change nothing. The header is published only after it passes the check.
+    fn sign_cut(&mut self, step: &mut Step<'_>, id: SpaceId, cutting: Cutting) -> Result<Work, StoreError> {
+        let Cutting { cut, header, ledger, manifest, is_retry } = cutting;
+        let space = self.spaces.require_mut(id).map_err(store_error)?;
+        let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
+        let too_large = || StoreError::Corrupt("the baseline would exceed the limits of the protocol".into());
+        let (header, blobs) = baseline.paginate(header).ok_or_else(too_large)?;
+        let retention = &mut space.retention;
+        let is_unchanged = retention.installed.as_ref().map_or(baseline.ledger.is_empty(), |old| {
+            old.context == header.context && old.pages().eq(header.pages())
+        });
+        if is_unchanged && cut.rival.is_none() && (cut.arrival == 0 || retention.state.dormant.is_none()) {
+            if retention
+                .keeper
+                .as_ref()
+                .and_then(|keeper| keeper.mark())
+                .is_some_and(|mark| mark.id == header.mark)
+            {
+                retention.keeper.iter_mut().for_each(|keeper| keeper.clear_mark(step.now.monotonic));
+            }
+            return Ok(Work::default());
+        }
+        blobs
+            .into_iter()
+            .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(space.index), bytes));
+        let candidate = Candidate { header: Signed::sign(&self.identity, id, header), baseline };
+        Ok(Stage::Check(candidate, Checked::default(), Some((cut, is_retry))).into())
+    }
+}
+
+impl Space {
+    /// Installs a baseline that passed its check, and refuses any other.
+    fn on_checked(
+        &mut self,
+        step: &mut Step<'_>,
+        own: crate::id::AuthorKey,
+        candidate: Candidate,
+        mut checked: Checked,
+        cut: Option<(Arc<Cut>, bool)>,
+    ) -> Result<Work, StoreError> {
+        let (retention, header) = (&mut self.retention, &candidate.header);
+        retention.ledger.iter().for_each(|ledger| checked.held.merge(ledger));
+        // A merge can change documents, and so can any baseline for a node that lacks some of the pruned changes.
+        let is_periodic = retention
+            .installed
+            .as_ref()
+            .is_none_or(|old| old.mark != header.mark && old.height + 1 == header.height);
+        let changed =
+            checked.changed.filter(|_| is_periodic && checked.held.includes(&candidate.baseline.ledger));
+        let is_accepted =
+            || self.charter.dismissed(own).contains(&std::array::from_fn(|at| header.id().0[at]));
+        let Some(name) = checked.wrong.or(changed.filter(|_| !is_accepted())) else {
+            return Ok(self.begin_install(step, own, candidate));
+        };
+        retention.schedule.has_garbage = true;
+        match cut {
+            // An author that used a serial number twice makes the ledger list a change that the cut kept.
+            Some((cut, false)) => {
+                let ledger = (*candidate.baseline.ledger).clone();
+                let cut = Arc::new(Cut { required: candidate.baseline.ledger, ..(*cut).clone() });
+                let cutting = Cutting {
+                    cut,
+                    header: (**header).clone(),
+                    ledger,
+                    manifest: Default::default(),
+                    is_retry: true,
+                };
+                Ok(Stage::Cut(Box::new(cutting)).into())
+            }
+            Some(_) => Err(StoreError::Corrupt(format!(
+                "pruning would change document {name:?}; please report this bug"
+            ))),
+            None => {
+                retention.refused = Some((header.id(), header.author(), name));
+                retention.ignore(header.id());
+                Ok(Work::default())
+            }
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! The state machine for baselines. A space does one kind of work at a time, and one page of it per step.
+//!
+//! ```text
+//! a peer's header ──► Open ◄──► Fetch
+//!                      │ ╰─► a rival ──► Cut (a keeper)
+//!                      ▼                  │
+//!                    Check ◄──────────────╯
+//!                      ▼
+//!                   Install ──► Collect ◄── Erase
+//! ```
+//!
+//! The commit that starts an installation stores the header, so the new ledger applies from then on. After a kill the
+//! installation starts over, and skips the documents that are done. All other work is repeated.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::job::{Job, JobResult, Output, Read};
+use super::{Progress, Retention};
+use crate::charter::Charter;
+use crate::exchange::Signed;
+use crate::exchange::retention::{BaselineId, LISTED_MAX, OFFERED_MAX, PROCESSED_MAX};
+use crate::id::{AuthorKey, StatementId};
+use crate::replica::step::Step;
+use crate::retention::{
+    Baseline, Check, Checked, Cut, Deleted, Garbage, Header, Ledger, Manifest, Names, Page, Rules,
+};
+use crate::store::retention::BlobId;
+use crate::store::tables::SpaceIndex;
+use crate::store::{StoreError, StoreRead, Table};
+
+/// A baseline whose blobs are all stored.
+#[derive(Clone)]
+pub(super) struct Candidate {
+    pub(super) header: Signed<Header>,
+    pub(super) baseline: Baseline,
+}
+
+/// A cut in progress.
+pub(super) struct Cutting {
+    pub(super) cut: Arc<Cut>,
+    pub(super) header: Header,
+    pub(super) ledger: Ledger,
+    pub(super) manifest: Manifest,
+    pub(super) is_retry: bool,
+}
+
+#[derive(Default)]
+pub(super) enum Stage {
+    #[default]
+    Idle,
+    Open(Signed<Header>),
+    Fetch(Signed<Header>, BTreeSet<BlobId>),
+    /// If this node made the baseline, the cut is kept for one more attempt.
+    Check(Candidate, Checked, Option<(Arc<Cut>, bool)>),
+    Cut(Box<Cutting>),
+    /// Installs the baseline, or only drops the dormant documents if the rules say [`Deleted::DropUnused`].
+    Install(Arc<Rules>),
+    Erase(BTreeSet<StatementId>),
+    /// Removes unused rows. These erasures are complete afterwards.
+    Collect(BTreeSet<StatementId>, Option<Garbage>),
+}
+
+#[derive(Default)]
+pub(super) struct Work {
+    pub(super) stage: Stage,
+    pub(super) page: Page,
+    /// The job that is running.
+    pub(super) job: Option<u64>,
+    pub(super) output: Option<Result<Output, StoreError>>,
+}
+
+impl From<Stage> for Work {
+    fn from(stage: Stage) -> Self {
+        Self { stage, ..Self::default() }
+    }
+}
+
+impl Work {
+    /// The baseline that is being fetched, and some of its missing blobs.
+    pub(super) fn missing(&self) -> Option<(BaselineId, Vec<BlobId>)> {
+        let Stage::Fetch(header, missing) = &self.stage else { return None };
+        Some((header.id(), missing.iter().copied().take(LISTED_MAX).collect()))
+    }
+
+    /// Returns true if the next step can continue.
+    pub(super) fn is_ready(&self) -> bool {
+        !matches!(self.stage, Stage::Idle | Stage::Fetch(..)) && self.job.is_none()
+    }
+}
+
+impl Retention {
+    pub(super) fn is_installed(&self, header: &Signed<Header>) -> bool {
+        self.installed.as_ref().is_some_and(|installed| installed.id() == header.id())
+    }
+
+    pub(super) fn ignore(&mut self, id: BaselineId) {
+        self.ignored.push_front(id);
+        self.ignored.truncate(PROCESSED_MAX);
+        self.schedule.wake();
+    }
+
+    /// Starts on a baseline that a peer offers, unless this node is busy. It is offered again in the next session.
+    pub(super) fn on_header(&mut self, charter: &Charter, peer: AuthorKey, header: Signed<Header>) {
+        let id = header.id();
+        if self.is_installed(&header) || self.summary().processed.contains(&id) {
+            return;
+        }
+        if !self.stands(charter, &header) || charter.past_of(&header.tips).is_none() {
+            return self.ignore(id);
+        }
+        // A lower baseline is nearly always an old one. It is a rival only if the peer keeps it after seeing this node's.
+        let theirs = self.links.get(&peer).and_then(|link| link.summary.as_ref());
+        let has_seen =
+            |own: &Signed<Header>| theirs.is_some_and(|theirs| theirs.processed.contains(&own.id()));
+        if header.height < self.height() && !self.installed.as_ref().is_some_and(has_seen) {
+            return;
+        }
+        let may_interrupt = match &self.work.stage {
+            Stage::Idle => true,
+            Stage::Fetch(other, _) => other.height < header.height,
+            // Finishing would only make a rival.
+            Stage::Cut(cutting) => cutting.header.height <= header.height && cutting.cut.rival.is_none(),
+            _ => false,
+        };
+        if may_interrupt {
+            self.work = Stage::Open(header).into();
+        } else {
+            self.schedule.missed_header = true;
+        }
+    }
+
+    /// Stores the blobs that a peer sent. Returns true if it should be asked for more.
+    pub(super) fn on_blobs(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        peer: AuthorKey,
+        blobs: Vec<(BlobId, Vec<u8>)>,
+    ) -> bool {
+        let Stage::Fetch(header, missing) = &mut self.work.stage else { return false };
+        if blobs.is_empty() {
+            // The peer has moved on to another baseline, or has erased a base that this node does not know to be void.
+            let offered = self.links.get_mut(&peer).and_then(|link| link.summary.as_mut());
+            offered.into_iter().for_each(|summary| summary.offered.retain(|id| *id != header.id()));
+            self.schedule.wake();
+        }
+        let before = missing.len();
+        for (id, bytes) in blobs.into_iter().filter(|(id, _)| missing.remove(id)) {
+            step.transaction.put_bytes(Table::Meta, id.key(index), bytes);
+        }
+        let has_more = (1..before).contains(&missing.len());
+        if missing.is_empty() {
+            self.work = Stage::Open(header.clone()).into();
+        }
+        has_more
+    }
+
+    pub(crate) fn on_job(&mut self, result: JobResult) {
+        if self.work.job.take_if(|id| *id == result.id).is_some() {
+            self.work.output = Some(result.output);
+        }
+    }
+
+    /// Keeps a baseline that cannot be ordered with the installed one, for a keeper to merge. One per signer is enough.
+    pub(super) fn add_rival(&mut self, rival: Candidate) {
+        let replaced = self.rivals.iter().position(|other| other.header.author() == rival.header.author());
+        if let Some(at) = replaced.or((self.rivals.len() + 1 == OFFERED_MAX).then_some(0)) {
+            let old = self.rivals.remove(at);
+            self.ignore(old.header.id());
+        }
+        self.rivals.push(rival);
+    }
+
+    /// The job for the current page; `None` if the stage has no reading to do.
+    pub(super) fn next_job(&self, charter: &Charter, index: SpaceIndex, id: u64) -> Option<Job> {
+        let page = self.work.page.clone();
+        let read: Arc<Read> = match &self.work.stage {
+            Stage::Open(header) => {
+                let open = self.opening(charter, header);
+                Arc::new(move |store| open.read(store, index))
+            }
+            Stage::Check(Candidate { baseline, .. }, ..) => {
+                let check = Check { baseline: baseline.clone(), erasures: self.terms.erasures.clone() };
+                Arc::new(move |store| {
+                    check.page(store, index, &page).map(|(checked, next)| Output::Checked(checked, next))
+                })
+            }
+            Stage::Cut(cutting) => {
+                let cut = cutting.cut.clone();
+                Arc::new(move |store| {
+                    cut.page(store, index, &page).map(|(results, next)| Output::Cut(results, next))
+                })
+            }
+            Stage::Install(rules) => {
+                let rules = rules.clone();
+                Arc::new(move |store| plan_page(&rules, (store, index), &page))
+            }
+            Stage::Collect(_, None) => {
+                let rivals =
+                    self.rivals.iter().flat_map(|rival| rival.baseline.manifest.values().flatten().copied());
+                let headers = self.installed.iter().chain(self.rivals.iter().map(|rival| &rival.header));
+                let used = BTreeSet::from_iter(headers.flat_map(|header| header.pages()).chain(rivals));
+                Arc::new(move |store| Garbage::find(store, index, used.clone()).map(Output::Garbage))
+            }
+            Stage::Idle | Stage::Fetch(..) | Stage::Erase(_) | Stage::Collect(_, Some(_)) => return None,
+        };
+        Some(Job { space: charter.space(), id, read })
+    }
+
+    fn opening(&self, charter: &Charter, header: &Signed<Header>) -> Opening {
+        let cites = charter.past_of(&header.tips);
+        let is_unseen = |id: &StatementId| cites.as_ref().is_none_or(|cites| !cites(*id));
+        let installed = self
+            .installed
+            .as_ref()
+            .filter(|_| !self.is_installed(header) && !self.is_withdrawn_by(charter, header));
+        Opening {
+            header: header.clone(),
+            installed: installed
+                .zip(self.ledger.clone())
+                .map(|(old, ledger)| (ledger, (old.height, old.id()))),
+            unseen: self.terms.erasures.ids().filter(is_unseen).collect(),
+            erasures: self.terms.erasures.clone(),
+            skips_missing_bases: self.is_installed(header) && self.progress == Progress::Unfinished,
+        }
+    }
+
+    /// Returns true if `header` replaces the installed baseline whatever its ledger, because the installed one's signer
+    /// is no longer a keeper and this signer knew that.
+    pub(super) fn is_withdrawn_by(&self, charter: &Charter, header: &Signed<Header>) -> bool {
+        header.context == self.terms.context
+            && self.installed.as_ref().is_some_and(|old| !self.stands(charter, old))
+    }
+}
+
+/// The inputs for reading a baseline.
+struct Opening {
+    header: Signed<Header>,
+    /// The ledger and the rank of the baseline that it must supersede.
+    installed: Option<(Arc<Ledger>, (u64, BaselineId))>,
+    erasures: Arc<crate::retention::Erasures>,
+    /// The erasures that its signer had not seen. The bases of their documents are void.
+    unseen: BTreeSet<StatementId>,
+    /// Set to resume an installation, which must not depend on a peer.
+    skips_missing_bases: bool,
+}
+
+impl Opening {
+    fn read(&self, store: &dyn StoreRead, index: SpaceIndex) -> Result<Output, StoreError> {
+        let header = &self.header;
+        let missing = |ids: &mut dyn Iterator<Item = BlobId>| {
+            let found = ids.map(|id| Ok(id.read(store, index)?.is_none().then_some(id)));
+            found.filter_map(Result::transpose).collect::<Result<Vec<_>, StoreError>>()
+        };
+        let pages = missing(&mut header.pages())?;
+        if !pages.is_empty() {
+            return Ok(Output::Missing(pages));
+        }
+        let Some((ledger, mut manifest)) =
+            header.read_ledger(store, index)?.zip(header.read_manifest(store, index)?)
+        else {
+            return Ok(Output::Ignored);
+        };
+        let includes = self.installed.as_ref().is_none_or(|(old, _)| ledger.includes(old));
+        if self.installed.as_ref().is_some_and(|(old, rank)| {
+            old.includes(&ledger) && (!includes || *rank > (header.height, header.id()))
+        }) {
+            return Ok(Output::Ignored);
+        }
+        manifest.retain(|name, _| self.erasures.last(name).is_none_or(|id| !self.unseen.contains(&id)));
+        let bases = if self.skips_missing_bases {
+            Vec::new()
+        } else {
+            missing(&mut manifest.values().flatten().copied())?
+        };
+        Ok(match bases.is_empty() {
+            true => {
+                Output::Opened(Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) }, includes)
+            }
+            false => Output::Missing(bases),
+        })
+    }
+}
+
+fn plan_page(
+    rules: &Rules,
+    (store, index): (&dyn StoreRead, SpaceIndex),
+    page: &Page,
+) -> Result<Output, StoreError> {
+    let names = if rules.deleted == Deleted::DropUnused {
+        Names::Dormant
+    } else {
+        Names::All(&rules.baseline.manifest)
+    };
+    let mut plans = Vec::new();
+    let next = page.next((store, index), names, |source| {
+        let Some(plan) = rules.install(source).transpose() else { return Ok(0) };
+        let writes = match &plan {
+            Ok(plan) => plan.writes(),
+            // A damaged document is reported and blocks no other.
+            Err(StoreError::Corrupt(_)) => 1,
+            Err(error) => return Err(error.clone()),
+        };
+        plans.push((source.name.clone(), plan));
+        Ok(writes)
+    })?;
+    Ok(Output::Planned(plans, next))
+}

@@ -1,0 +1,98 @@
+//! Checks a baseline before it is installed. Every new base must be well formed. A node that holds the changes behind a
+//! base also replays them and compares the result.
+
+use std::sync::Arc;
+
+use super::prefix::Prefix;
+use super::{Baseline, Erasures, Ledger, Names, Page};
+use crate::history::Source;
+use crate::id::DocumentName;
+use crate::store::tables::SpaceIndex;
+use crate::store::{StoreError, StoreRead};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Check {
+    pub(crate) baseline: Baseline,
+    pub(crate) erasures: Arc<Erasures>,
+}
+
+/// The findings for some documents.
+#[derive(Debug, Default)]
+pub(crate) struct Checked {
+    /// The changes in the ledger that this node holds.
+    pub(crate) held: Ledger,
+    /// A document whose base is malformed, or differs from its history.
+    pub(crate) wrong: Option<DocumentName>,
+    /// A document that the baseline would change. That is expected only if this node lacks some pruned change.
+    pub(crate) changed: Option<DocumentName>,
+}
+
+impl Checked {
+    pub(crate) fn merge(&mut self, page: Self) {
+        self.held.merge(&page.held);
+        (self.wrong, self.changed) = (self.wrong.take().or(page.wrong), self.changed.take().or(page.changed));
+    }
+}
+
+impl Check {
+    pub(crate) fn page(
+        &self,
+        store: &dyn StoreRead,
+        space: SpaceIndex,
+        page: &Page,
+    ) -> Result<(Checked, Page), StoreError> {
+        let mut checked = Checked::default();
+        let next = page.next((store, space), Names::All(&self.baseline.manifest), |source| {
+            match self.document(source, &mut checked) {
+                // This node's copy is damaged, so it proves nothing.
+                Ok(()) | Err(StoreError::Corrupt(_)) => Ok(0),
+                Err(error) => Err(error),
+            }
+        })?;
+        Ok((checked, next))
+    }
+
+    fn document(&self, source: Source<'_>, checked: &mut Checked) -> Result<(), StoreError> {
+        let (name, ledger) = (source.name, &self.baseline.ledger);
+        let (listed, outline) = (self.baseline.manifest.get(name), source.outline());
+        let is_same =
+            outline.as_ref().is_ok_and(|outline| outline.as_ref().map(|base| &base.parts) == listed);
+        let mut contents = None;
+        if let Some(parts) = listed.filter(|_| !is_same) {
+            let base = source
+                .read_base(parts)?
+                .filter(|base| base.heads.iter().all(|id| ledger.contains(name, *id)));
+            contents = base.and_then(|base| base.validate());
+            if contents.is_none() {
+                checked.wrong = Some(name.clone());
+                return Ok(());
+            }
+        }
+        let outline = outline?;
+        let prefix = Prefix::select(source, outline.as_ref(), &source.frontier()?, |change, _| {
+            ledger.contains(name, (&change.chunk).into())
+        })?;
+        checked.held.merge(&prefix.ledger);
+        if is_same && prefix.changes == 0 {
+            return Ok(());
+        }
+        let old = source.base()?;
+        let is_changed = match &contents {
+            Some(contents) if contents.2 == prefix.heads() => {
+                let origin = old.as_ref().map(|old| &old.snapshot);
+                let replayed = source.replay_on(origin, [&source.pruned()?, &prefix.tips], &[])?;
+                if replayed.snapshot.contents().as_ref() != Some(contents) {
+                    checked.wrong = Some(name.clone());
+                }
+                false
+            }
+            Some(_) => true,
+            None => listed.is_some() || !prefix.is_deleted(),
+        };
+        let is_replaced = old.is_some_and(|old| !old.heads.iter().all(|id| ledger.contains(name, *id)));
+        if is_changed && !is_replaced && self.erasures.last(name).is_none() {
+            checked.changed = Some(name.clone());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,233 @@
+//! A keeper's cut: decides for each document whether it stays whole, gets a new base or is dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::baseline::{PART_BYTES, PARTS_MAX};
+use super::prefix::Prefix;
+use super::{Baseline, Blobs, Erasures, Ledger, Manifest, Names, Page, overdue};
+use crate::codec;
+use crate::document::Base;
+use crate::history::{Frontier, Outline, Source};
+use crate::id::{AuthorKey, DocumentName};
+use crate::planted::is_planted;
+use crate::store::retention::{BlobId, ChangeId, OverdueRecord};
+use crate::store::tables::SpaceIndex;
+use crate::store::{StoreError, StoreRead, Table};
+use crate::time::WallTime;
+
+/// The inputs of one cut.
+#[derive(Clone, Debug)]
+pub(crate) struct Cut {
+    pub(crate) height: u64,
+    pub(crate) time: WallTime,
+    /// The arrival number of the last delta before the mark. 0 prunes nothing new.
+    pub(crate) arrival: u64,
+    pub(crate) installed: Arc<Ledger>,
+    /// The changes that the new ledger lists in any case, so that no document may keep them.
+    pub(crate) required: Arc<Ledger>,
+    /// The baseline to merge.
+    pub(crate) rival: Option<Baseline>,
+    /// The members that have not confirmed the mark. They may still write as an actor from before it.
+    pub(crate) unconfirmed: BTreeSet<AuthorKey>,
+    pub(crate) erasures: Arc<Erasures>,
+}
+
+/// The results for one page of documents.
+#[derive(Debug, Default)]
+pub(crate) struct CutPage {
+    pub(crate) ledger: Ledger,
+    pub(crate) manifest: Manifest,
+    pub(crate) blobs: Blobs,
+    /// The bases that lost a merge.
+    pub(crate) overdue: Vec<(DocumentName, OverdueRecord)>,
+}
+
+/// The outcome for one document.
+enum Outcome {
+    /// It has this base, or none, and no further change is pruned.
+    Listed(Option<Vec<BlobId>>),
+    Dropped(Ledger),
+    Folded(Ledger, Vec<u8>),
+}
+
+impl Cut {
+    pub(crate) fn page(
+        &self,
+        store: &dyn StoreRead,
+        space: SpaceIndex,
+        page: &Page,
+    ) -> Result<(CutPage, Page), StoreError> {
+        let (mut out, rival) = (CutPage::default(), self.rival.clone().unwrap_or_default());
+        let next = page.next((store, space), Names::All(&rival.manifest), |source| {
+            let outline = source.outline()?;
+            let outcome = match self.document(source, outline.as_ref(), &mut out.overdue) {
+                // One damaged document must not stop pruning. `verify` reports it.
+                Err(StoreError::Corrupt(_)) if self.rival.is_none() => {
+                    Outcome::Listed(outline.map(|base| base.parts))
+                }
+                outcome => outcome?,
+            };
+            let (ledger, parts, writes) = match outcome {
+                Outcome::Listed(parts) => (Ledger::default(), parts, 0),
+                Outcome::Dropped(ledger) => (ledger, None, 0),
+                Outcome::Folded(ledger, base) => {
+                    let parts = Vec::from_iter(base.chunks(PART_BYTES).map(BlobId::of));
+                    out.blobs.extend(parts.iter().copied().zip(base.chunks(PART_BYTES).map(<[u8]>::to_vec)));
+                    (ledger, Some(parts), 1 + base.len() as u64 / 2_048)
+                }
+            };
+            out.ledger.merge(&ledger);
+            out.manifest.extend(parts.map(|parts| (source.name.clone(), parts)));
+            Ok(writes)
+        })?;
+        Ok((out, next))
+    }
+
+    fn document(
+        &self,
+        source: Source<'_>,
+        outline: Option<&Outline>,
+        overdue: &mut Vec<(DocumentName, OverdueRecord)>,
+    ) -> Result<Outcome, StoreError> {
+        let (frontier, own_parts) = (source.frontier()?, outline.map(|base| base.parts.clone()));
+        let theirs = self.rival.as_ref().and_then(|rival| rival.manifest.get(source.name));
+        if let Some(theirs) = theirs.filter(|theirs| own_parts.as_ref() != Some(*theirs))
+            && self.prefers_rival(source, &frontier, theirs, overdue)?
+        {
+            return Ok(Outcome::Listed(Some(theirs.clone())));
+        }
+        let (prefix, is_required) = self.select(source, outline, &frontier)?;
+        if prefix.is_deleted() && (prefix.later.is_empty() || (is_required && !prefix.is_built_on())) {
+            return Ok(Outcome::Dropped(prefix.ledger));
+        }
+        if let Some(rival) = self.rival.as_ref().filter(|_| theirs.is_none() && !prefix.is_deleted())
+            && head_ids(&prefix, source.base()?.as_ref())
+                .iter()
+                .all(|id| rival.ledger.contains(source.name, *id))
+        {
+            // The other keeper pruned a deletion that this one has not seen.
+            return Ok(Outcome::Dropped(prefix.ledger));
+        }
+        // A single change has no history. A document that was deleted after the mark is dropped by the next cut.
+        let is_worthwhile = prefix.changes > u64::from(outline.is_none())
+            && source.record()?.is_some_and(|record| !record.deleted);
+        let base = if is_required || is_worthwhile {
+            self.fold(source, &prefix, &frontier, is_required)?
+        } else {
+            None
+        };
+        Ok(match base {
+            Some(base) => Outcome::Folded(prefix.ledger, base),
+            None if is_required => Outcome::Listed(theirs.cloned().or(own_parts)),
+            None => Outcome::Listed(own_parts),
+        })
+    }
+
+    /// Selects the changes to prune. The flag is true if the ledger requires some of them.
+    fn select(
+        &self,
+        source: Source<'_>,
+        outline: Option<&Outline>,
+        frontier: &Frontier,
+    ) -> Result<(Prefix, bool), StoreError> {
+        // A fork can still exclude any change, so only an erasure shortens such a history.
+        let arrival = if source.has_rows(Table::Forks)? { 0 } else { self.arrival };
+        let (mut is_required, mut is_closed) = (false, true);
+        let prefix = Prefix::select(source, outline, frontier, |change, follows| {
+            let is_listed = self.required.contains(source.name, (&change.chunk).into());
+            (is_required, is_closed) = (is_required || is_listed, is_closed && (follows || !is_listed));
+            is_listed || (follows && change.arrival() <= arrival)
+        })?;
+        if is_closed {
+            return Ok((prefix, is_required));
+        }
+        // A required change is quarantined here, or its author used its serial number twice.
+        let is_wanted = |change: &crate::history::StoredChange, follows| {
+            follows || self.required.contains(source.name, (&change.chunk).into())
+        };
+        Ok((Prefix::select(source, outline, frontier, is_wanted)?, true))
+    }
+
+    /// Encodes the base for a prefix. `None` if it is too large, or a change is invalid or would become overdue.
+    fn fold(
+        &self,
+        source: Source<'_>,
+        prefix: &Prefix,
+        frontier: &Frontier,
+        is_required: bool,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let old = source.base()?;
+        let later = if is_planted("prune-past-later-changes") { &[][..] } else { &prefix.later };
+        let replayed = source.replay_on(
+            old.as_ref().map(|old| &old.snapshot),
+            [&source.pruned()?, &prefix.tips],
+            later,
+        )?;
+        let mut authors = BTreeMap::new();
+        for actor in prefix.tips.keys() {
+            authors.insert(*actor, overdue::author(source, old.as_ref(), *actor)?);
+        }
+        let snapshot = replayed.snapshot.into_base(|actor| {
+            frontier.get(actor) != prefix.tips.get(actor)
+                || authors.get(actor).is_some_and(|key| self.unconfirmed.contains(key))
+        });
+        let tips = snapshot.floor().tips;
+        authors.retain(|actor, _| tips.contains_key(actor));
+        if !replayed.poison.is_empty() {
+            return Ok(None);
+        }
+        if !is_required && !later.is_empty() {
+            let rest = source.replay_on(Some(&snapshot), [&prefix.tips, &source.shown(frontier)?], &[])?;
+            if !rest.poison.is_empty() {
+                return Ok(None);
+            }
+        }
+        let heads = head_ids(prefix, old.as_ref());
+        let base = Base { name: source.name.clone(), snapshot, authors, heads, height: self.height };
+        let bytes = codec::encode(&base);
+        Ok((bytes.len() <= PARTS_MAX * PART_BYTES && base.validate().is_some()).then_some(bytes))
+    }
+
+    /// Returns true if the rival's base must replace this node's. If neither includes the other and this node cannot
+    /// extend its own, the shallower one is saved as an overdue edit.
+    fn prefers_rival(
+        &self,
+        source: Source<'_>,
+        frontier: &Frontier,
+        parts: &[BlobId],
+        overdue: &mut Vec<(DocumentName, OverdueRecord)>,
+    ) -> Result<bool, StoreError> {
+        let Some(theirs) = source.read_base(parts)?.filter(|base| base.validate().is_some()) else {
+            return Ok(false);
+        };
+        let is_held = |id: &ChangeId| {
+            self.installed.contains(source.name, *id)
+                || frontier.get(&id.actor).is_some_and(|tip| id.seq <= tip.seq)
+        };
+        if theirs.heads.iter().all(is_held) {
+            return Ok(false);
+        }
+        let is_included =
+            |id: &ChangeId| self.rival.as_ref().is_some_and(|rival| rival.ledger.contains(source.name, *id));
+        let Some(own) = source.base()?.filter(|own| !own.heads.iter().all(is_included)) else {
+            return Ok(true);
+        };
+        let rank = |base: &Base| (base.snapshot.depth(), base.snapshot.floor().heads.into_iter().max());
+        let is_preferred = rank(&theirs) > rank(&own);
+        let lost = overdue::of_base(if is_preferred { &own } else { &theirs }, self.time, &self.erasures);
+        overdue.extend(
+            lost.filter(|_| !is_planted("merge-rivals-silently")).map(|record| (source.name.clone(), record)),
+        );
+        Ok(is_preferred)
+    }
+}
+
+/// The heads of a prefix, each of which is a stored change or a head of the old base.
+fn head_ids(prefix: &Prefix, old: Option<&Base>) -> Vec<ChangeId> {
+    let heads = prefix.heads();
+    let actors = prefix.tips.iter().filter(|(_, tip)| heads.contains(&tip.hash)).map(|(actor, _)| actor);
+    let id =
+        |actor| prefix.last.get(actor).or_else(|| old?.heads.iter().find(|id| id.actor == *actor)).copied();
+    actors.filter_map(id).collect()
+}

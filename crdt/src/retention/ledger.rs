@@ -1,0 +1,166 @@
+//! The ledger: an exact set of pruned changes.
+//!
+//! A highest serial number per actor would not do. Sync leaves holes, and a change in a hole would be lost silently.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minicbor::{Decode, Encode};
+
+use crate::chunk::{ChangeChunk, Serial};
+use crate::codec;
+use crate::history::{ItemKey, originals};
+use crate::id::{Actor, ChangeHash, DocumentName};
+use crate::store::retention::ChangeId;
+
+/// Entries in one page: at most 80 KiB.
+const PAGE_ENTRIES: usize = 2_048;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ledger {
+    /// Ranges of serial numbers, as the last by actor and first. They neither overlap nor touch.
+    serials: BTreeMap<(Actor, u64), u64>,
+    /// For changes without a serial number, the last pruned sequence number of each item.
+    items: BTreeMap<ItemKey, u64>,
+    /// The first half of the hash of each change that a pruned change wrote again.
+    repeated: BTreeSet<[u8; 16]>,
+}
+
+#[derive(Encode, Decode)]
+enum Entry {
+    /// The actor, the first serial number, and the number of further ones.
+    #[n(0)]
+    Serials(#[n(0)] Actor, #[n(1)] u64, #[n(2)] u64),
+    #[n(1)]
+    Item(#[n(0)] ItemKey, #[n(1)] u64),
+    #[n(2)]
+    Repeated(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]),
+}
+
+impl From<&ChangeChunk> for ChangeId {
+    fn from(chunk: &ChangeChunk) -> Self {
+        let serial = Serial::of(chunk.message.as_deref()).map(|serial| serial.number);
+        Self { actor: chunk.actor, seq: chunk.seq, serial }
+    }
+}
+
+fn half(hash: ChangeHash) -> [u8; 16] {
+    std::array::from_fn(|at| hash.0[at])
+}
+
+impl Ledger {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.serials.is_empty() && self.items.is_empty()
+    }
+
+    pub(crate) fn contains(&self, name: &DocumentName, id: ChangeId) -> bool {
+        match id.serial {
+            Some(serial) => self.covers(id.actor, serial, serial),
+            None => self.items.get(&ItemKey::of(name, id.actor)).is_some_and(|last| id.seq <= *last),
+        }
+    }
+
+    /// Returns true if a pruned change wrote this one again.
+    pub(crate) fn has_repeated(&self, change: ChangeHash) -> bool {
+        self.repeated.contains(&half(change))
+    }
+
+    fn covers(&self, actor: Actor, first: u64, last: u64) -> bool {
+        self.serials.range((actor, 0)..=(actor, first)).next_back().is_some_and(|(_, end)| last <= *end)
+    }
+
+    /// Returns true if this ledger lists every change that `other` does.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        other.serials.iter().all(|((actor, first), last)| self.covers(*actor, *first, *last))
+            && other.items.iter().all(|(item, seq)| self.items.get(item).is_some_and(|last| seq <= last))
+    }
+
+    pub(super) fn insert(&mut self, name: &DocumentName, chunk: &ChangeChunk) {
+        self.add(match ChangeId::from(chunk).serial {
+            Some(serial) => Entry::Serials(chunk.actor, serial, 0),
+            None => Entry::Item(ItemKey::of(name, chunk.actor), chunk.seq),
+        });
+        self.repeated.extend(chunk.message.as_deref().and_then(originals).into_iter().flatten().map(half));
+    }
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        other.entries().for_each(|entry| self.add(entry));
+    }
+
+    fn add(&mut self, entry: Entry) {
+        match entry {
+            Entry::Serials(actor, mut first, more) => {
+                let mut last = first.saturating_add(more);
+                while let Some((&key, &end)) =
+                    self.serials.range((actor, 0)..=(actor, last.saturating_add(1))).next_back()
+                    && end.saturating_add(1) >= first
+                {
+                    self.serials.remove(&key);
+                    (first, last) = (first.min(key.1), last.max(end));
+                }
+                self.serials.insert((actor, first), last);
+            }
+            Entry::Item(item, seq) => {
+                let last = self.items.entry(item).or_default();
+                *last = seq.max(*last);
+            }
+            Entry::Repeated(hash) => _ = self.repeated.insert(hash),
+        }
+    }
+
+    /// Items come first: they rarely change, so their pages are not fetched again.
+    fn entries(&self) -> impl Iterator<Item = Entry> {
+        let items = self.items.iter().map(|(item, seq)| Entry::Item(*item, *seq));
+        let serials =
+            self.serials.iter().map(|((actor, first), last)| Entry::Serials(*actor, *first, last - first));
+        items.chain(self.repeated.iter().copied().map(Entry::Repeated)).chain(serials)
+    }
+
+    pub(super) fn pages(&self) -> impl Iterator<Item = Vec<u8>> {
+        let mut entries = self.entries();
+        std::iter::from_fn(move || {
+            let page = Vec::from_iter(entries.by_ref().take(PAGE_ENTRIES));
+            (!page.is_empty()).then(|| codec::encode(&page))
+        })
+    }
+
+    /// Adds the entries of a page. `None` if it is malformed.
+    pub(super) fn add_page(&mut self, page: &[u8]) -> Option<()> {
+        let entries: Vec<Entry> = codec::decode(page, "ledger page").ok()?;
+        (entries.len() <= PAGE_ENTRIES).then(|| entries.into_iter().for_each(|entry| self.add(entry)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn ledger(ranges: &[(u8, u64, u64)]) -> (Ledger, BTreeSet<(u8, u64)>) {
+        let mut ledger = Ledger::default();
+        ranges
+            .iter()
+            .for_each(|&(actor, first, more)| ledger.add(Entry::Serials(Actor([actor; 16]), first, more)));
+        let set = ranges
+            .iter()
+            .flat_map(|&(actor, first, more)| (first..=first + more).map(move |serial| (actor, serial)));
+        (ledger, set.collect())
+    }
+
+    proptest! {
+        #[test]
+        fn a_ledger_behaves_as_a_set_of_serial_numbers(
+            one in proptest::collection::vec((0_u8..2, 0_u64..30, 0_u64..6), 0..12),
+            other in proptest::collection::vec((0_u8..2, 0_u64..30, 0_u64..3), 0..3),
+        ) {
+            let ((one, set), (other, other_set)) = (ledger(&one), ledger(&other));
+            for (actor, serial) in (0..2).flat_map(|actor| (0..40).map(move |serial| (actor, serial))) {
+                assert_eq!(one.covers(Actor([actor; 16]), serial, serial), set.contains(&(actor, serial)));
+            }
+            assert_eq!(one.includes(&other), set.is_superset(&other_set));
+            let mut read = Ledger::default();
+            one.pages().for_each(|page| read.add_page(&page).expect("a page"));
+            assert_eq!(read, one);
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! Plans the changes to one document's rows that a baseline or an erasure requires.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::overdue::{self, Recorder};
+use super::prefix::Prefix;
+use super::{Baseline, Erasures};
+use crate::document::{Base, Document};
+use crate::history::{Frontier, Outline, Source, Stream};
+use crate::id::{ChangeHash, StatementId};
+use crate::planted::is_planted;
+use crate::store::retention::{BlobId, ChangeId, DormantRecord, OverdueRecord};
+use crate::store::tables::{FrontierRecord, OVERDUE, QuarantineRecord, REISSUED, REVOKED, record};
+use crate::store::{StoreError, Table};
+use crate::time::WallTime;
+
+/// Number of the latest remaining changes that a plan remembers, to recognise the changes that follow them.
+const RECENT_MAX: usize = 1_024;
+
+/// The treatment of a deleted document that the ledger lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deleted {
+    /// It becomes dormant, unless it has been since an earlier mark.
+    Keep {
+        mark: u64,
+    },
+    /// It is dropped, unless it was created again on top of its deletion.
+    DropUnused,
+    Drop,
+}
+
+/// The inputs of an installation.
+#[derive(Clone, Debug)]
+pub(crate) struct Rules {
+    pub(crate) baseline: Baseline,
+    pub(crate) erasures: Arc<Erasures>,
+    /// The erasures that this node has not applied to every document.
+    pub(crate) pending: BTreeSet<StatementId>,
+    pub(crate) deleted: Deleted,
+    /// False if an operator has dismissed the changes that removals hide, so that they need not be saved.
+    pub(crate) saves_revoked: bool,
+    pub(crate) time: WallTime,
+}
+
+#[derive(Debug)]
+pub(crate) enum Plan {
+    /// The document becomes dormant. `is_revived` if a later change builds on its deletion.
+    Dormant {
+        record: DormantRecord,
+        is_revived: bool,
+    },
+    Prune(Box<Prune>),
+}
+
+/// Replaces the start of a history, and removes the changes that then no longer apply.
+#[derive(Debug)]
+pub(crate) struct Prune {
+    /// The frontier and the base that the plan was made for.
+    frontier: Frontier,
+    old_parts: Vec<BlobId>,
+    pub(crate) base: Option<Outline>,
+    /// Each actor's last dropped change.
+    pub(crate) dropped: Frontier,
+    /// For each actor with overdue changes, the first of them.
+    pub(crate) rejected: BTreeMap<crate::id::Actor, u64>,
+    /// The quarantined changes that are removed.
+    pub(crate) unquarantined: Vec<ChangeHash>,
+    pub(crate) overdue: Vec<OverdueRecord>,
+    /// If the document keeps its heads, the number and the size of the dropped changes, including the old base.
+    pub(crate) removed: Option<(u64, u64)>,
+    recent: VecDeque<ChangeHash>,
+}
+
+/// What remains of a document after its prefix.
+enum Rest {
+    /// The changes that apply to this base, or to an empty document.
+    On(Option<Box<Base>>),
+    Nothing,
+}
+
+impl Rules {
+    /// Plans the installation of the baseline in one document. `None` if it changes nothing.
+    pub(crate) fn install(&self, source: Source<'_>) -> Result<Option<Plan>, StoreError> {
+        let (name, listed) = (source.name, self.baseline.manifest.get(source.name));
+        if listed.is_none() && self.erasures.last(name).is_some_and(|id| self.pending.contains(&id)) {
+            // The erasure drops the document once its present value has arrived.
+            return Ok(None);
+        }
+        let (outline, frontier) = (source.outline()?, source.frontier()?);
+        let is_same = outline.as_ref().map(|base| &base.parts) == listed;
+        let prefix = self.select(source, outline.as_ref(), &frontier)?;
+        if is_same && prefix.changes == 0 {
+            return Ok(None);
+        }
+        let old = source.base()?;
+        let is_replaced = old
+            .as_ref()
+            .is_some_and(|old| !old.heads.iter().all(|id| self.baseline.ledger.contains(name, *id)));
+        if listed.is_none()
+            && prefix.is_deleted()
+            && !is_replaced
+            && let Some(plan) = self.dormant(source, &prefix)?
+        {
+            return Ok(Some(plan));
+        }
+        let base =
+            listed.map(|parts| source.read_base(parts)?.ok_or_else(|| source.damaged_base())).transpose()?;
+        let mut prune =
+            self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
+        prune.overdue.extend(
+            old.filter(|_| is_replaced).and_then(|old| overdue::of_base(&old, self.time, &self.erasures)),
+        );
+        Ok(Some(Plan::Prune(Box::new(prune))))
+    }
+
+    /// Plans the removal of a document's whole history.
+    pub(crate) fn erase(&self, source: Source<'_>) -> Result<Prune, StoreError> {
+        let (name, old, frontier) = (source.name, source.base()?, source.frontier()?);
+        let prefix = self.select(source, source.outline()?.as_ref(), &frontier)?;
+        let mut prune = self.prune(source, (old.as_ref(), frontier), &prefix, Rest::Nothing)?;
+        // A keeper that had not seen the erasure may have pruned changes that the issuer had not seen.
+        let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(name, id.actor);
+        let unseen =
+            old.filter(|old| old.height > self.erasures.height(name) && old.heads.iter().any(is_unlisted));
+        prune.overdue.extend(unseen.and_then(|old| overdue::of_base(&old, self.time, &self.erasures)));
+        Ok(prune)
+    }
+
+    fn select(
+        &self,
+        source: Source<'_>,
+        outline: Option<&Outline>,
+        frontier: &Frontier,
+    ) -> Result<Prefix, StoreError> {
+        Prefix::select(source, outline, frontier, |change, _| {
+            self.baseline.ledger.contains(source.name, (&change.chunk).into())
+                || change.chunk.seq <= self.erasures.listed(source.name, change.chunk.actor)
+        })
+    }
+
+    fn dormant(&self, source: Source<'_>, prefix: &Prefix) -> Result<Option<Plan>, StoreError> {
+        let (since, is_revived) =
+            (DormantRecord::of(source.store, source.space, source.name)?, prefix.is_built_on());
+        let mark = match self.deleted {
+            // A document that was created afresh would show the values from before its deletion.
+            Deleted::Keep { mark } if is_revived || prefix.later.is_empty() => {
+                Some(mark).filter(|_| since.is_none_or(|since| since.mark == mark))
+            }
+            Deleted::DropUnused if is_revived => since.map(|since| since.mark),
+            Deleted::Keep { .. } | Deleted::DropUnused | Deleted::Drop => None,
+        };
+        Ok(mark.map(|mark| Plan::Dormant {
+            record: DormantRecord { mark, tips: prefix.tips.clone() },
+            is_revived,
+        }))
+    }
+
+    fn prune(
+        &self,
+        source: Source<'_>,
+        (old, frontier): (Option<&Base>, Frontier),
+        prefix: &Prefix,
+        rest: Rest,
+    ) -> Result<Prune, StoreError> {
+        let (invalid, base) = match rest {
+            Rest::On(base) if frontier == prefix.tips => (Some(BTreeSet::new()), base),
+            Rest::On(base) => {
+                let replayed = source.replay_on(
+                    base.as_ref().map(|base| &base.snapshot),
+                    [&prefix.tips, &frontier],
+                    &[],
+                )?;
+                (Some(replayed.poison.iter().map(|poison| poison.hash).collect()), base)
+            }
+            Rest::Nothing => (None, None),
+        };
+        let parts = self.baseline.manifest.get(source.name).cloned().unwrap_or_default();
+        let base =
+            base.map(|base| Outline { erasure: self.erasures.last(source.name), ..base.outline(parts) });
+        let (mut kept, mut rejected, mut later, mut recent) =
+            (prefix.tips.clone(), BTreeMap::new(), Vec::new(), VecDeque::new());
+        let mut stream = Stream::new(source, &prefix.tips, &frontier)?;
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.into_iter().map(|change| change.chunk) {
+                if invalid.as_ref().is_some_and(|invalid| !invalid.contains(&chunk.hash)) {
+                    kept.insert(chunk.actor, FrontierRecord { seq: chunk.seq, hash: chunk.hash });
+                    recent.push_front(chunk.hash);
+                    recent.truncate(RECENT_MAX);
+                } else if *rejected.entry(chunk.actor).or_insert(chunk.seq) == chunk.seq {
+                    later.push(chunk.dependencies);
+                }
+            }
+        }
+        let survives = base.is_some() || kept != prefix.tips;
+        let overdue = match rejected.is_empty() || is_planted("drop-overdue-silently") {
+            true => Vec::new(),
+            false => self.save(source, old, [&kept, &frontier], &later, survives)?,
+        };
+        let unquarantined = removed_from_quarantine(source, [&prefix.tips, &kept, &frontier])?;
+        let keeps_heads = rejected.is_empty()
+            && !source.has_rows(Table::Quarantine)?
+            && base.as_ref().is_some_and(|base| base.heads == prefix.heads());
+        let (old_changes, old_bytes) = old.map_or((0, 0), |old| (1, old.snapshot.held.bytes));
+        Ok(Prune {
+            old_parts: source.base_parts()?,
+            dropped: prefix.tips.clone(),
+            removed: keeps_heads.then_some((prefix.changes + old_changes, prefix.bytes + old_bytes)),
+            frontier,
+            base,
+            rejected,
+            unquarantined,
+            overdue,
+            recent,
+        })
+    }
+
+    /// Saves the changes between two frontiers as edits. `later` holds the dependencies of each actor's first.
+    fn save(
+        &self,
+        source: Source<'_>,
+        old: Option<&Base>,
+        [kept, frontier]: [&Frontier; 2],
+        later: &[Vec<ChangeHash>],
+        survives: bool,
+    ) -> Result<Vec<OverdueRecord>, StoreError> {
+        let document = match kept.is_empty() {
+            true => Some(Document::new()),
+            false => Document::restore(
+                &source.replay_on(old.map(|old| &old.snapshot), [&source.pruned()?, kept], later)?.snapshot,
+            ),
+        };
+        let document = document.ok_or_else(|| source.damaged_base())?;
+        let mut recorder = Recorder::new(document, survives, self.time, self.erasures.last(source.name));
+        let (mut stream, mut saved) = (Stream::new(source, kept, frontier)?, Vec::new());
+        while let Some(group) = stream.next_group()? {
+            for change in group {
+                let row = source
+                    .store
+                    .value(Table::Quarantine, &source.space.quarantined(source.name, change.chunk.hash))?;
+                let code =
+                    row.and_then(|row| record::<QuarantineRecord>(&row, "quarantine record").ok()?.code);
+                let edit = recorder.record(
+                    &change.chunk,
+                    &change.bytes,
+                    overdue::author(source, old, change.chunk.actor)?,
+                );
+                saved.extend(edit.filter(|_| match code.as_deref() {
+                    Some(REVOKED) => self.saves_revoked,
+                    Some(REISSUED | OVERDUE) => false,
+                    _ => true,
+                }));
+            }
+        }
+        Ok(saved)
+    }
+}
+
+/// The quarantined changes that are not between the first two frontiers.
+fn removed_from_quarantine(
+    source: Source<'_>,
+    [dropped, kept, frontier]: [&Frontier; 3],
+) -> Result<Vec<ChangeHash>, StoreError> {
+    let seq = |tips: &Frontier, actor| tips.get(&actor).map_or(0, |tip| tip.seq);
+    let (mut stream, mut removed) = (Stream::new(source, &source.shown(frontier)?, frontier)?, Vec::new());
+    while let Some(group) = stream.next_group()? {
+        let chunks = group.into_iter().map(|change| change.chunk);
+        let is_kept = |chunk: &crate::chunk::ChangeChunk| {
+            chunk.seq > seq(dropped, chunk.actor) && chunk.seq <= seq(kept, chunk.actor)
+        };
+        removed.extend(chunks.filter(|chunk| !is_kept(chunk)).map(|chunk| chunk.hash));
+    }
+    Ok(removed)
+}
+
+impl Plan {
+    /// Estimates the number of row writes.
+    pub(crate) fn writes(&self) -> u64 {
+        match self {
+            Self::Dormant { .. } => 2,
+            Self::Prune(prune) => {
+                4 + 2 * prune.dropped.len() as u64
+                    + prune.overdue.len() as u64
+                    + prune.removed.map_or(4, |(changes, _)| changes)
+            }
+        }
+    }
+
+    /// Returns true if the plan still holds for the document, which may have changed since it was made.
+    pub(crate) fn is_current(&self, source: Source<'_>, rules: &Rules) -> Result<bool, StoreError> {
+        let frontier = source.frontier()?;
+        let prune = match self {
+            Self::Dormant { record, .. } => return Ok(frontier == record.tips),
+            Self::Prune(prune) => prune,
+        };
+        if source.base_parts()? != prune.old_parts
+            || source.has_rows(Table::Quarantine)? && prune.removed.is_some()
+        {
+            return Ok(false);
+        }
+        let Some(base) =
+            prune.base.as_ref().filter(|_| prune.removed.is_some() && frontier != prune.frontier)
+        else {
+            return Ok(frontier == prune.frontier);
+        };
+        if !source.starts_with(&frontier, &prune.frontier)? {
+            return Ok(false);
+        }
+        // A new change applies if it follows a remaining change or the whole base, and names nothing that is dropped.
+        let mut remaining = BTreeSet::from_iter(prune.recent.iter().copied());
+        remaining.extend(
+            prune
+                .frontier
+                .iter()
+                .filter(|(actor, tip)| prune.dropped.get(actor) != Some(tip))
+                .map(|(_, tip)| tip.hash),
+        );
+        let mut stream = Stream::new(source, &prune.frontier, &frontier)?;
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.into_iter().map(|change| change.chunk) {
+                let dependencies = &chunk.dependencies;
+                let follows = dependencies.iter().any(|hash| remaining.contains(hash))
+                    || base.heads.iter().all(|head| dependencies.contains(head));
+                if !follows
+                    || !dependencies.iter().all(|hash| remaining.contains(hash) || base.contains(hash))
+                    || rules.baseline.ledger.contains(source.name, (&chunk).into())
+                {
+                    return Ok(false);
+                }
+                remaining.insert(chunk.hash);
+            }
+        }
+        Ok(true)
+    }
+}

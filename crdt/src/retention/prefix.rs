@@ -1,0 +1,90 @@
+//! Selects a prefix of a document's history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Ledger;
+use crate::history::{Frontier, Outline, Source, StoredChange, Stream};
+use crate::id::{Actor, ChangeHash};
+use crate::store::StoreError;
+use crate::store::retention::ChangeId;
+
+/// A document's base, if it has one, and the first stored changes of each actor.
+#[derive(Default)]
+pub(super) struct Prefix {
+    pub(super) tips: Frontier,
+    /// The heads, each true if it is a deletion.
+    heads: BTreeMap<ChangeHash, bool>,
+    /// Each actor's last stored change in the prefix.
+    pub(super) last: BTreeMap<Actor, ChangeId>,
+    /// The stored changes, with their number and size.
+    pub(super) ledger: Ledger,
+    pub(super) changes: u64,
+    pub(super) bytes: u64,
+    /// The dependencies of each actor's first change after the prefix, if that is shown.
+    pub(super) later: Vec<Vec<ChangeHash>>,
+}
+
+impl Prefix {
+    /// Takes each actor's changes for as long as `is_wanted` accepts them. Its second argument is true if the change
+    /// is shown and all its dependencies were taken.
+    pub(super) fn select(
+        source: Source<'_>,
+        base: Option<&Outline>,
+        frontier: &Frontier,
+        mut is_wanted: impl FnMut(&StoredChange, bool) -> bool,
+    ) -> Result<Self, StoreError> {
+        let mut prefix = Self::default();
+        if let Some(base) = base {
+            let heads = base.changes.iter().filter(|change| base.heads.contains(&change.hash));
+            (prefix.tips, prefix.heads) =
+                (base.tips(), heads.map(|head| (head.hash, head.deletes)).collect());
+        }
+        let (shown, mut stream) = (source.shown(frontier)?, Stream::new(source, &prefix.tips, frontier)?);
+        let (mut ended, mut left) = (BTreeSet::new(), BTreeSet::new());
+        while stream.upcoming().any(|chunk| !ended.contains(&chunk.actor)) {
+            for change in stream.next_group()?.into_iter().flatten() {
+                let chunk = &change.chunk;
+                let is_shown = shown.get(&chunk.actor).is_some_and(|tip| chunk.seq <= tip.seq);
+                let follows = is_shown && !chunk.dependencies.iter().any(|hash| left.contains(hash));
+                if !ended.contains(&chunk.actor) && is_wanted(&change, follows) {
+                    prefix.take(source, &change);
+                    continue;
+                }
+                left.insert(chunk.hash);
+                if ended.insert(chunk.actor) && is_shown {
+                    prefix.later.push(change.chunk.dependencies);
+                }
+            }
+        }
+        Ok(prefix)
+    }
+
+    fn take(&mut self, source: Source<'_>, StoredChange { chunk, .. }: &StoredChange) {
+        self.tips
+            .insert(chunk.actor, crate::store::tables::FrontierRecord { seq: chunk.seq, hash: chunk.hash });
+        chunk.dependencies.iter().for_each(|hash| _ = self.heads.remove(hash));
+        self.heads.insert(chunk.hash, chunk.deletes());
+        self.last.insert(chunk.actor, chunk.into());
+        self.ledger.insert(source.name, chunk);
+        (self.changes, self.bytes) = (self.changes + 1, self.bytes + u64::from(chunk.bytes));
+    }
+
+    /// The heads, sorted.
+    pub(super) fn heads(&self) -> Vec<ChangeHash> {
+        self.heads.keys().copied().collect()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.heads.is_empty()
+    }
+
+    /// Returns true if the document is deleted at the end of the prefix.
+    pub(super) fn is_deleted(&self) -> bool {
+        !self.is_empty() && self.heads.values().all(|deletes| *deletes)
+    }
+
+    /// Returns true if a shown change after the prefix may depend on it.
+    pub(super) fn is_built_on(&self) -> bool {
+        self.later.iter().any(|dependencies| !dependencies.is_empty())
+    }
+}

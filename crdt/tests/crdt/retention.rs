@@ -1,0 +1,378 @@
+//! Pruning, expiry and erasure in a mesh of replicas.
+
+mod erasure;
+mod keepers;
+mod random;
+
+use std::time::Duration;
+
+use starling_crdt::charter::{Prefix, RetentionPolicy, Role};
+use starling_crdt::document::{Edit, Json};
+use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::replica::{IncidentKind, LocalRequest};
+use starling_crdt::store::{KeyRange, Table};
+use starling_testkit::mesh::Mesh;
+
+const PERIOD: u64 = 10;
+const GRACE: u64 = 100;
+
+fn wait(mesh: &mut Mesh, seconds: u64) {
+    mesh.run(Duration::from_secs(seconds));
+}
+
+/// A fleet with a retention, in which the first `members` nodes have joined.
+fn fleet(nodes: u8, members: usize, keepers: &[usize]) -> (Mesh, SpaceId) {
+    let mut mesh = Mesh::new(nodes, 1);
+    let space = mesh.create_space(0);
+    (1..members).for_each(|index| join(&mut mesh, space, index, 0));
+    if !keepers.is_empty() {
+        mesh.set_retention(space, [PERIOD, GRACE], keepers);
+    }
+    wait(&mut mesh, 3);
+    (mesh, space)
+}
+
+fn join(mesh: &mut Mesh, space: SpaceId, index: usize, through: usize) {
+    let ticket = Box::new(mesh.invite(0, space, Role::Writer));
+    wait(mesh, 1);
+    mesh.request(index, LocalRequest::Join { ticket }).unwrap();
+    mesh.connect(index, through);
+    wait(mesh, 5);
+}
+
+fn isolate(mesh: &mut Mesh, index: usize) {
+    mesh.partition(&[index], &Vec::from_iter((0..mesh.nodes.len()).filter(|other| *other != index)));
+}
+
+fn name(text: &str) -> DocumentName {
+    text.parse().unwrap()
+}
+
+fn remove(mesh: &mut Mesh, index: usize, space: SpaceId, name: &str) {
+    mesh.write(index, space, name, Edit::Remove).unwrap();
+}
+
+fn increment(mesh: &mut Mesh, index: usize, space: SpaceId, name: &str, by: i64) {
+    mesh.write(index, space, name, Edit::Increment { pointer: "/n".parse().unwrap(), by }).unwrap();
+}
+
+fn rows(mesh: &Mesh, index: usize, table: Table) -> usize {
+    mesh.nodes[index].store().rows(table, KeyRange::ALL, usize::MAX).unwrap().len()
+}
+
+/// Returns true if any row of a node's store contains the text.
+fn holds(mesh: &Mesh, index: usize, text: &str) -> bool {
+    let has = |bytes: &[u8]| bytes.windows(text.len()).any(|part| part == text.as_bytes());
+    mesh.nodes[index].backup().iter().any(|(_, key, value)| has(key) || value.is_some_and(has))
+}
+
+fn incidents(mesh: &mut Mesh, index: usize, space: SpaceId) -> Vec<IncidentKind> {
+    mesh.recovery(index, space).incidents.into_iter().map(|incident| incident.kind).collect()
+}
+
+/// Asserts that these nodes hold the same items, and have no warning, orphan or store fault.
+#[track_caller]
+fn assert_settled(mesh: &mut Mesh, nodes: &[usize], space: SpaceId) {
+    for &index in nodes {
+        assert_eq!(mesh.contents(index, space), mesh.contents(nodes[0], space), "node {index}");
+        assert_eq!(incidents(mesh, index, space), [], "node {index}");
+        assert_eq!(mesh.nodes[index].effects.iter().find(|effect| effect.contains("StoreFault")), None);
+        let report = starling_crdt::verify::verify(mesh.nodes[index].store(), None).unwrap();
+        assert!(report.is_sound(), "node {index}: {report:?}");
+    }
+}
+
+fn watch_events(mesh: &Mesh, index: usize) -> usize {
+    mesh.nodes[index].effects.iter().filter(|effect| effect.starts_with("Changed")).count()
+}
+
+#[test]
+fn pruning_drops_history_and_deleted_documents_and_changes_nothing_visible() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    mesh.put(1, space, "config", r#"{"password":"hunter2","n":{"$counter":0},"l":[1,2]}"#);
+    mesh.put(2, space, "gone", r#"{"card":"4111"}"#);
+    mesh.put(2, space, "once", r#"{"a":1}"#);
+    wait(&mut mesh, 1);
+    for round in 0..20 {
+        mesh.set(round % 3, space, "config", "/password", &format!("\"p{round}\""));
+        increment(&mut mesh, 1, space, "config", 2);
+        mesh.run(Duration::from_millis(50));
+    }
+    // An open conflict.
+    (1..3).for_each(|index| _ = mesh.set(index, space, "config", "/owner", &index.to_string()));
+    remove(&mut mesh, 0, space, "gone");
+    wait(&mut mesh, 1);
+    let conflicts = |mesh: &Mesh, index: usize| {
+        mesh.nodes[index]
+            .reader
+            .view(space, &name("config"), |view, _| view.document().conflicts().unwrap())
+            .unwrap()
+            .0
+    };
+    let (before, open, events) = (mesh.contents(0, space), conflicts(&mesh, 0), watch_events(&mesh, 1));
+    assert_eq!(open.len(), 1);
+
+    wait(&mut mesh, 3 * PERIOD);
+    for index in 0..3 {
+        assert_eq!((mesh.contents(index, space), conflicts(&mesh, index)), (before.clone(), open.clone()));
+        assert!(
+            !holds(&mesh, index, "hunter2") && !holds(&mesh, index, "4111") && !holds(&mesh, index, "gone")
+        );
+        assert_eq!((rows(&mesh, index, Table::Deltas), rows(&mesh, index, Table::Documents)), (1, 2));
+        assert_eq!(
+            mesh.nodes[index].reader.pruned(space, &name("config")).unwrap().unwrap().heads,
+            before[0].2
+        );
+        assert!(mesh.nodes[index].reader.feed_start(space).unwrap() > 0);
+    }
+    assert_eq!(watch_events(&mesh, 1), events);
+    increment(&mut mesh, 2, space, "config", 1);
+    mesh.put(1, space, "gone", r#"{"new":true}"#);
+    wait(&mut mesh, 1);
+    assert!(mesh.document(0, space, "config").unwrap().0.contains(r#""n":{"$counter":41}"#));
+    mesh.assert_shown(&[0, 1, 2], space, "gone", Some(r#"{"new":true}"#));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn a_store_stops_growing_under_churn_rewrites_and_restarts() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    let mut sizes = Vec::new();
+    for round in 0..24 {
+        for index in 0..3 {
+            mesh.put(index, space, &format!("job/{round}-{index}"), "{}");
+            remove(&mut mesh, index, space, &format!("job/{round}-{index}"));
+            mesh.set(index, space, "status", "/round", &round.to_string());
+            mesh.put(index, space, "reused", r#"{"a":1}"#);
+            remove(&mut mesh, index, space, "reused");
+            wait(&mut mesh, 2);
+        }
+        mesh.put(0, space, "reused", r#"{"a":2}"#);
+        wait(&mut mesh, 1);
+        mesh.restart(1 + round % 2);
+        mesh.connect_all();
+        if round % 12 == 11 {
+            wait(&mut mesh, 4 * PERIOD);
+            sizes.push(
+                [Table::Deltas, Table::Frontiers, Table::Incarnations, Table::Documents]
+                    .map(|table| rows(&mesh, 1, table)),
+            );
+        }
+    }
+    assert_eq!(sizes[0], sizes[1]);
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn history_from_before_the_policy_and_a_long_history_are_pruned() {
+    let (mut mesh, space) = fleet(3, 2, &[]);
+    mesh.put(0, space, "gone", "{}");
+    remove(&mut mesh, 0, space, "gone");
+    let write = |mesh: &mut Mesh| {
+        for round in 0..700 {
+            increment(mesh, round / 100 % 2, space, "long", 1);
+            mesh.run(Duration::from_millis(5));
+        }
+    };
+    write(&mut mesh);
+    mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+    wait(&mut mesh, PERIOD - 2);
+    // These are in flight during the prune, and make the history long again.
+    write(&mut mesh);
+    assert_eq!(mesh.nodes[1].reader.document(space, &name("long")).unwrap().changes, 701);
+    mesh.restart(1);
+    mesh.connect(0, 1);
+    increment(&mut mesh, 1, space, "long", 1);
+    join(&mut mesh, space, 2, 1);
+    mesh.assert_shown(&[0, 1, 2], space, "long", Some(r#"{"n":{"$counter":1401}}"#));
+    assert!(!holds(&mesh, 2, "gone"));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn a_newcomer_gets_the_baseline_from_any_member() {
+    let (mut mesh, space) = fleet(3, 2, &[0]);
+    (0..3).for_each(|_| increment(&mut mesh, 1, space, "stock", 1));
+    wait(&mut mesh, 3 * PERIOD);
+    increment(&mut mesh, 1, space, "stock", 1);
+    mesh.partition(&[0], &[2]);
+    join(&mut mesh, space, 2, 1);
+    assert!(mesh.nodes[2].synced.contains(&space));
+    mesh.assert_shown(&[0, 1, 2], space, "stock", Some(r#"{"n":{"$counter":4}}"#));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn pruning_waits_for_an_absent_member_which_then_notices_nothing() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    increment(&mut mesh, 0, space, "stock", 1);
+    mesh.put(0, space, "reused", r#"{"old":1}"#);
+    remove(&mut mesh, 0, space, "reused");
+    // The member confirms the mark that covers the deletion, and leaves before the cut.
+    wait(&mut mesh, PERIOD + 3);
+    isolate(&mut mesh, 2);
+    mesh.put(2, space, "reused", r#"{"new":1}"#);
+    for _ in 0..8 {
+        (0..3).for_each(|index| increment(&mut mesh, index, space, "stock", 1));
+        wait(&mut mesh, PERIOD);
+    }
+    let away = mesh.nodes[2].key;
+    for index in 0..2 {
+        let waiting = mesh.retention(index, space).waiting_for;
+        assert_eq!(Vec::from_iter(waiting.iter().map(|(key, _)| *key)), [away]);
+    }
+    mesh.heal();
+    wait(&mut mesh, 4 * PERIOD);
+    mesh.assert_shown(&[0, 1, 2], space, "stock", Some(r#"{"n":{"$counter":25}}"#));
+    mesh.assert_shown(&[0, 1, 2], space, "reused", Some(r#"{"new":1}"#));
+    assert_eq!(rows(&mesh, 2, Table::Deltas), 0);
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn a_host_that_returns_after_the_grace_period_resurrects_nothing_and_can_readmit_its_edits() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    for name in ["stock", "deleted", "edited", "quiet"] {
+        mesh.put(0, space, name, r#"{"a":1,"n":{"$counter":0}}"#);
+        increment(&mut mesh, 0, space, name, 1);
+    }
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 2);
+    for name in ["stock", "edited", "quiet"] {
+        increment(&mut mesh, 2, space, name, 10);
+        increment(&mut mesh, 2, space, name, 20);
+    }
+    mesh.put(2, space, "new", "{}");
+    increment(&mut mesh, 1, space, "stock", 100);
+    ["deleted", "edited"].into_iter().for_each(|name| remove(&mut mesh, 1, space, name));
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    assert_eq!(mesh.retention(1, space).absent, [mesh.nodes[2].key]);
+    assert!(!holds(&mesh, 1, "deleted"));
+
+    mesh.heal();
+    wait(&mut mesh, 5);
+    let counter = |n: u32| format!(r#"{{"a":1,"n":{{"$counter":{n}}}}}"#);
+    for (name, value) in
+        [("stock", Some(counter(101))), ("quiet", Some(counter(31))), ("deleted", None), ("edited", None)]
+    {
+        mesh.assert_shown(&[0, 1, 2], space, name, value.as_deref());
+    }
+    mesh.assert_shown(&[0, 1, 2], space, "new", Some("{}"));
+    for index in 0..3 {
+        let [IncidentKind::Overdue(holders, affected)] = &incidents(&mut mesh, index, space)[..] else {
+            panic!("no warning")
+        };
+        assert_eq!((&holders[..], affected.changes, affected.documents), (&[mesh.nodes[2].key][..], 4, 2));
+    }
+    mesh.restart(2);
+    mesh.connect_all();
+    assert_eq!(mesh.quarantined(2, space, "stock").len(), 2);
+    assert_eq!((mesh.readmit_all(2, space), mesh.readmit_all(2, space)), (4, 0));
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 2], space, "stock", Some(&counter(131)));
+    mesh.assert_shown(&[0, 1, 2], space, "edited", Some(&counter(31)));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn an_old_backup_resurrects_nothing_and_repeats_no_readmitted_edit() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    mesh.put(2, space, "deleted", "{}");
+    increment(&mut mesh, 0, space, "stock", 1);
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 2);
+    increment(&mut mesh, 2, space, "stock", 10);
+    let backup = mesh.nodes[2].backup();
+    increment(&mut mesh, 0, space, "stock", 100);
+    remove(&mut mesh, 0, space, "deleted");
+    wait(&mut mesh, GRACE + 4 * PERIOD);
+    mesh.heal();
+    wait(&mut mesh, 5);
+    assert_eq!(mesh.readmit_all(2, space), 1);
+    wait(&mut mesh, 4 * PERIOD);
+
+    mesh.restore(2, space, &backup);
+    mesh.connect_all();
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 2], space, "stock", Some(r#"{"n":{"$counter":111}}"#));
+    mesh.assert_shown(&[0, 1, 2], space, "deleted", None);
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn a_name_can_be_reused_at_any_moment_of_a_prune() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    let names = Vec::from_iter((0..150).map(|number| format!("name-{number}")));
+    for name in &names {
+        mesh.put(1, space, name, r#"{"old":1}"#);
+        remove(&mut mesh, 1, space, name);
+    }
+    while mesh.retention(0, space).last_prune.is_none() {
+        mesh.run(Duration::from_millis(10));
+    }
+    for (number, name) in names.iter().enumerate() {
+        mesh.put(number % 3, space, name, r#"{"new":1}"#);
+        mesh.run(Duration::from_millis(10));
+        assert_eq!(mesh.document(number % 3, space, name).unwrap().0, r#"{"new":1}"#);
+    }
+    wait(&mut mesh, 5);
+    assert_eq!(
+        Vec::from_iter(mesh.contents(2, space).into_iter().map(|(_, json, _)| json)),
+        [r#"{"new":1}"#; 150]
+    );
+    wait(&mut mesh, 3 * PERIOD);
+    assert_eq!(mesh.contents(2, space).len(), 150);
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn documents_expire_by_the_keepers_running_time_and_the_longest_prefix() {
+    let (mut mesh, space) = fleet(2, 2, &[]);
+    let rules = [("sales/", 20), ("sales/kept/", 1_000)]
+        .map(|(prefix, age)| (Prefix::new(prefix).unwrap(), Duration::from_secs(age)));
+    let policy = RetentionPolicy::new(
+        Duration::from_secs(PERIOD),
+        Duration::from_secs(GRACE),
+        vec![mesh.nodes[0].key],
+        rules.into(),
+    );
+    mesh.administer(0, space, |planner| planner.retention(policy.unwrap())).unwrap();
+    for name in ["sales/old", "sales/busy", "sales/kept/1", "other"] {
+        mesh.put(1, space, name, "{}");
+    }
+    wait(&mut mesh, 15);
+    mesh.write(1, space, "sales/busy", Edit::Put { value: Json::parse(r#"{"a":1}"#).unwrap(), base: None })
+        .unwrap();
+    wait(&mut mesh, 4);
+    let names = |mesh: &Mesh| Vec::from_iter(mesh.contents(1, space).into_iter().map(|(name, ..)| name));
+    assert_eq!(names(&mesh).len(), 4);
+    wait(&mut mesh, 4);
+    assert_eq!(names(&mesh), ["other", "sales/busy", "sales/kept/1"]);
+    wait(&mut mesh, 16);
+    assert_eq!(names(&mesh), ["other", "sales/kept/1"]);
+}
+
+#[test]
+fn a_damaged_base_is_fetched_again_after_a_repair() {
+    let (mut mesh, space) = fleet(2, 2, &[0]);
+    mesh.put(0, space, "config", r#"{"a":1}"#);
+    mesh.set(0, space, "config", "/b", r#""marker""#);
+    wait(&mut mesh, 3 * PERIOD);
+    let backup = mesh.nodes[1].backup();
+    let is_base = |value: &[u8]| value.windows(6).any(|part| part == b"marker");
+    let (table, key, _) = backup.iter().find(|(_, _, value)| value.is_some_and(is_base)).unwrap();
+    mesh.nodes[1].damage(table, key.to_vec());
+
+    let mut repairs = starling_crdt::store::WriteBatch::default();
+    let mut mend = |wrong: &mut starling_crdt::verify::Wrong| {
+        repairs.absorb(&wrong.mend.batch);
+        Ok(())
+    };
+    let report = starling_crdt::verify::verify(mesh.nodes[1].store(), Some(&mut mend)).unwrap();
+    assert_eq!(report.findings[0].code, "base");
+    mesh.nodes[1].commit(&repairs);
+    mesh.restart(1);
+    mesh.connect_all();
+    wait(&mut mesh, 10);
+    mesh.assert_shown(&[0, 1], space, "config", Some(r#"{"a":1,"b":"marker"}"#));
+}

@@ -1,0 +1,106 @@
+//! Erasure, alone and together with pruning, absence and restore.
+
+use super::*;
+
+fn leak(mesh: &mut Mesh, space: SpaceId) {
+    mesh.put(1, space, "config", r#"{"password":"hunter2","n":{"$counter":1}}"#);
+    wait(mesh, 1);
+}
+
+const CLEAN: &str = r#"{"n":{"$counter":1},"password":"safe"}"#;
+
+#[test]
+fn erasing_keeps_the_value_and_drops_the_past_on_every_member() {
+    let (mut mesh, space) = fleet(4, 3, &[]);
+    leak(&mut mesh, space);
+    mesh.put(2, space, "card", r#"{"number":"4111"}"#);
+    remove(&mut mesh, 2, space, "card");
+    mesh.set(2, space, "config", "/password", r#""safe""#);
+    wait(&mut mesh, 1);
+    let backup = mesh.nodes[2].backup();
+    isolate(&mut mesh, 2);
+    assert_eq!((mesh.erase(0, space, "config").changes, mesh.erase(0, space, "card").documents), (2, 1));
+    wait(&mut mesh, 5);
+    let status = mesh.retention(1, space).erasure.unwrap();
+    assert_eq!((status.needs_restart.len(), status.pending), (2, vec![mesh.nodes[2].key]));
+    let reported_deletion = |effect: &String| {
+        effect.starts_with("Changed") && effect.contains("config") && effect.contains("deleted: true")
+    };
+    assert!(!mesh.nodes[1].effects.iter().any(reported_deletion));
+
+    mesh.restore(2, space, &backup);
+    mesh.heal();
+    join(&mut mesh, space, 3, 2);
+    mesh.assert_shown(&[0, 1, 2, 3], space, "config", Some(CLEAN));
+    assert!((0..4).all(|index| !holds(&mesh, index, "hunter2")
+        && !holds(&mesh, index, "4111")
+        && !holds(&mesh, index, "card")));
+    let status = mesh.retention(0, space).erasure.unwrap();
+    assert_eq!((status.erased, status.pending), (vec![mesh.nodes[3].key], vec![]));
+    increment(&mut mesh, 1, space, "config", 1);
+    wait(&mut mesh, 1);
+    assert_settled(&mut mesh, &[0, 1, 2, 3], space);
+}
+
+#[test]
+fn an_edit_concurrent_with_an_erasure_is_saved_without_the_erased_value() {
+    let (mut mesh, space) = fleet(3, 3, &[]);
+    leak(&mut mesh, space);
+    isolate(&mut mesh, 2);
+    increment(&mut mesh, 2, space, "config", 5);
+    mesh.set(0, space, "config", "/password", r#""safe""#);
+    mesh.erase(0, space, "config");
+    mesh.heal();
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(CLEAN));
+    assert!(!holds(&mesh, 2, "hunter2"));
+    assert!(matches!(incidents(&mut mesh, 0, space)[..], [IncidentKind::Overdue(..)]));
+    assert_eq!(mesh.readmit_all(2, space), 1);
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"n":{"$counter":6},"password":"safe"}"#));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn a_keeper_that_missed_an_erasure_does_not_bring_the_value_back() {
+    let (mut mesh, space) = fleet(3, 3, &[2]);
+    leak(&mut mesh, space);
+    mesh.set(1, space, "config", "/n", r#"{"$counter":2}"#);
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 2);
+    mesh.put(0, space, "config", CLEAN);
+    mesh.erase(0, space, "config");
+    wait(&mut mesh, GRACE + 3 * PERIOD);
+    assert!(mesh.nodes[2].reader.pruned(space, &name("config")).unwrap().is_some());
+    mesh.heal();
+    wait(&mut mesh, 10);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(CLEAN));
+    assert!((0..3).all(|index| !holds(&mesh, index, "hunter2")));
+    // The new history is pruned like any other, and can be erased again.
+    mesh.set(1, space, "config", "/password", r#""hunter3""#);
+    wait(&mut mesh, 3 * PERIOD);
+    mesh.put(0, space, "config", CLEAN);
+    mesh.erase(0, space, "config");
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(CLEAN));
+    assert!((0..3).all(|index| !holds(&mesh, index, "hunter3")));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn an_erasure_survives_a_kill_before_the_value_is_written_again() {
+    let (mut mesh, space) = fleet(2, 2, &[]);
+    (0..100)
+        .for_each(|number| _ = mesh.put(1, space, &format!("people/{number}"), r#"{"phone":"555-0100"}"#));
+    (0..100).for_each(|number| _ = mesh.put(1, space, &format!("people/{number}"), "{}"));
+    wait(&mut mesh, 1);
+    let (erased, key) = (starling_crdt::admin::Erased::Prefix("people/".into()), mesh.nodes[0].key);
+    mesh.administer(0, space, |planner| planner.erase(&erased, key)).unwrap();
+    assert!(holds(&mesh, 0, "555-0100"));
+    mesh.restart(0);
+    mesh.connect_all();
+    wait(&mut mesh, 5);
+    assert_eq!(mesh.contents(1, space).len(), 100);
+    assert!(!holds(&mesh, 0, "555-0100") && !holds(&mesh, 1, "555-0100"));
+    assert_settled(&mut mesh, &[0, 1], space);
+}

@@ -1,0 +1,126 @@
+//! Several keepers, and keepers that are revoked, restored or replaced.
+
+use super::*;
+
+#[test]
+fn the_second_keeper_prunes_only_when_the_first_does_not() {
+    let (mut mesh, space) = fleet(3, 3, &[1, 2]);
+    let mut signers = Vec::new();
+    for away in [0, GRACE] {
+        (0..2).for_each(|_| increment(&mut mesh, 0, space, "stock", 1));
+        wait(&mut mesh, away + 4 * PERIOD);
+        signers.push(mesh.retention(0, space).last_prune.map(|prune| (prune.height, prune.keeper)));
+        isolate(&mut mesh, 1);
+    }
+    assert_eq!(signers, [Some((1, mesh.nodes[1].key)), Some((2, mesh.nodes[2].key))]);
+}
+
+#[test]
+fn keepers_merge_rival_baselines_and_list_a_document_that_both_sides_pruned() {
+    let (mut mesh, space) = fleet(4, 4, &[0, 2]);
+    for name in ["both", "left", "right", "deleted-left", "deleted-right"] {
+        mesh.put(0, space, name, r#"{"a":0}"#);
+    }
+    wait(&mut mesh, 1);
+    mesh.partition(&[0, 1], &[2, 3]);
+    for (index, side) in [(1, "left"), (3, "right")] {
+        mesh.set(index, space, side, "/a", "1");
+        mesh.set(index, space, "both", &format!("/{side}"), "1");
+        remove(&mut mesh, index, space, &format!("deleted-{side}"));
+    }
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    // The keepers meet only through other members.
+    mesh.cut.remove(&(1, 3));
+    mesh.connect(1, 3);
+    wait(&mut mesh, 20);
+    for (name, value) in [
+        ("left", Some(r#"{"a":1}"#)),
+        ("right", Some(r#"{"a":1}"#)),
+        ("deleted-left", None),
+        ("deleted-right", None),
+    ] {
+        mesh.assert_shown(&[0, 1, 2, 3], space, name, value);
+    }
+    let [IncidentKind::Overdue(holders, _)] = &incidents(&mut mesh, 3, space)[..] else {
+        panic!("no warning")
+    };
+    let holder = mesh.nodes.iter().position(|node| node.key == holders[0]).unwrap();
+    assert_eq!(mesh.readmit_all(holder, space), 1);
+    wait(&mut mesh, 10);
+    mesh.assert_shown(&[0, 1, 2, 3], space, "both", Some(r#"{"a":0,"left":1,"right":1}"#));
+    assert_settled(&mut mesh, &[0, 1, 2, 3], space);
+}
+
+#[test]
+fn a_revoked_keepers_last_baseline_stays_valid_and_its_later_ones_do_not() {
+    let (mut mesh, space) = fleet(5, 4, &[1]);
+    (0..3).for_each(|_| increment(&mut mesh, 1, space, "stock", 1));
+    mesh.put(1, space, "deleted", "{}");
+    remove(&mut mesh, 1, space, "deleted");
+    wait(&mut mesh, 3 * PERIOD);
+    mesh.partition(&[0, 2, 4], &[1, 3]);
+    mesh.revoke(0, space, 1).unwrap();
+    join(&mut mesh, space, 4, 2);
+    mesh.assert_shown(&[0, 2, 4], space, "stock", Some(r#"{"n":{"$counter":3}}"#));
+    assert_settled(&mut mesh, &[0, 2, 4], space);
+
+    // The stolen keeper prunes for a member that has not heard of the revocation.
+    increment(&mut mesh, 3, space, "stock", 10);
+    wait(&mut mesh, GRACE + 4 * PERIOD);
+    mesh.set_retention(space, [PERIOD, GRACE], &[2]);
+    mesh.heal();
+    wait(&mut mesh, 20);
+    mesh.assert_shown(&[0, 2, 3, 4], space, "stock", Some(r#"{"n":{"$counter":3}}"#));
+    mesh.assert_shown(&[0, 2, 3, 4], space, "deleted", None);
+    assert!(matches!(
+        incidents(&mut mesh, 3, space)[..],
+        [IncidentKind::Overdue(..), IncidentKind::WithdrawnPrune(_)]
+    ));
+    assert!(mesh.quarantined(3, space, "stock")[0].reason.contains(r#"{"$counter":13}"#));
+}
+
+#[test]
+fn a_restored_keeper_adopts_the_fleets_baseline() {
+    let (mut mesh, space) = fleet(2, 2, &[0]);
+    mesh.put(0, space, "deleted", "{}");
+    (0..2).for_each(|_| increment(&mut mesh, 1, space, "stock", 1));
+    wait(&mut mesh, 3 * PERIOD);
+    let backup = mesh.nodes[0].backup();
+    remove(&mut mesh, 1, space, "deleted");
+    increment(&mut mesh, 0, space, "stock", 1);
+    wait(&mut mesh, 4 * PERIOD);
+    isolate(&mut mesh, 0);
+    mesh.restore(0, space, &backup);
+    wait(&mut mesh, 2 * GRACE);
+    mesh.heal();
+    increment(&mut mesh, 1, space, "stock", 1);
+    wait(&mut mesh, 4 * PERIOD);
+    mesh.assert_shown(&[0, 1], space, "stock", Some(r#"{"n":{"$counter":4}}"#));
+    mesh.assert_shown(&[0, 1], space, "deleted", None);
+    assert_eq!(rows(&mesh, 1, Table::Deltas), 0);
+    assert_settled(&mut mesh, &[0, 1], space);
+}
+
+#[test]
+fn a_revocation_hides_no_pruned_change_and_its_late_changes_stay_readmissible() {
+    let (mut mesh, space) = fleet(4, 4, &[0]);
+    (0..3).for_each(|_| increment(&mut mesh, 2, space, "stock", 1));
+    wait(&mut mesh, 3 * PERIOD);
+    mesh.partition(&[0, 1], &[2, 3]);
+    mesh.revoke(0, space, 2).unwrap();
+    increment(&mut mesh, 2, space, "stock", 10);
+    wait(&mut mesh, 1);
+    mesh.heal();
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 3], space, "stock", Some(r#"{"n":{"$counter":3}}"#));
+    assert!(matches!(incidents(&mut mesh, 1, space)[..], [IncidentKind::Excluded(..)]));
+    increment(&mut mesh, 1, space, "stock", 100);
+    wait(&mut mesh, 4 * PERIOD);
+    assert!(
+        matches!(&incidents(&mut mesh, 1, space)[..], [IncidentKind::Overdue(holders, _)] if holders.len() == 3)
+    );
+    assert_eq!(mesh.readmit_all(0, space), 1);
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 3], space, "stock", Some(r#"{"n":{"$counter":113}}"#));
+    assert_settled(&mut mesh, &[0, 1, 3], space);
+}
