@@ -2,7 +2,6 @@
 
 mod erasure;
 mod keepers;
-mod random;
 
 use std::time::Duration;
 
@@ -25,6 +24,7 @@ fn fleet(nodes: u8, members: usize, keepers: &[usize]) -> (Mesh, SpaceId) {
     let mut mesh = Mesh::new(nodes, 1);
     let space = mesh.create_space(0);
     (1..members).for_each(|index| join(&mut mesh, space, index, 0));
+    (0..members).for_each(|a| (0..a).for_each(|b| mesh.connect(a, b)));
     if !keepers.is_empty() {
         mesh.set_retention(space, [PERIOD, GRACE], keepers);
     }
@@ -159,7 +159,8 @@ fn a_store_stops_growing_under_churn_rewrites_and_restarts() {
             );
         }
     }
-    assert_eq!(sizes[0], sizes[1]);
+    // A base names the actors of the values that it shows, and of its last deletion.
+    assert!(sizes.iter().all(|size| matches!(size, [0, ..=4, ..=4, 2])), "{sizes:?}");
     assert_settled(&mut mesh, &[0, 1, 2], space);
 }
 

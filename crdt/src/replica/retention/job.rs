@@ -15,6 +15,8 @@ pub(crate) enum Output {
     Ignored,
     /// The baseline is complete. The flag is true if its ledger includes the installed one.
     Opened(Baseline, bool),
+    /// The installed baseline lacks some bases.
+    Damaged(Baseline),
     Checked(Checked, Page),
     Cut(CutPage, Page),
     Planned(Vec<(DocumentName, Result<Plan, StoreError>)>, Page),

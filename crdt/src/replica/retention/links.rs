@@ -225,7 +225,9 @@ impl Core {
         if !has_unknown_author {
             link.cursor = cursor;
         }
-        link.summary = Some(summary);
+        if link.summary.replace(summary).is_none() {
+            retention.schedule.wake();
+        }
         let must_reconcile = !link.held_back.is_empty();
         if must_reconcile {
             link.retry_at.get_or_insert(step.now.monotonic + RETRY.0 * 4);

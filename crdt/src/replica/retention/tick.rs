@@ -64,7 +64,8 @@ impl Schedule {
     }
 
     pub(super) fn restart(&mut self) {
-        (self.is_dirty, self.has_new_terms, self.retry_at) = (true, true, None);
+        (self.is_dirty, self.has_new_terms) = (true, true);
+        (self.retry_at, self.retry_delay) = (None, Duration::ZERO);
     }
 
     fn back_off(&mut self, now: Moment) {
@@ -157,13 +158,10 @@ impl Space {
     /// Chooses the next work, if any is due.
     fn next_stage(&mut self, now: Now, own: AuthorKey, is_cut_due: bool) -> Stage {
         let (released, retention) = (self.retention.released_erasures(&self.charter), &self.retention);
-        if let Some(header) = retention.installed.as_ref() {
-            let is_offered = retention.links.values().any(|link| link.offers(header.id()));
-            if retention.progress == Progress::Unfinished
-                || (retention.progress == Progress::Damaged && is_offered)
-            {
-                return Stage::Open(header.clone());
-            }
+        if let Some(header) =
+            retention.installed.as_ref().filter(|_| retention.progress == Progress::Unfinished)
+        {
+            return Stage::Open(header.clone());
         }
         if !released.is_empty() {
             return Stage::Erase(released);
@@ -175,6 +173,16 @@ impl Space {
         let retention = &self.retention;
         if retention.state.dormant.is_some_and(|mark| self.all_have_installed(own, mark)) {
             return Stage::Install(Arc::new(self.rules(now, own, None, Deleted::DropUnused)));
+        }
+        let is_offered =
+            |header: &&Signed<Header>| retention.links.values().any(|link| link.offers(header.id()));
+        if let Some(header) = retention
+            .installed
+            .as_ref()
+            .filter(|_| retention.progress == Progress::Damaged)
+            .filter(is_offered)
+        {
+            return Stage::Open(header.clone());
         }
         if retention.schedule.has_garbage { Stage::Collect(BTreeSet::new(), None) } else { Stage::Idle }
     }

@@ -269,15 +269,11 @@ impl Opening {
             return Ok(Output::Ignored);
         }
         manifest.retain(|name, _| self.erasures.last(name).is_none_or(|id| !self.unseen.contains(&id)));
-        let bases = if self.skips_missing_bases {
-            Vec::new()
-        } else {
-            missing(&mut manifest.values().flatten().copied())?
-        };
+        let bases = missing(&mut manifest.values().flatten().copied())?;
+        let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
         Ok(match bases.is_empty() {
-            true => {
-                Output::Opened(Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) }, includes)
-            }
+            true => Output::Opened(baseline, includes),
+            false if self.skips_missing_bases => Output::Damaged(baseline),
             false => Output::Missing(bases),
         })
     }

@@ -214,6 +214,11 @@ impl Core {
                     Work::default()
                 }
             }
+            (Stage::Open(header), Some(Output::Damaged(baseline))) => {
+                let work = space.begin_install(step, own, Candidate { header, baseline });
+                space.retention.schedule.has_damage = true;
+                work
+            }
             (Stage::Open(header), _) => {
                 space.retention.ignore(header.id());
                 space.retention.schedule.has_garbage = true;
