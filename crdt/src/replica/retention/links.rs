@@ -89,7 +89,7 @@ impl Retention {
     /// The request for the blobs that this node needs, if the peer offers them.
     pub(crate) fn blobs_request(&self, peer: AuthorKey, bytes_max: Option<u64>) -> Option<RetentionRequest> {
         let (id, missing) = self.work.missing()?;
-        self.links.get(&peer)?.offers(id).then(|| RetentionRequest::Blobs(missing, bytes_max))
+        self.links.get(&peer)?.offers(id).then_some(RetentionRequest::Blobs(missing, bytes_max))
     }
 
     pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {

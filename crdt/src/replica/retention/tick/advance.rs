@@ -219,6 +219,9 @@ impl Core {
                 space.retention.schedule.has_damage = true;
                 work
             }
+            (Stage::Open(header), _) if space.retention.is_installed(&header) => {
+                return Err(StoreError::Corrupt("the installed baseline is malformed".into()));
+            }
             (Stage::Open(header), _) => {
                 space.retention.ignore(header.id());
                 space.retention.schedule.has_garbage = true;
