@@ -3,6 +3,7 @@
 //! A target accepts arbitrary bytes and panics if an invariant is violated. Targets fix up checksums and signatures, so
 //! that inputs reach the code behind those checks.
 
+mod baseline;
 mod body;
 pub mod choices;
 pub mod document;
@@ -36,7 +37,7 @@ use starling_crdt::time::WallTime;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target of this crate.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 12] = [
     ("replica", life::replica),
     ("document", document::document),
     ("message", message),
@@ -48,6 +49,7 @@ pub const TARGETS: [Target; 11] = [
     ("chunk", chunk),
     ("patch", patch::patch),
     ("body", body::body),
+    ("baseline", baseline::baseline),
 ];
 
 const SPACE: SpaceId = SpaceId([1; 32]);
@@ -209,7 +211,7 @@ pub fn message(bytes: &[u8]) {
     }
     let (screener, _) = &*SCREENER;
     Event::asked(screener, author().key(), 0, bytes);
-    screener.screen_answer(bytes);
+    Event::answered(screener, author().key(), 0, bytes);
 }
 
 /// Fuzzes a ticket, as raw text and with a valid checksum.

@@ -3,6 +3,7 @@
 mod admin;
 mod asking;
 pub mod failing;
+pub mod forged;
 mod node;
 pub mod rogue;
 mod showing;

@@ -51,6 +51,11 @@ fn lives_of_a_replica() {
 }
 
 #[test]
+fn baselines() {
+    fuzz("baseline", LIVES);
+}
+
+#[test]
 fn forged_documents() {
     fuzz("document", LIVES);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use starling_crdt::charter::{Prefix, RetentionPolicy, Role};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::id::{DocumentName, Hex, SpaceId};
 use starling_crdt::replica::{IncidentKind, LocalRequest};
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::Mesh;
@@ -376,4 +376,62 @@ fn a_damaged_base_is_fetched_again_after_a_repair() {
     mesh.connect_all();
     wait(&mut mesh, 10);
     mesh.assert_shown(&[0, 1], space, "config", Some(r#"{"a":1,"b":"marker"}"#));
+}
+
+/// Later releases must read these formats. `STARLING_TEST_RECORD=1` writes the fixture, for a new format only.
+#[test]
+fn a_store_with_a_baseline_an_erasure_and_an_overdue_edit_opens_and_serves_a_newcomer() {
+    const VALUE: &str =
+        r#"{"b":{"$bytes":"AAE="},"l":[1.5,{"id":null},true],"n":{"$counter":3},"t":{"$text":"ab"},"w":1}"#;
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/pruned_store.txt");
+    let (mut mesh, space) = fleet(2, 1, &[]);
+    if std::env::var_os("STARLING_TEST_RECORD").is_some() {
+        let (mut mesh, space) = fleet(3, 1, &[0]);
+        join(&mut mesh, space, 2, 0);
+        ["kept", "deleted", "erased"]
+            .into_iter()
+            .for_each(|name| _ = mesh.put(0, space, name, &VALUE.replace('3', "1")));
+        wait(&mut mesh, 1);
+        increment(&mut mesh, 2, space, "kept", 2);
+        (0..2).for_each(|side| _ = mesh.set(2 * side, space, "kept", "/w", &side.to_string()));
+        remove(&mut mesh, 0, space, "deleted");
+        wait(&mut mesh, 3 * PERIOD);
+        increment(&mut mesh, 2, space, "erased", 5);
+        let (erased, key) = (starling_crdt::admin::Erased::Document(name("erased")), mesh.nodes[0].key);
+        let record = mesh.nodes[0].reader.space(space).unwrap();
+        let planner =
+            starling_crdt::admin::Planner::new(mesh.nodes[0].store(), &record, key, mesh.clock().wall)
+                .unwrap();
+        let drafts = planner.erase(&erased, key).unwrap().drafts;
+        wait(&mut mesh, 1);
+        mesh.command(0, space, starling_crdt::replica::Command::Issue(drafts)).unwrap();
+        wait(&mut mesh, 5);
+        let rows = mesh.nodes[0].backup();
+        let lines = rows
+            .iter()
+            .map(|(table, key, value)| format!("{} {} {}\n", table.name(), Hex(key), Hex(value.unwrap())));
+        std::fs::write(path, String::from_iter(lines)).unwrap();
+    }
+    let bytes = |hex: &str| {
+        Vec::from_iter((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()))
+    };
+    let mut rows = starling_crdt::store::WriteBatch::default();
+    for line in std::fs::read_to_string(path).unwrap().lines() {
+        let [table, key, value] = Vec::from_iter(line.split(' '))[..] else { panic!("{line}") };
+        rows.put(
+            Table::ALL.into_iter().find(|known| known.name() == table).unwrap(),
+            bytes(key),
+            bytes(value),
+        );
+    }
+    mesh.nodes[0].forget();
+    mesh.nodes[0].commit(&rows);
+    mesh.restart(0);
+    assert!(mesh.nodes[0].reader.pruned(space, &name("kept")).unwrap().is_some());
+    assert_eq!(mesh.readmit_all(0, space), 1);
+    join(&mut mesh, space, 1, 0);
+    let (kept, _) = mesh.document(1, space, "kept").unwrap();
+    assert_eq!(kept.replace(r#""w":0"#, r#""w":1"#), VALUE);
+    mesh.assert_shown(&[0, 1], space, "erased", Some(&VALUE.replace('3', "6")));
+    mesh.assert_shown(&[0, 1], space, "deleted", None);
 }

@@ -220,7 +220,7 @@ fn sync_all(pairs: &mut [Pair]) {
     }
 }
 
-fn run(creators: usize, steps: &[Step]) {
+fn run(creators: usize, steps: &[Step]) -> Vec<Pair> {
     let (mut pairs, mut actors) = (vec![Pair::default(); 3], [0, 1, 2]);
     let start = [Step::Edit(creators, set("", START)), Step::SyncAll];
     for step in start.iter().chain(steps).chain(&[
@@ -242,6 +242,7 @@ fn run(creators: usize, steps: &[Step]) {
             Step::Forge(node, edit, how) => pairs[*node].forge(actors[*node], edit, *how),
         }
     }
+    pairs
 }
 
 proptest! {
@@ -256,6 +257,41 @@ proptest! {
     }
 
     #[test]
+fn a_base_is_valid_and_one_that_is_altered_is_refused_or_harmless(
+    steps in steps(ANYWHERE),
+    damage in proptest::collection::vec((any::<proptest::sample::Index>(), 0_u8..32), 16),
+) {
+    let mut pair = run(1, &steps).swap_remove(0);
+    let snapshot = pair.snapshot.take().expect("a snapshot").into_base(|_| false);
+    let floor = snapshot.floor();
+    let heads = floor.tips.iter().filter(|(_, tip)| floor.heads.contains(&tip.hash));
+    let base = Base {
+        name: "d".parse().expect("a name"),
+        authors: floor.tips.keys().map(|actor| (*actor, crate::id::AuthorKey([0; 32]))).collect(),
+        heads: heads.map(|(actor, tip)| crate::store::retention::ChangeId { actor: *actor, seq: tip.seq, serial: None }).collect(),
+        height: 1,
+        snapshot,
+    };
+    let whole = &pair.whole;
+    assert_eq!(base.validate(), Some((whole.read(None, None).expect("a value"), whole.conflicts().expect("conflicts"), whole.heads())));
+    // Small numbers are single bytes, so this alters positions, counters and kinds.
+    let bytes = codec::encode(&base);
+    let small = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at] < 24));
+    for (at, byte) in damage {
+        let mut altered = bytes.clone();
+        altered[*at.get(&small)] = byte;
+        let Some(base) = codec::decode::<Base>(&altered, "base").ok().filter(|base| base.validate().is_some()) else { continue };
+        let mut document = Document::restore(&base.snapshot).expect("it restores");
+        let _ = document.blame(&Pointer::root(), None, BlameRange { skip: 0, limit: usize::MAX, weight: usize::MAX });
+        let mut compactor = Compactor::resume(&base.snapshot).expect("it resumes");
+        for change in document.edit(commit(99), &set("", START)).into_iter().flat_map(|edited| edited.changes) {
+            let _ = compactor.add(change.chunk, change.bytes);
+        }
+        compactor.snapshot(0, std::iter::empty());
+    }
+}
+
+#[test]
     fn a_linear_history_reads_the_same_without_automerge(edits in proptest::collection::vec((0_usize..2, edit(ANYWHERE)), 0..20)) {
         let mut pair = Pair::default();
         for (actor, edit) in [(0, set("", START))].into_iter().chain(edits).filter(|(_, edit)| *edit != Edit::Remove) {

@@ -2,7 +2,9 @@
 //! that read decisions.
 
 use minicbor::bytes::ByteArray;
-use starling_crdt::charter::{Amendment, Drafts, Genesis, Label, Revoke, Succession, Ticket};
+use starling_crdt::charter::{
+    Amendment, Drafts, Genesis, Label, Prefix, RetentionPolicy, Revoke, Succession, Ticket,
+};
 use starling_crdt::codec::encode;
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer};
 use starling_crdt::exchange::{Response, encode_message};
@@ -26,6 +28,8 @@ const DECISIONS: u64 = 40;
 /// Maximum size of a random seed.
 const DECISION_BYTES_MAX: usize = 300;
 
+const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 60 * 60);
+
 /// Inputs for the target of this name.
 pub fn of(target: &str) -> Vec<Vec<u8>> {
     let [entry, entry_notices @ ..] = messages::entry();
@@ -38,6 +42,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "delta" => vec![encode(messages::delta().delta()), pieces(&contents()), pieces(&contents()[..3])],
         "chunk" => messages::changes().into_iter().chain(contents()).collect(),
         "statement" => statements(),
+        "baseline" => super::baseline::seeds(),
         "ticket" => vec![ticket()],
         "patch" => PATCHES.iter().map(|text| text.as_bytes().to_vec()).collect(),
         "body" => BODIES.iter().map(|text| text.as_bytes().to_vec()).collect(),
@@ -117,12 +122,17 @@ fn statements() -> Vec<Vec<u8>> {
     let space = mesh.shared_space();
     mesh.put(1, space, "d", "{}");
     mesh.run(std::time::Duration::from_secs(1));
+    mesh.erase(0, space, "d");
     mesh.revoke(0, space, 1).expect("the founder may");
     let (member, successor) = (super::author().key(), mesh.nodes[1].key);
     let mut found = Vec::new();
     for amendment in [
         Amendment::Revoke(Revoke { member, scope: None, frontier: None }),
         Amendment::Succession(Succession { successor, frontier: None }),
+        Amendment::Retention(
+            RetentionPolicy::new(DAY, DAY, vec![member], vec![(Prefix::new("a/").expect("a prefix"), DAY)])
+                .expect("a policy"),
+        ),
     ] {
         let mut drafts = Drafts::new(super::genesis().space_id(), member, Vec::new(), mesh.clock().wall);
         drafts.amend(amendment);

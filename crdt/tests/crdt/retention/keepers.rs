@@ -1,5 +1,8 @@
 //! Several keepers, and keepers that are revoked, restored or replaced.
 
+use starling_testkit::mesh::forged::Forged;
+use starling_testkit::mesh::rogue::{Rogue, altered, put};
+
 use super::*;
 
 #[test]
@@ -123,4 +126,54 @@ fn a_revocation_hides_no_pruned_change_and_its_late_changes_stay_readmissible() 
     wait(&mut mesh, 5);
     mesh.assert_shown(&[0, 1, 3], space, "stock", Some(r#"{"n":{"$counter":113}}"#));
     assert_settled(&mut mesh, &[0, 1, 3], space);
+}
+
+#[test]
+fn a_member_refuses_a_baseline_that_would_alter_or_drop_a_document() {
+    type Lie = fn(&mut Forged);
+    let alter: Lie = |forged| {
+        let base = forged.bases.get_mut("config").unwrap();
+        let at = base.windows(4).position(|part| part == b"good").unwrap();
+        base[at..at + 4].copy_from_slice(b"evil");
+    };
+    for lie in [alter, |forged| forged.bases.clear()] {
+        let (mut mesh, space) = fleet(2, 2, &[]);
+        mesh.put(1, space, "config", r#"{"mode":"old"}"#);
+        mesh.put(1, space, "config", r#"{"mode":"good"}"#);
+        wait(&mut mesh, 1);
+        mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+        wait(&mut mesh, 5);
+        isolate(&mut mesh, 1);
+        wait(&mut mesh, PERIOD);
+        mesh.forge_baseline(0, space, lie);
+        mesh.heal();
+        wait(&mut mesh, 3);
+        assert_eq!(
+            incidents(&mut mesh, 1, space),
+            [IncidentKind::RefusedPrune(mesh.nodes[0].key, name("config"))]
+        );
+        mesh.assert_shown(&[1], space, "config", Some(r#"{"mode":"good"}"#));
+        assert_eq!(mesh.retention(1, space).last_prune, None);
+    }
+}
+
+#[test]
+fn a_serial_number_that_is_used_twice_loses_no_document() {
+    let (mut mesh, space) = fleet(2, 2, &[0]);
+    let rogue = Rogue::of(&mesh.nodes[1], space, 7);
+    for name in ["before-mark", "after-mark"] {
+        let change = altered(rogue.actor(), 1, 1, &[], vec![put("x", 1)], |change| {
+            change.message = Some("~op n0b0".to_owned());
+        });
+        mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload(name, &[&change]));
+        if name == "before-mark" {
+            mesh.set(0, space, name, "/x", "2");
+        }
+        wait(&mut mesh, PERIOD / 2 + 2);
+    }
+    wait(&mut mesh, 4 * PERIOD);
+    assert!(mesh.retention(1, space).last_prune.is_some());
+    mesh.assert_shown(&[0, 1], space, "before-mark", Some(r#"{"x":2}"#));
+    mesh.assert_shown(&[0, 1], space, "after-mark", Some(r#"{"x":1}"#));
+    assert_settled(&mut mesh, &[0, 1], space);
 }

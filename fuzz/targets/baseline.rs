@@ -1,0 +1,4 @@
+//! `cargo fuzz run baseline`
+#![no_main]
+
+starling_fuzz::target!("baseline");
