@@ -63,6 +63,6 @@ if [[ $kind != figures ]]; then
     # As with the figures, one that misses a bound keeps none of the others from being measured.
     cargo bench --locked -p starling-bench -F drivers --no-fail-fast --bench signatures --bench documents || missed=1
     cargo bench --locked -p starling-bench -F drivers --no-fail-fast --bench commit --bench step --bench open --bench exchange \
-        --bench catch_up --bench sizes || missed=1
+        --bench catch_up --bench sizes --bench retention || missed=1
 fi
 exit "$missed"

@@ -15,9 +15,10 @@
 //! | `inspect`, `top` | The inspection commands |
 //! | `peers` | The same load on etcd and Redis; needs `etcd` and `redis-server` |
 //! | `shops` | One document with many writers and a long history |
+//! | `prune`, `soak` | Write latency during pruning; an hour of pruning with kills |
 //! | `trace` | Reopening a real editing history, read from stdin |
 //!
-//! Without a NAME, all run except `peers`, `shops` and `trace`.
+//! Without a NAME, all run except `peers`, `shops`, `prune`, `soak` and `trace`.
 
 mod bulk;
 mod catch_up;
@@ -26,6 +27,7 @@ mod idle;
 mod inspect;
 mod open;
 mod peers;
+mod retention;
 mod shops;
 mod trace;
 mod watch;
@@ -200,7 +202,7 @@ async fn main() -> Outcome<()> {
     let mut arguments = std::env::args_os().skip(1);
     let (Some(program), Some(directory)) = (arguments.next(), arguments.next()) else {
         return Err("usage: figures PROGRAM DIRECTORY \
-             [writes|peers|bulk|fairness|watch|catch_up|idle|traffic|open|inspect|top|shops|trace]…"
+             [writes|peers|bulk|fairness|watch|catch_up|idle|traffic|open|inspect|top|shops|prune|soak|trace]…"
             .into());
     };
     let (program, directory) = (PathBuf::from(program), PathBuf::from(directory).join("figures"));
@@ -218,6 +220,12 @@ async fn main() -> Outcome<()> {
     }
     if selected.iter().any(|metric| metric == "shops") {
         shops::shops(&program, &directory).await?;
+    }
+    if selected.iter().any(|metric| metric == "prune") {
+        retention::prune(&program, &directory).await?;
+    }
+    if selected.iter().any(|metric| metric == "soak") {
+        held &= retention::soak(&program, &directory).await?;
     }
     if wanted("bulk") {
         held &= bulk::bulk(&program, &directory).await?;
