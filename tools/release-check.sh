@@ -129,10 +129,12 @@ check_deploy() {
 # An operator's procedures in random combinations, also during an upgrade from the last release.
 check_drill() {
     cargo build --locked
-    local last=${releases[-1]} drill=("$target/debug/starling" sim processes random-drill --jobs 6)
+    local last=${releases[-1]} name drill=("$target/debug/starling" sim processes --jobs 6)
     [[ -x $cache/$last.starling ]] || build_release "$last"
-    "${drill[@]}" --seeds 1..50
-    "${drill[@]}" --seeds 51..60 --old-binary "$cache/$last.starling"
+    for name in random-drill retention-drill; do
+        "${drill[@]}" "$name" --seeds 1..50
+        "${drill[@]}" "$name" --seeds 51..60 --old-binary "$cache/$last.starling"
+    done
 }
 
 # The long forms of the randomised tests, with the libraries' own debug assertions.

@@ -5,6 +5,7 @@
 //! CLI and API show, so the same checks apply to an earlier release.
 
 mod agreement;
+mod forgetting;
 mod intruders;
 mod ledger;
 mod operator;

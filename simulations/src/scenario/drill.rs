@@ -47,6 +47,8 @@ pub(crate) enum Kind {
     Clone,
     Replace,
     Upgrade,
+    Retain,
+    Erase,
 }
 
 /// An action with its nodes resolved.
@@ -54,7 +56,7 @@ pub(crate) enum Kind {
 pub(crate) struct Step {
     pub(crate) kind: Kind,
     pub(crate) at: Span,
-    /// The host. For [`Kind::Reissue`] it is `by`.
+    /// The host. For an action without one, it is `by`.
     pub(crate) on: usize,
     /// The member at which the operator changes the membership, if the step needs that.
     pub(crate) by: usize,
@@ -75,7 +77,17 @@ impl Kind {
 
     /// Returns true if the action may run commands at its `by`. A restored host may need to be replaced.
     pub(crate) fn uses_member(self) -> bool {
-        matches!(self, Self::Revoke | Self::Reissue | Self::Replace | Self::Restore | Self::RollBack)
+        !self.has_host() || matches!(self, Self::Revoke | Self::Replace | Self::Restore | Self::RollBack)
+    }
+
+    /// Returns true if the action is about one host.
+    pub(crate) fn has_host(self) -> bool {
+        self != Self::Reissue && !self.forgets()
+    }
+
+    /// Returns true if the action makes the fleet drop history, which needs the current release on every host.
+    pub(crate) fn forgets(self) -> bool {
+        matches!(self, Self::Retain | Self::Erase)
     }
 }
 
@@ -115,7 +127,7 @@ pub(crate) fn first_impossible(
         if let Some(revoked) = needed.into_iter().flatten().find(|node| !members.contains(node)) {
             return refuse(format!("{} is revoked by then: replace it first", nodes[revoked].name));
         }
-        if kind.uses_member() && kind != Kind::Reissue && on == by {
+        if kind.uses_member() && kind.has_host() && on == by {
             return refuse("\"by\" must be another host than \"on\"".into());
         }
         if let Some(source) = kind.source().filter(|source| !done.contains(&(on, *source))) {
@@ -138,9 +150,10 @@ pub(crate) fn first_impossible(
 /// Returns every error in a scenario's drill keys.
 pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
     if !extensions.bootstrap {
-        let used: [(&[&str], bool); 2] = [
+        let used: [(&[&str], bool); 3] = [
             (&["action"], !extensions.actions.is_empty()),
             (&["random", "actions"], extensions.random.actions > 0),
+            (&["random", "forgets"], extensions.random.forgets),
         ];
         let used = used.into_iter().filter(|(_, is_used)| *is_used);
         return used.map(|(path, _)| tree.at(path).place.complain("actions need bootstrap = true")).collect();

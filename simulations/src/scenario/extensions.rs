@@ -37,6 +37,7 @@ pub(crate) struct Extensions {
 #[serde(default)]
 pub(crate) struct Random {
     pub(crate) actions: usize,
+    pub(crate) forgets: bool,
 }
 
 /// A `[[revoke]]`.

@@ -147,6 +147,7 @@ const MIX: Shape = Shape::Table(&[
 const RANDOM: Shape = Shape::Table(&[
     must("faults", Shape::Whole(1, 1_000), "Maximum number of random faults per run."),
     added("actions", Shape::Whole(0, ACTIONS_MAX as i64), "Number of random actions in a drill. Default 0."),
+    added("forgets", Shape::Flag, "Add a retain and an erase action to a drill. Default false."),
     may("longest", Shape::Span, "Maximum duration of a random fault. Default 30s."),
     may(
         "kinds",

@@ -50,6 +50,7 @@ embed![
 const DRILLS: &[Shipped] = &[
     Shipped { name: "runbook-drill", text: include_str!("../../drills/runbook-drill.toml") },
     Shipped { name: "random-drill", text: include_str!("../../drills/random-drill.toml") },
+    Shipped { name: "retention-drill", text: include_str!("../../drills/retention-drill.toml") },
 ];
 
 /// Every built-in scenario, with the drills last.

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use tokio::time::sleep;
 
 use super::agreement::{self, Agreement, Roster};
+use super::forgetting::Past;
 use super::intruders::Intruders;
 use super::ledger::{Shared, Standing};
 use super::record::Taken;
@@ -36,6 +37,8 @@ pub(super) struct Operator<'a> {
     ledger: Shared,
     agreement: Agreement,
     intruders: Intruders,
+    /// Present if the drill has a retention or an erasure.
+    past: Option<Past>,
     /// The latest backup and the latest copy of each host.
     saved: BTreeMap<(usize, Kind), Saved>,
     duration: Time,
@@ -61,6 +64,7 @@ impl<'a> Operator<'a> {
             ledger,
             agreement,
             intruders,
+            past: None,
             saved: BTreeMap::new(),
             duration: scenario.duration.0,
             version,
@@ -70,6 +74,9 @@ impl<'a> Operator<'a> {
     /// Takes every step and then runs the final checks. `taken` lists the steps that began.
     pub(super) async fn run(&mut self, steps: &[Step], taken: &mut Vec<Taken>) -> Result<(), Halt> {
         let (clock, faults) = (self.ledger.borrow().clock, self.ledger.borrow().faults);
+        if steps.iter().any(|step| step.kind.forgets()) {
+            self.past = Some(Past::write(&self.site).await?);
+        }
         for &step in steps {
             clock.sleep_until(step.at.0).await;
             self.ledger.borrow_mut().action = Some((faults + taken.len()) as u32);
@@ -98,7 +105,7 @@ impl<'a> Operator<'a> {
             self.write(on).await;
         }
         self.ledger.borrow_mut().hosts[on].is_in_maintenance =
-            !matches!(kind, Kind::Revoke | Kind::Reissue | Kind::Backup);
+            kind.has_host() && !matches!(kind, Kind::Revoke | Kind::Backup);
         match kind {
             Kind::Revoke => self.revoke(on, by).await,
             Kind::Reissue => self.reissue(by).await,
@@ -108,6 +115,7 @@ impl<'a> Operator<'a> {
             Kind::Clone => self.run_clone(on).await,
             Kind::Replace => self.replace(step).await,
             Kind::Upgrade => self.upgrade(on).await,
+            Kind::Retain | Kind::Erase => self.forget(kind, by).await,
         }?;
         self.ledger.borrow_mut().hosts[on].is_in_maintenance = kind == Kind::Revoke;
         self.site.fleet.network().check_bypass();
@@ -391,6 +399,16 @@ impl<'a> Operator<'a> {
         self.settle().await
     }
 
+    async fn forget(&mut self, kind: Kind, by: usize) -> Result<(), Halt> {
+        // Opting in is refused until every member's version is known.
+        self.settle().await?;
+        let past = self.past.as_mut().expect("the past is written before the first step");
+        match kind {
+            Kind::Retain => past.retain(&self.site, &self.agreement, by).await,
+            _ => past.erase(&self.site, &self.agreement, by).await,
+        }
+    }
+
     /// Lets every member write once more, for the intruders to read if they can.
     async fn finish(&mut self) -> Result<(), Halt> {
         for &node in self.agreement.roster.keys.keys() {
@@ -398,6 +416,10 @@ impl<'a> Operator<'a> {
         }
         self.settle().await?;
         self.intruders.wait_until_refused(&self.site).await;
+        let now = self.now();
+        if let Some(past) = &mut self.past {
+            past.check(&mut self.site, &self.agreement, now).await?;
+        }
         self.settle().await
     }
 }

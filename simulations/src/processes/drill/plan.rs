@@ -39,9 +39,10 @@ pub(super) fn steps(
     let mut steps: Vec<Step> =
         drill::scripted(scenario, extensions).into_iter().map(|(_, step)| step).collect();
     let mut draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
-    for _ in 0..extensions.random.actions {
+    let forgetting = [Kind::Retain, Kind::Erase].into_iter().filter(|_| extensions.random.forgets).map(Some);
+    for kind in std::iter::repeat_n(None, extensions.random.actions).chain(forgetting) {
         for _ in 0..ATTEMPTS_MAX {
-            let mut more = [steps.clone(), draw(scenario, &mut draws)].concat();
+            let mut more = [steps.clone(), draw(scenario, kind, &mut draws)].concat();
             more.sort_by_key(|step| step.at);
             if drill::first_impossible(scenario, extensions, &more).is_none() {
                 steps = more;
@@ -55,19 +56,21 @@ pub(super) fn steps(
     steps
 }
 
-/// One random action, after the backup or copy that it needs.
-fn draw(scenario: &Scenario, draws: &mut Draws) -> Vec<Step> {
+/// One action, of a random kind unless one is given, after the backup or copy that it needs.
+fn draw(scenario: &Scenario, kind: Option<Kind>, draws: &mut Draws) -> Vec<Step> {
     // An admin's statements are what a stale store can undo, so admins are chosen twice as often.
     let nodes = scenario.nodes();
     let admins = (0..nodes.len()).filter(|node| nodes[*node].group.role == Role::Admin);
     let hosts: Vec<usize> = (0..nodes.len()).chain(admins).collect();
     let [on, by] = [(); 2].map(|()| draws.pick(&hosts).copied().unwrap_or(0));
-    let kind = draws.pick(&DRAWN).copied().unwrap_or(Kind::Rotate);
-    let (at, has_option) = (Span(draws.below(scenario.duration.0)), draws.below(2) == 0);
+    let kind = kind.or_else(|| draws.pick(&DRAWN).copied()).unwrap_or(Kind::Rotate);
+    // An early retention leaves time for several prunes.
+    let latest = scenario.duration.0 / if kind == Kind::Retain { 4 } else { 1 };
+    let (at, has_option) = (Span(draws.below(latest)), draws.below(2) == 0);
     let step = Step {
         kind,
         at,
-        on: if kind == Kind::Reissue { by } else { on },
+        on: if kind.has_host() { on } else { by },
         by,
         rotates: has_option && kind.source().is_some(),
         is_spare: has_option && kind == Kind::Replace,
@@ -88,6 +91,7 @@ fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &
     let needs_it = |step: &&Step| {
         step.on == node && !matches!(step.kind, Kind::Backup | Kind::Copy)
             || step.by == node && step.kind.uses_member()
+            || step.kind.forgets()
     };
     let at = Span(draws.below(steps.iter().find(needs_it).map_or(scenario.duration, |step| step.at).0));
     let step =

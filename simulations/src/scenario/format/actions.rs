@@ -46,5 +46,7 @@ pub(super) const ACTION: Shape = Shape::Tagged {
             fields: &[ON, BY, SPARE],
         },
         Variant { name: "upgrade", words: "The host changes from --old-binary to --binary.", fields: &[ON] },
+        Variant { name: "retain", words: "A retention of 5 s is set.", fields: &[BY] },
+        Variant { name: "erase", words: "The history of a document is erased.", fields: &[BY] },
     ],
 };
