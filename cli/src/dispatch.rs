@@ -61,6 +61,7 @@ pub(crate) enum Command {
     Diff(commands::diff::DiffArgs),
     Revert(commands::revert::RevertArgs),
     Undo(commands::undo::UndoArgs),
+    Erase(commands::erase::EraseArgs),
     Conflicts(commands::conflicts::ConflictsArgs),
     Resolve(commands::resolve::ResolveArgs),
     Edit(commands::edit::EditArgs),
@@ -137,6 +138,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Diff(args) => interruptible(commands::diff::run(global, args, out)),
         Command::Revert(args) => interruptible(commands::revert::run(global, args, out)),
         Command::Undo(args) => interruptible(commands::undo::run(global, args, out)),
+        Command::Erase(args) => interruptible(commands::erase::run(global, args, out)),
         Command::Resolve(args) => interruptible(commands::resolve::run(global, args, out)),
         // Ctrl-C belongs to the editor while it runs.
         Command::Edit(args) => runtime()?.block_on(commands::edit::run(global, args, out)),

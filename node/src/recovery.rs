@@ -1,17 +1,21 @@
-//! The replica's latest reports on first syncs and incidents, shared with the service.
+//! The replica's latest reports on first syncs, incidents and retention, shared with the service.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use starling_crdt::{id::SpaceId, replica::Recovery};
+use starling_crdt::{
+    id::SpaceId,
+    replica::{Recovery, RetentionStatus},
+};
 use tokio::sync::watch;
 
 #[derive(Default)]
 pub(crate) struct RecoveryReports {
     synced: watch::Sender<BTreeSet<SpaceId>>,
     reports: Mutex<BTreeMap<SpaceId, Recovery>>,
+    retention: Mutex<BTreeMap<SpaceId, RetentionStatus>>,
 }
 
 impl RecoveryReports {
@@ -25,19 +29,28 @@ impl RecoveryReports {
     }
 
     pub(crate) fn report(&self, space: SpaceId) -> Recovery {
-        self.reports().get(&space).cloned().unwrap_or_default()
+        lock(&self.reports).get(&space).cloned().unwrap_or_default()
     }
 
     pub(crate) fn set_report(&self, space: SpaceId, report: Recovery) {
-        self.reports().insert(space, report);
+        lock(&self.reports).insert(space, report);
+    }
+
+    pub(crate) fn retention(&self, space: SpaceId) -> RetentionStatus {
+        lock(&self.retention).get(&space).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn set_retention(&self, space: SpaceId, status: RetentionStatus) {
+        lock(&self.retention).insert(space, status);
     }
 
     pub(crate) fn forget(&self, space: SpaceId) {
         self.synced.send_if_modified(|spaces| spaces.remove(&space));
-        self.reports().remove(&space);
+        lock(&self.reports).remove(&space);
+        lock(&self.retention).remove(&space);
     }
+}
 
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<SpaceId, Recovery>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(reports: &Mutex<T>) -> MutexGuard<'_, T> {
+    reports.lock().unwrap_or_else(PoisonError::into_inner)
 }

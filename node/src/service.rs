@@ -40,7 +40,7 @@ mod write;
 
 pub use access::{Scope, Service};
 pub use batch::{Batch, BatchItem, BatchOptions};
-pub use charter::would_stall;
+pub use charter::{retention::requested_policy, would_stall};
 pub use confirm::Confirm;
 pub use error::ServiceError;
 pub(crate) use error::refused;

@@ -1,6 +1,5 @@
 //! `starling revoke`, and the steps that `starling invite close` shares with it.
 
-use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
@@ -53,15 +52,15 @@ pub(crate) struct RevokeArgs {
 pub(crate) struct RemovalArgs {
     /// Only show the effect.
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Proceed although members on an older release will stall until they are upgraded.
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
     /// Proceed although this node has not synced since it joined or was restored.
     #[arg(long)]
-    allow_stale: bool,
+    pub(super) allow_stale: bool,
     #[command(flatten)]
-    key: AdminKeyArgs,
+    pub(super) key: AdminKeyArgs,
 }
 
 /// Selects whether to preview the effect and prompt for confirmation.
@@ -104,7 +103,7 @@ pub(crate) async fn remove(
     let mut change = session.client.revoke(&space, &request).await?;
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));
-        confirm()?;
+        confirm("revoking", "nobody was revoked")?;
         if !request.keep_invites
             && !change.open_invites.is_empty()
             && bulk::ask("also close the invites that stay open")? == Some(true)
@@ -190,6 +189,16 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
             names(&change.equals)
         ));
     }
+    if !change.keepers.is_empty() {
+        let keepers = names(&change.keepers);
+        lines.push(match change.stops_pruning {
+            true => format!(
+                "warning: no keeper remains without {keepers}, so pruning stops until you run \
+                 `starling space retention PERIOD --keeper MEMBER`"
+            ),
+            false => format!("no longer a keeper: {keepers}; the other keepers continue to prune"),
+        });
+    }
     lines.extend(outdated_line(change));
     if !change.outdated_absent.is_empty() {
         let absent = names(&change.outdated_absent);
@@ -205,7 +214,7 @@ pub(crate) fn outdated_line(change: &CharterChange) -> Option<String> {
         .then(|| format!("these members stall until they are upgraded{force}: {}", names(&change.outdated)))
 }
 
-fn names(members: &[Holder]) -> String {
+pub(super) fn names(members: &[Holder]) -> String {
     Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ")
 }
 
@@ -251,13 +260,12 @@ fn print_late_changes(late: &LateChanges, name: &str, describe: impl Fn(&KeptRun
     }
 }
 
-fn confirm() -> Result<(), Failure> {
-    let refused = |what: &str| Err(Failure::usage(what).next("pass --yes, or preview with --dry-run"));
-    if !io::stdin().is_terminal() {
-        return refused("revoking without a terminal requires --yes");
-    }
-    write!(io::stderr(), "proceed? [y/N] ")?;
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { refused("nobody was revoked") }
+/// Fails unless the user agrees on a terminal. `declined` is the message for any other answer.
+pub(super) fn confirm(action: &str, declined: &str) -> Result<(), Failure> {
+    let what = match bulk::ask("proceed")? {
+        Some(true) => return Ok(()),
+        Some(false) => declined.to_owned(),
+        None => format!("{action} without a terminal requires --yes"),
+    };
+    Err(Failure::usage(what).next("pass --yes, or preview with --dry-run"))
 }

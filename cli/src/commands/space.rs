@@ -7,13 +7,13 @@ use starling_api::ExitCode as Exit;
 use starling_api::space::{JoinState, LeaveQuery, Space};
 
 use crate::args::Global;
-use crate::commands::counted;
 use crate::commands::offline::bootstrap;
+use crate::commands::{counted, retention};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint, note};
 
-/// Create, list, show or leave spaces.
+/// Create, list, show or leave spaces, and set their retention.
 ///
 /// A space is a set of documents and the nodes (members) that replicate them.
 #[derive(Debug, Args)]
@@ -36,6 +36,7 @@ enum SpaceCommand {
     ///
     /// Members stay. The tickets and bootstrap secrets that the old key issued stop working.
     RotateAdmin(bootstrap::RotateAdminArgs),
+    Retention(retention::RetentionArgs),
     /// List this node's spaces.
     List,
     /// Show one space.
@@ -89,6 +90,7 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
         SpaceCommand::Init(args) => return bootstrap::init(&args, out),
         SpaceCommand::Bootstrap(args) => return bootstrap::issue(global, &args, out).await,
         SpaceCommand::RotateAdmin(args) => return bootstrap::rotate_admin(global, &args, out).await,
+        SpaceCommand::Retention(args) => return retention::run(global, args, out).await,
         SpaceCommand::List => {
             let list = open()?.client.spaces().await?;
             if out.is_json() {

@@ -108,6 +108,12 @@ pub struct CharterChange {
     /// With `reject_from`: members that stay, although they may have joined after that statement.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub unordered: Vec<Holder>,
+    /// The revoked members that are keepers.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub keepers: Vec<Holder>,
+    /// True if they are the last keepers, so that pruning stops.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub stops_pruning: bool,
     /// With `issuer`: the unsigned statements, in base64 and in order.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub drafts: Option<Vec<String>>,
@@ -150,7 +156,8 @@ pub struct CharterQuery {
 pub struct CharterEntry {
     /// The statement's ID; the space's ID for the first entry.
     pub statement: String,
-    /// One of create, grant, invite, join, close, revoke and rotate. Later releases may add more.
+    /// One of create, grant, invite, join, close, revoke, rotate, retention, erase and accept. Later releases may add
+    /// more.
     pub kind: String,
     /// The key that signed it.
     pub issuer: String,

@@ -12,6 +12,7 @@ mod error;
 mod exchange;
 mod listing;
 mod past;
+mod retention;
 #[cfg(feature = "tls")]
 mod tls;
 mod tokens;

@@ -40,6 +40,16 @@ pub fn told(time: Duration) -> String {
     }
 }
 
+/// Formats whole seconds as [`parse`] reads them, in the largest unit that loses nothing.
+#[must_use]
+pub fn exact(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let mut units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')].into_iter();
+    let (size, unit) =
+        units.find(|(size, _)| seconds > 0 && seconds.is_multiple_of(*size)).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / size)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -49,6 +59,13 @@ mod tests {
         assert_eq!(told(Duration::from_millis(7)), "7 ms");
         assert_eq!(told(Duration::from_millis(61_500)), "1 min 1 s");
         assert_eq!(told(Duration::from_secs(90_000)), "1 d 1 h");
+    }
+
+    #[test]
+    fn exact_durations_read_back_unchanged() {
+        for text in ["0s", "90s", "5m", "36h", "400d"] {
+            assert_eq!(parse(text).map(exact).as_deref(), Ok(text));
+        }
     }
 
     #[test]

@@ -45,6 +45,7 @@ pub mod past;
 pub mod peer;
 pub mod problem;
 pub mod recovery;
+pub mod retention;
 pub mod route;
 #[cfg(feature = "schema")]
 mod schema;

@@ -59,6 +59,10 @@ pub const READMIT: &str = "/v1/spaces/{space}/readmit";
 pub const READMISSIONS: &str = "/v1/spaces/{space}/readmissions";
 /// Pattern of the route that dismisses a warning.
 pub const DISMISSALS: &str = "/v1/spaces/{space}/dismissals";
+/// Pattern of a space's retention policy and the progress of pruning.
+pub const RETENTION: &str = "/v1/spaces/{space}/retention";
+/// Pattern of the route that erases the history of documents.
+pub const ERASURES: &str = "/v1/spaces/{space}/erasures";
 /// Pattern of the route that waits for replication.
 pub const WAIT: &str = "/v1/spaces/{space}/wait";
 /// Pattern of the route that compares this node with others.
@@ -123,6 +127,8 @@ pub const ALL: &[&str] = &[
     READMIT,
     READMISSIONS,
     DISMISSALS,
+    RETENTION,
+    ERASURES,
     WAIT,
     COMPARE,
     QUARANTINE,

@@ -75,6 +75,10 @@ impl Outlet {
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
                 Action::Synced(space) => self.handle.recovery().set_synced(space),
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
+                Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),
+                Action::Pruned(space, prune) => {
+                    tracing::info!(event = "pruned", %space, keeper = %prune.keeper, height = prune.height, "history pruned");
+                }
                 Action::Reach { peer, addresses } => {
                     // The core retries if the queue is full.
                     self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();

@@ -1,10 +1,11 @@
-//! Routes that administer membership.
+//! Routes that administer membership and retention.
 
 use starling_api::charter::{
     CharterChange, CharterExport, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery,
     Readmit, Revoke, Statements, Submitted,
 };
 use starling_api::recovery::{Dismiss, Dismissed, ReadmitAll, ReadmitPage};
+use starling_api::retention::{Erase, Erasure, Retention, RetentionChange, SetRetention};
 
 use super::answer::{JsonBody, JsonResult, PathParams, QueryParams, ok};
 use crate::service::Service;
@@ -85,4 +86,27 @@ pub(super) async fn export(
     PathParams(space): PathParams<String>,
 ) -> JsonResult<CharterExport> {
     service.export_charter(&space).await.map(ok)
+}
+
+pub(super) async fn retention(
+    service: Service,
+    PathParams(space): PathParams<String>,
+) -> JsonResult<Retention> {
+    service.retention(&space).await.map(ok)
+}
+
+pub(super) async fn set_retention(
+    service: Service,
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<SetRetention>,
+) -> JsonResult<RetentionChange> {
+    service.set_retention(&space, request).await.map(ok)
+}
+
+pub(super) async fn erase(
+    service: Service,
+    PathParams(space): PathParams<String>,
+    JsonBody(request): JsonBody<Erase>,
+) -> JsonResult<Erasure> {
+    service.erase(&space, request).await.map(ok)
 }

@@ -55,6 +55,8 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::READMIT, post(charter::readmit)),
         (route::READMISSIONS, post(charter::readmit_all)),
         (route::DISMISSALS, post(charter::dismiss)),
+        (route::RETENTION, get(charter::retention).post(charter::set_retention)),
+        (route::ERASURES, post(charter::erase)),
         (route::WAIT, post(spaces::wait)),
         (route::COMPARE, post(spaces::compare)),
         (route::JOIN, post(spaces::join)),

@@ -8,6 +8,7 @@ mod dismiss;
 pub(super) mod late;
 mod log;
 mod readmit;
+pub(super) mod retention;
 
 use std::time::Duration;
 
@@ -198,6 +199,11 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
     let mut change = describe(&plan, roster, requested_members);
     name_bootstrap_keys(charter, &mut change);
     let remains = |key: &AuthorKey| plan.removed.binary_search(key).is_err();
+    // A keeper's right covers the whole space, so a revocation within a prefix does not end it.
+    let (kept, lost): (Vec<_>, Vec<_>) =
+        charter.keepers().into_iter().partition(|key| removal.scope.is_some() || remains(key));
+    change.stops_pruning = kept.is_empty() && !lost.is_empty();
+    change.keepers = roster.holders(lost);
     // Report the remaining members that a revoked one granted, invited or approved, for the operator to review.
     let admitted = charter.members().filter(|member| match member.admitted {
         Admitted::Founder => false,
@@ -313,6 +319,17 @@ impl From<PlanError> for ServiceError {
             PlanError::Senior(_) => (Code::NotAllowed, "ask the admin who appointed it, or a founder"),
             PlanError::LastAdmin => {
                 (Code::NotAllowed, "appoint another first: `starling grant MEMBER --role admin`")
+            }
+            PlanError::NotKeeper(_) => (
+                Code::BadRequest,
+                "name a writer or an admin without a prefix; `starling members` shows the roles",
+            ),
+            PlanError::NothingToErase => {
+                (Code::UnknownDocument, "`starling ls --deleted` lists the documents")
+            }
+            PlanError::NotWritable(_) => (Code::NotAllowed, "run this on a node that may write the document"),
+            PlanError::TooLarge(_) => {
+                (Code::ChangeTooLarge, "split the document or delete it, then erase it")
             }
             _ => (Code::WithoutEffect, "`starling charter` shows who has which right"),
         };

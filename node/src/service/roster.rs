@@ -95,6 +95,17 @@ impl Roster {
         self.on_old_release().filter(is_absent).map(|report| report.member.key)
     }
 
+    /// Returns true if a member's last heartbeat shows that it has a feature. This node has all.
+    pub(super) fn supports(&self, key: AuthorKey, feature: Feature) -> bool {
+        self.0.get(&key).is_some_and(|report| {
+            report.this_node
+                || report
+                    .last_word
+                    .as_ref()
+                    .is_some_and(|heartbeat| feature.is_supported_by(&heartbeat.version))
+        })
+    }
+
     fn on_old_release(&self) -> impl Iterator<Item = &MemberReport> {
         self.0.values().filter(|report| {
             let heartbeat = report.last_word.as_ref();

@@ -8,12 +8,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use starling_api::charter::{CharterChange, Grant, Revoke, Statements};
-use starling_crdt::charter::{Charter, Draft, Prefix, StatementKind, VerifiedStatement};
+use starling_api::retention::SetRetention;
+use starling_api::{Code, Problem};
+use starling_crdt::charter::{Charter, Draft, Prefix, RetentionPolicy, StatementKind, VerifiedStatement};
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::Issuer;
 use starling_node::identity;
+use starling_node::service::requested_policy;
 
-use self::removal::Removable;
+use self::removal::{Removable, is_named};
 use crate::connect::Session;
 use crate::failure::Failure;
 
@@ -35,6 +38,8 @@ pub(crate) enum Intent<'a> {
     Remove(&'a Removable),
     Grant(&'a Grant),
     Dismiss,
+    Retention(&'a RetentionPolicy),
+    Erase,
 }
 
 impl AdminKeyArgs {
@@ -79,6 +84,24 @@ impl AdminKey {
         Ok(())
     }
 
+    /// Signs and submits the drafts of a policy, if it is the one that the request and the signed charter determine.
+    pub(crate) async fn set_retention(
+        &self,
+        (session, space): (&Session, &str),
+        request: &SetRetention,
+        drafts: Option<Vec<String>>,
+    ) -> Result<bool, Failure> {
+        let charter = self.charter(session, space).await?;
+        let node = session.client.status().await?.key.parse().map_err(|_| unverified())?;
+        let policy = requested_policy(&charter, request, node, |text| {
+            match &Vec::from_iter(charter.nodes().filter(|member| is_named(member, text)))[..] {
+                [member] => Ok(member.key),
+                _ => Err(Problem::new(Code::UnknownPeer, text).into()),
+            }
+        });
+        self.submit(session, space, drafts, Intent::Retention(&policy.map_err(|_| unverified())?)).await
+    }
+
     /// Signs and submits drafts. Returns false if there are none.
     pub(crate) async fn submit(
         &self,
@@ -95,7 +118,8 @@ impl AdminKey {
         drafts: Option<Vec<String>>,
         intent: Intent<'_>,
     ) -> Result<Vec<VerifiedStatement>, Failure> {
-        drafts.iter().flatten().map(|draft| self.sign(draft, intent).ok_or_else(unverified)).collect()
+        let signed: Option<Vec<_>> = drafts.iter().flatten().map(|draft| self.sign(draft, intent)).collect();
+        signed.filter(|signed| intent.is_complete(signed)).ok_or_else(unverified)
     }
 
     fn sign(&self, draft: &str, intent: Intent<'_>) -> Option<VerifiedStatement> {
@@ -119,12 +143,29 @@ fn unverified() -> Failure {
 }
 
 impl Intent<'_> {
+    /// Returns true if the statements have the number of erasures, policies and acceptances that the command needs.
+    fn is_complete(self, signed: &[VerifiedStatement]) -> bool {
+        let count = |is_kind: fn(StatementKind<'_>) -> bool| {
+            signed.iter().filter(|statement| is_kind(statement.kind())).count()
+        };
+        let decisions = count(|kind| matches!(kind, StatementKind::Erasure(_) | StatementKind::Retention(_)));
+        count(|kind| matches!(kind, StatementKind::AcceptBaseline(_))) <= 1
+            && match self {
+                Self::Erase => decisions == 1,
+                Self::Retention(_) => decisions == 1 || signed.is_empty(),
+                Self::Remove(_) | Self::Grant(_) | Self::Dismiss => true,
+            }
+    }
+
     fn covers(self, statement: &VerifiedStatement) -> bool {
         match (self, statement.kind()) {
             (Self::Remove(allowed), StatementKind::Revoke(revoke)) => {
                 revoke.member != statement.issuer && allowed.permits(revoke)
             }
-            (Self::Remove(_) | Self::Dismiss, StatementKind::Frontier(_)) => true,
+            (Self::Remove(_) | Self::Dismiss | Self::Erase, StatementKind::Frontier(_))
+            | (Self::Remove(_) | Self::Retention(_), StatementKind::AcceptBaseline(_))
+            | (Self::Erase, StatementKind::Erasure(_)) => true,
+            (Self::Retention(asked), StatementKind::Retention(policy)) => asked == policy,
             (Self::Remove(allowed), StatementKind::CloseInvite(close)) => {
                 allowed.invites.contains(&close.invite)
             }
@@ -166,6 +207,29 @@ mod tests {
         assert!(key.sign(&draft(3, charter::Role::Writer), Intent::Grant(&asked)).is_none());
         assert!(key.sign(&draft(2, charter::Role::Admin), Intent::Grant(&asked)).is_none());
         assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Remove(&Removable::default())).is_none());
+    }
+
+    #[test]
+    fn only_the_requested_policy_is_signed() {
+        let key = AdminKey(Identity::from_seed(&[1; 32]));
+        let policy = |days: u64, keeper| {
+            let period = std::time::Duration::from_secs(days * 86_400);
+            RetentionPolicy::new(period, period, vec![AuthorKey([keeper; 32])], Vec::new()).unwrap()
+        };
+        let is_signed = |policies: &[RetentionPolicy], intent| {
+            let mut drafts = Drafts::new(SpaceId([0; 32]), key.0.key(), Vec::new(), WallTime(0));
+            for policy in policies {
+                drafts.amend(Amendment::Retention(policy.clone()));
+            }
+            let drafts = drafts.finish().iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
+            key.sign_all(Some(drafts), intent).is_ok()
+        };
+        let asked = policy(30, 2);
+        assert!(is_signed(&[policy(30, 2)], Intent::Retention(&asked)));
+        assert!(!is_signed(&[policy(1, 2)], Intent::Retention(&asked)));
+        assert!(!is_signed(&[policy(30, 3)], Intent::Retention(&asked)));
+        assert!(!is_signed(&[policy(30, 2)], Intent::Erase));
+        assert!(!is_signed(&[], Intent::Erase));
     }
 
     #[test]

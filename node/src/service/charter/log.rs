@@ -2,12 +2,13 @@
 
 use starling_api::{
     charter::{CharterEntry, CharterPage, CharterQuery, InviteItem, InviteList},
+    duration::exact,
     space::Role,
 };
 use starling_crdt::charter::StatementKind;
 use starling_crdt::{
     admin::first_seen,
-    charter::{Charter, InviteState, OFFLINE_KEY_NAME, Prefix, VerifiedStatement},
+    charter::{Charter, InviteState, OFFLINE_KEY_NAME, Prefix, RetentionPolicy, VerifiedStatement},
     id::AuthorKey,
     time::WallTime,
 };
@@ -114,6 +115,11 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
                 format!("admitted {name} ({:.8}) by invite {:.12}", join.member, join.invite),
             )
         }
+        StatementKind::Retention(policy) => ("retention", None, describe_policy(policy, who)),
+        StatementKind::Erasure(_) => ("erase", None, "erased the history of documents".to_owned()),
+        StatementKind::AcceptBaseline(_) => {
+            ("accept", None, "accepted the last prune, so that it outlasts its keeper".to_owned())
+        }
         // Frontier parts have no effect of their own.
         _ => return None,
     };
@@ -121,6 +127,14 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
     (entry.statement, entry.stands) = (statement.id().to_string(), charter.stands(statement.id()));
     entry.member = member.map(|key| roster.holder(key));
     Some(entry)
+}
+
+fn describe_policy(policy: &RetentionPolicy, who: impl Fn(AuthorKey) -> String) -> String {
+    let Some(period) = policy.period() else { return "turned retention off".to_owned() };
+    let keepers = Vec::from_iter(policy.keepers().iter().copied().map(who)).join(", ");
+    let rules = policy.expiry().map(|(prefix, age)| format!("; {prefix} expires after {}", exact(age)));
+    let (period, grace, rules) = (exact(period), exact(policy.grace()), String::from_iter(rules));
+    format!("set retention to {period}, grace {grace}, kept by {keepers}{rules}")
 }
 
 fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {

@@ -57,8 +57,9 @@ impl Removable {
                 .statement(statement.id())
                 .ok_or("a statement has no effect in the node's own membership log")?;
         }
-        let is_removal =
-            |statement: &&VerifiedStatement| !matches!(statement.kind(), StatementKind::Frontier(_));
+        let is_removal = |statement: &&VerifiedStatement| {
+            !matches!(statement.kind(), StatementKind::Frontier(_) | StatementKind::AcceptBaseline(_))
+        };
         let omits = |removal: &VerifiedStatement| {
             after.beyond(&[removal.id()]).any(|omitted| before.statement(omitted.id()).is_some())
         };
@@ -85,7 +86,7 @@ impl Removable {
     }
 }
 
-fn is_named(member: &Member, text: &str) -> bool {
+pub(super) fn is_named(member: &Member, text: &str) -> bool {
     member.name.as_ref().is_some_and(|name| name.as_str() == text) || is_prefix(text, &member.key.to_string())
 }
 

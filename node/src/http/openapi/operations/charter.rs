@@ -1,4 +1,4 @@
-//! The operations that administer membership.
+//! The operations that administer membership and retention.
 
 use starling_api::{
     Code,
@@ -7,6 +7,7 @@ use starling_api::{
         Readmit, Revoke, Statements, Submitted,
     },
     recovery::{Dismiss, Dismissed, ReadmitAll, ReadmitPage},
+    retention::{Erase, Erasure, Retention, RetentionChange, SetRetention},
     route,
 };
 
@@ -76,4 +77,22 @@ pub(super) fn write(to: &mut Writer) {
         .answers(200, "The effect.", to.schema::<Dismissed>())
         .refuses(&[SPACE, BODY, INBOX, ISSUE, &[Code::PreconditionFailed]]);
     to.operation(route::DISMISSALS, "post", operation);
+    write_retention(to);
+}
+
+fn write_retention(to: &mut Writer) {
+    let operation = Operation::new("retention", "Read the retention policy and the progress of pruning.")
+        .answers(200, "As this node knows them.", to.schema::<Retention>())
+        .refuses(&[SPACE, INBOX]);
+    to.operation(route::RETENTION, "get", operation);
+    let operation = Operation::new("set_retention", "Set the retention policy.")
+        .body(to.schema::<SetRetention>())
+        .answers(200, "The effect.", to.schema::<RetentionChange>())
+        .refuses(&[SPACE, BODY, INBOX, ISSUE, MEMBER, &[Code::PreconditionFailed]]);
+    to.operation(route::RETENTION, "post", operation);
+    let operation = Operation::new("erase", "Erase the history of documents and keep their present values.")
+        .body(to.schema::<Erase>())
+        .answers(200, "The effect.", to.schema::<Erasure>())
+        .refuses(&[SPACE, BODY, INBOX, ISSUE, READ, &[Code::PreconditionFailed, Code::ChangeTooLarge]]);
+    to.operation(route::ERASURES, "post", operation);
 }

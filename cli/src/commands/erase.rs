@@ -1,0 +1,158 @@
+//! `starling erase`: drops the history of documents on every member, and reports which have done so.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde::Serialize;
+use starling_api::ExitCode as Exit;
+use starling_api::member::{Holder, MemberState};
+use starling_api::retention::{Erase, Erasure, ErasureProgress};
+
+use crate::args::{Global, duration};
+use crate::commands::offline::admin_key::Intent;
+use crate::commands::retention::{OPT_IN, outdated_line, progress_fields};
+use crate::commands::revoke::{RemovalArgs, confirm};
+use crate::commands::{bulk, counted};
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Output, activity_indicator, hint, note};
+
+/// Interval between requests for the progress.
+const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// Time for this node to apply an erasure, which may cover very many documents.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(10 * 60);
+
+const CONSEQUENCES: [&str; 3] = [
+    "present values are kept: a secret that is still in one must be changed or removed first, and erased then",
+    "ETags change, open conflicts are dropped, and edits that this node has not received become overdue",
+    "out of reach: old backups and exports, revoked hosts, hosts that are away until they return, and the disk \
+     blocks of a replaced store file",
+];
+
+/// Erase the history of documents on every member, and keep their present values.
+///
+/// To get rid of a secret, first change or remove it, or delete the document. Erasing cannot be undone. The ETag
+/// changes and open conflicts are dropped. Edits that this node has not received become overdue; `starling readmit`
+/// applies them again. Each node removes the bytes from its store file when it next starts.
+///
+/// Old backups and exports, revoked hosts, hosts that never return, and the disk blocks of a replaced store file are
+/// out of reach. The first erasure or retention policy ends the way back to release 0.2.0.
+#[derive(Debug, Args)]
+pub(crate) struct EraseArgs {
+    /// The document's name. It may be deleted.
+    #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
+    doc: Option<String>,
+    /// Erase the history of every document whose name starts with this.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// After this node has erased, wait this long for the members that are alive. The rest erase later.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
+    timeout: Duration,
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    admin: RemovalArgs,
+}
+
+#[derive(Serialize)]
+struct Report {
+    #[serde(flatten)]
+    erasure: Erasure,
+    /// Absent in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress: Option<ErasureProgress>,
+}
+
+pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> Outcome {
+    bulk::check_prefix(args.prefix.as_deref())?;
+    let session = Session::open(global)?;
+    let (space, timeout) = (session.space().await?, args.timeout);
+    let erasure = submit((&session, &space), args).await?;
+    let progress = match erasure.applied {
+        true => Some(wait((&session, &space), &erasure.statement, timeout).await?),
+        false => None,
+    };
+    if out.is_json() {
+        out.json(&Report { erasure, progress })?;
+        return Ok(Exit::Done);
+    }
+    lines(&erasure).iter().try_for_each(|line| out.line(line))?;
+    out.fields(progress.iter().flat_map(progress_fields))?;
+    out.flush()?;
+    if erasure.applied {
+        hint(
+            "next: restart the members, and replace old backups; `starling space retention` shows the progress",
+        );
+    }
+    Ok(Exit::Done)
+}
+
+async fn submit((session, space): (&Session, &str), args: EraseArgs) -> Result<Erasure, Failure> {
+    let (key, mut request) = (args.admin.key.load()?, Erase::default());
+    (request.doc, request.prefix, request.issuer) =
+        (args.doc, args.prefix, key.as_ref().map(|key| key.public()));
+    (request.force, request.allow_stale) = (args.admin.force, args.admin.allow_stale);
+    request.dry_run = args.admin.dry_run || !args.yes;
+    let mut erasure = session.client.erase(space, &request).await?;
+    if args.admin.dry_run {
+        return Ok(erasure);
+    }
+    if !args.yes {
+        lines(&erasure).iter().for_each(|line| note(line));
+        confirm("erasing", "nothing was erased")?;
+        // Plan again, because a write that arrives between the plan and its statement becomes overdue.
+        request.dry_run = false;
+        erasure = session.client.erase(space, &request).await?;
+    }
+    if let Some(key) = key {
+        erasure.applied = key.submit(session, space, erasure.drafts.take(), Intent::Erase).await?;
+    }
+    Ok(erasure)
+}
+
+/// Waits until this node has erased, and then up to `timeout` for the members that are alive. A later erasure also
+/// counts, because its progress includes the earlier ones.
+async fn wait(
+    (session, space): (&Session, &str),
+    statement: &str,
+    timeout: Duration,
+) -> Result<ErasureProgress, Failure> {
+    let (_working, began, mut applied_at) = (activity_indicator("erasing"), Instant::now(), None);
+    loop {
+        let progress = session.client.retention(space).await?.erasure;
+        let members = session.client.members(space).await?.items;
+        let is_pending = |pending: &[Holder], state| {
+            members
+                .iter()
+                .any(|member| member.state == state && pending.iter().any(|one| one.key == member.key))
+        };
+        match progress.filter(|progress| !is_pending(&progress.pending, MemberState::Own)) {
+            Some(progress) => {
+                let waited = applied_at.get_or_insert_with(Instant::now).elapsed();
+                if waited >= timeout || !is_pending(&progress.pending, MemberState::Alive) {
+                    return Ok(progress);
+                }
+            }
+            None if began.elapsed() >= APPLY_TIME_MAX => {
+                let what =
+                    format!("erasure {statement:.12} is durable, but this node has not applied it yet");
+                return Err(Failure::new(Exit::Unconfirmed, "unconfirmed", what).next(
+                    "follow its progress with `starling space retention`, and check `starling status`",
+                ));
+            }
+            None => {}
+        }
+        tokio::time::sleep(POLL_PERIOD).await;
+    }
+}
+
+fn lines(erasure: &Erasure) -> Vec<String> {
+    let verb = if erasure.applied { "erased" } else { "would erase" };
+    let (changes, documents) = (counted(erasure.changes, "change"), counted(erasure.documents, "document"));
+    let mut lines = vec![format!("{verb} {changes} of {documents}")];
+    lines.extend(CONSEQUENCES.map(str::to_owned));
+    lines.extend(erasure.opts_in.then(|| OPT_IN.to_owned()));
+    lines.extend(outdated_line(&erasure.outdated));
+    lines
+}

@@ -1,0 +1,244 @@
+//! `starling space retention`: sets the retention policy, or shows it with the progress of pruning.
+
+use std::io;
+use std::time::Duration;
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::duration::exact;
+use starling_api::member::Holder;
+use starling_api::retention::{
+    Awaited, ErasureProgress, ExpiryRule, Policy, Retention, RetentionChange, SetRetention, Usage,
+};
+
+use crate::args::{Global, duration};
+use crate::commands::revoke::{RemovalArgs, confirm, names};
+use crate::commands::{age, bytes};
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Output, hint, note};
+
+/// Periods below this get a warning.
+const PERIOD_ADVISED_MIN_S: u64 = 24 * 60 * 60;
+
+/// Show or set how long history is kept.
+///
+/// With a retention, a keeper prunes older changes and deleted documents, and every member follows. Values, open
+/// conflicts and ETags do not change. Pruning waits for an absent member until its grace period ends. Settings that
+/// you omit keep their values. The first policy or erasure ends the way back to release 0.2.0.
+///
+/// Without PERIOD, shows the policy, the last prune, the members that hold up the next, and the last erasure.
+#[derive(Debug, Args)]
+pub(crate) struct RetentionArgs {
+    /// Keep history for this long, such as 30d, or `off` to stop pruning and expiry.
+    #[arg(value_name = "PERIOD", value_parser = period)]
+    period_s: Option<u64>,
+    /// A member that prunes (name, key or key prefix). Repeat it for keepers that stand by. Default: the current
+    /// keepers, or this node.
+    #[arg(long, value_name = "MEMBER", requires = "period_s")]
+    keeper: Vec<String>,
+    /// Wait this long for an absent member before pruning without it. Default: the current value, or 90d.
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "period_s")]
+    grace: Option<Duration>,
+    /// Delete the documents under PREFIX that have not changed for AGE, such as sales/=400d. Repeatable; it replaces
+    /// all current rules.
+    #[arg(long, value_name = "PREFIX=AGE", value_parser = expiry_rule, requires = "period_s")]
+    expire: Vec<ExpiryRule>,
+    /// Remove all expiry rules.
+    #[arg(long, conflicts_with = "expire", requires = "period_s")]
+    no_expire: bool,
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    admin: RemovalArgs,
+}
+
+/// Parses a period to seconds, and `off` to 0.
+fn period(text: &str) -> Result<u64, String> {
+    if text == "off" {
+        return Ok(0);
+    }
+    match duration(text).map_err(|error| error.to_string())?.as_secs() {
+        0 => Err("the shortest retention is 5s; use `off` to stop pruning".to_owned()),
+        seconds => Ok(seconds),
+    }
+}
+
+fn expiry_rule(text: &str) -> Result<ExpiryRule, String> {
+    let (prefix, age) = text.rsplit_once('=').ok_or("expected PREFIX=AGE, such as sales/=400d")?;
+    let mut rule = ExpiryRule::default();
+    (rule.prefix, rule.age_s) =
+        (prefix.to_owned(), duration(age).map_err(|error| error.to_string())?.as_secs());
+    Ok(rule)
+}
+
+pub(crate) async fn run(global: &Global, args: RetentionArgs, out: &mut Output) -> Outcome {
+    let session = Session::open(global)?;
+    let space = session.space().await?;
+    let Some(period_s) = args.period_s else {
+        print_status(&session.client.retention(&space).await?, out)?;
+        return Ok(Exit::Done);
+    };
+    let change = set((&session, &space), period_s, args).await?;
+    if out.is_json() {
+        out.json(&change)?;
+    } else {
+        lines(&change).iter().try_for_each(|line| out.line(line))?;
+    }
+    out.flush()?;
+    if change.applied && change.policy.is_some() {
+        hint("next: `starling space retention` shows the last prune, and who holds up the next");
+    }
+    Ok(Exit::Done)
+}
+
+async fn set(
+    (session, space): (&Session, &str),
+    period_s: u64,
+    args: RetentionArgs,
+) -> Result<RetentionChange, Failure> {
+    let (key, mut request) = (args.admin.key.load()?, SetRetention::default());
+    (request.period_s, request.grace_s) = (period_s, args.grace.map(|grace| grace.as_secs()));
+    request.expire = Some(args.expire).filter(|rules| args.no_expire || !rules.is_empty());
+    (request.keepers, request.issuer) = (args.keeper, key.as_ref().map(|key| key.public()));
+    (request.force, request.allow_stale) = (args.admin.force, args.admin.allow_stale);
+    request.dry_run = args.admin.dry_run || !args.yes;
+    let mut change = session.client.set_retention(space, &request).await?;
+    if args.admin.dry_run || change.statement.is_none() {
+        change.drafts = None;
+        return Ok(change);
+    }
+    if !args.yes {
+        lines(&change).iter().for_each(|line| note(line));
+        confirm("changing the retention", "the retention was not changed")?;
+        request.dry_run = false;
+        change = session.client.set_retention(space, &request).await?;
+    }
+    if let Some(key) = key {
+        change.applied = key.set_retention((session, space), &request, change.drafts.take()).await?;
+    }
+    Ok(change)
+}
+
+fn lines(change: &RetentionChange) -> Vec<String> {
+    let verb = match (&change.statement, change.applied) {
+        (None, _) => "retention is already",
+        (_, true) => "set retention to",
+        (_, false) => "would set retention to",
+    };
+    let Some(policy) = &change.policy else {
+        return vec![format!("{verb} off: history is kept from now on")];
+    };
+    let (period, grace, keepers) = (span(policy.period_s), span(policy.grace_s), names(&policy.keepers));
+    let mut lines = vec![format!("{verb} {period}, grace {grace}, kept by {keepers}")];
+    lines.extend(policy.expire.iter().map(|rule| {
+        format!("documents under {} are deleted after {} without a change", rule.prefix, span(rule.age_s))
+    }));
+    if !policy.expire.is_empty() {
+        lines.push(
+            "age is counted in the keeper's running time, from when it got the rule or last saw the document change"
+                .to_owned(),
+        );
+    }
+    lines.extend(short_periods(policy));
+    lines.extend(change.opts_in.then(|| OPT_IN.to_owned()));
+    lines.extend(outdated_line(&change.outdated));
+    lines
+}
+
+fn short_periods(policy: &Policy) -> impl Iterator<Item = String> {
+    let periods = [
+        (
+            Some(policy.period_s),
+            "a retention below a day leaves little time to undo a mistake or a thief's writes",
+        ),
+        (
+            Some(policy.grace_s),
+            "with a grace period below a day, a short outage can make a member's edits overdue",
+        ),
+        (
+            policy.expire.iter().map(|rule| rule.age_s).min(),
+            "an expiry age below a day deletes documents soon",
+        ),
+    ];
+    let short = periods
+        .into_iter()
+        .filter(|(seconds, _)| seconds.is_some_and(|seconds| seconds < PERIOD_ADVISED_MIN_S));
+    short.map(|(_, warning)| format!("warning: {warning}"))
+}
+
+/// The notice for a space's first policy or erasure.
+pub(super) const OPT_IN: &str = "this opts the space in to new formats and ends the way back: release 0.2.0 cannot read the space afterwards";
+
+pub(super) fn outdated_line(members: &[Holder]) -> Option<String> {
+    (!members.is_empty()).then(|| {
+        format!(
+            "these members are too old or were never heard from, and stall until upgraded (needs --force): {}",
+            names(members)
+        )
+    })
+}
+
+fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
+    if out.is_json() {
+        return out.json(status);
+    }
+    let policy = status.policy.as_ref();
+    let keepers = listed(&status.keepers).unwrap_or_else(|| "none is left, so nothing is pruned".to_owned());
+    let last = status.last_prune.as_ref().map(|prune| {
+        format!("{} by {}", prune.claimed_time.as_deref().unwrap_or("invalid time"), prune.keeper_name)
+    });
+    let next = match status.next_prune_ms {
+        Some(0) => "due".to_owned(),
+        Some(ms) => format!("in {}", age(ms)),
+        None => "a keeper's node shows the time".to_owned(),
+    };
+    let awaited = |member: &Awaited| match member.grace_left_ms {
+        Some(ms) => format!("{} (grace ends in {})", member.name, age(ms)),
+        None => member.name.clone(),
+    };
+    let waiting = Vec::from_iter(status.waiting_for.iter().map(awaited)).join(", ");
+    let mut fields = vec![
+        ("retention", Some(policy.map_or_else(|| "off".to_owned(), |policy| span(policy.period_s)))),
+        ("grace", policy.map(|policy| span(policy.grace_s))),
+        ("keepers", policy.map(|_| keepers)),
+    ];
+    let rules = policy.into_iter().flat_map(|policy| &policy.expire);
+    fields.extend(rules.map(|rule| ("expire", Some(format!("{}={}", rule.prefix, span(rule.age_s))))));
+    fields.extend([
+        ("last prune", last.or_else(|| policy.map(|_| "none yet".to_owned()))),
+        ("next prune", (!status.keepers.is_empty()).then_some(next)),
+        ("waiting for", (!waiting.is_empty()).then_some(waiting)),
+        ("past grace", listed(&status.absent)),
+        ("this node", status.busy.then(|| "pruning or erasing now".to_owned())),
+        ("stored", Some(stored(&status.usage))),
+        ("last erasure", status.erasure.as_ref().map(|erasure| out.id(&erasure.statement))),
+    ]);
+    fields.extend(status.erasure.iter().flat_map(progress_fields));
+    out.fields(fields)
+}
+
+pub(super) fn progress_fields(progress: &ErasureProgress) -> [(&'static str, Option<String>); 3] {
+    let restart = |members| format!("{members} (erased, but the bytes stay in the store file until then)");
+    [
+        ("erased", listed(&progress.erased)),
+        ("must restart", listed(&progress.needs_restart).map(restart)),
+        ("not erased yet", listed(&progress.pending)),
+    ]
+}
+
+/// Describes the contents of a store.
+pub(super) fn stored(usage: &Usage) -> String {
+    let [live, history, deleted, quarantined] =
+        [usage.live, usage.history, usage.deleted, usage.quarantined].map(|count| bytes(count as f64));
+    format!("about {live} live, {history} history, {deleted} deleted, {quarantined} quarantined")
+}
+
+fn listed(members: &[Holder]) -> Option<String> {
+    (!members.is_empty()).then(|| names(members))
+}
+
+fn span(seconds: u64) -> String {
+    exact(Duration::from_secs(seconds))
+}

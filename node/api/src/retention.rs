@@ -1,0 +1,247 @@
+//! Retention and erasure: the policy, the progress of pruning, and the contents of the store.
+//!
+//! These types can gain fields. Build one from `default()` and set what you need.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Heads, member::Holder};
+
+/// The grace period of a new policy that names none: 90 days.
+pub const GRACE_DEFAULT_S: u64 = 90 * 24 * 60 * 60;
+
+/// A prefix whose documents a keeper deletes once they stop changing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ExpiryRule {
+    /// The start of the documents' names.
+    pub prefix: String,
+    /// Seconds of the keeper's running time since it got the rule or last saw the document change.
+    pub age_s: u64,
+}
+
+/// Body of `POST /v1/spaces/{space}/retention`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SetRetention {
+    /// Seconds for which history is kept, at least 5. With 0, nothing more is pruned or expires.
+    pub period_s: u64,
+    /// Seconds for which pruning waits for an absent member. Default: the current value, or 90 days.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub grace_s: Option<u64>,
+    /// The members that prune: names, keys or key prefixes. Default: the current keepers, or this node.
+    #[serde(default)]
+    pub keepers: Vec<String>,
+    /// Replaces all expiry rules. Default: the current rules.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub expire: Option<Vec<ExpiryRule>>,
+    /// Proceed although this node has not synced since it joined or was restored.
+    #[serde(default)]
+    pub allow_stale: bool,
+    /// Opt in although members run a release before 0.3.0, or were never heard from.
+    #[serde(default)]
+    pub force: bool,
+    /// Only report the effect.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// An admin's public key. The node changes nothing and returns `drafts` for that key to sign.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub issuer: Option<String>,
+}
+
+/// A retention policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Policy {
+    /// Seconds for which history is kept.
+    pub period_s: u64,
+    /// Seconds for which pruning waits for an absent member.
+    pub grace_s: u64,
+    /// The members that were named as keepers. The first prunes, and the others stand by.
+    pub keepers: Vec<Holder>,
+    /// The expiry rules.
+    pub expire: Vec<ExpiryRule>,
+}
+
+/// Response of `POST /v1/spaces/{space}/retention`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct RetentionChange {
+    /// True if statements were committed on this node.
+    pub applied: bool,
+    /// The ID of the policy's statement; absent if that policy is already in force.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub statement: Option<String>,
+    /// The resulting policy; absent if nothing is pruned.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub policy: Option<Policy>,
+    /// True for the space's first policy or erasure, after which releases before 0.3.0 cannot read it.
+    pub opts_in: bool,
+    /// With `opts_in`: the members that run such a release, or were never heard from.
+    pub outdated: Vec<Holder>,
+    /// With `issuer`: the unsigned statements, in base64 and in order.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub drafts: Option<Vec<String>>,
+}
+
+/// Body of `POST /v1/spaces/{space}/erasures`. It needs either `doc` or `prefix`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Erase {
+    /// The document whose history is erased.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub doc: Option<String>,
+    /// Erase the history of every document whose name starts with this. It must not be empty.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+    /// Proceed although this node has not synced since it joined or was restored.
+    #[serde(default)]
+    pub allow_stale: bool,
+    /// Opt in although members run a release before 0.3.0, or were never heard from.
+    #[serde(default)]
+    pub force: bool,
+    /// Only report the effect.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// An admin's public key. The node changes nothing and returns `drafts` for that key to sign.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub issuer: Option<String>,
+}
+
+/// Response of `POST /v1/spaces/{space}/erasures`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Erasure {
+    /// True if the statement was committed on this node. Nodes then erase in the background.
+    pub applied: bool,
+    /// The ID of the statement.
+    pub statement: String,
+    /// Number of documents, including deleted ones.
+    pub documents: u64,
+    /// Number of their changes on this node.
+    pub changes: u64,
+    /// True for the space's first policy or erasure, after which releases before 0.3.0 cannot read it.
+    pub opts_in: bool,
+    /// With `opts_in`: the members that run such a release, or were never heard from.
+    pub outdated: Vec<Holder>,
+    /// With `issuer`: the unsigned statements, in base64 and in order.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub drafts: Option<Vec<String>>,
+}
+
+/// The members' progress with an erasure and the erasures before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ErasureProgress {
+    /// The ID of the erasure's statement.
+    pub statement: String,
+    /// The members whose store file no longer has the bytes.
+    pub erased: Vec<Holder>,
+    /// The members that have erased, and must restart to remove the bytes from their store file.
+    pub needs_restart: Vec<Holder>,
+    /// The members that have not reported it yet.
+    pub pending: Vec<Holder>,
+}
+
+/// A prune that this node has installed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Prune {
+    /// A number that increases with each prune.
+    pub height: u64,
+    /// The key of the keeper that made it.
+    pub keeper: String,
+    /// That member's name, or the first digits of its key.
+    pub keeper_name: String,
+    /// Its time by the keeper's clock, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub claimed_time: Option<String>,
+}
+
+/// A member that the next prune waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Awaited {
+    /// Its key.
+    pub key: String,
+    /// Its name, or the first digits of its key.
+    pub name: String,
+    /// Milliseconds left of its grace period. Only a keeper reports this.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub grace_left_ms: Option<u64>,
+}
+
+/// The bytes of a space's changes on this node, by kind.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Usage {
+    /// The ID of the space.
+    pub space: String,
+    /// An estimate for present values: one change of average size for each document.
+    pub live: u64,
+    /// The other changes of existing documents.
+    pub history: u64,
+    /// The changes of deleted documents.
+    pub deleted: u64,
+    /// The changes that a removal hides.
+    pub quarantined: u64,
+    /// Number of deleted documents.
+    pub deleted_documents: u64,
+    /// Seconds for which history is kept; absent if nothing is pruned.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub retention_s: Option<u64>,
+}
+
+/// Response of `GET /v1/spaces/{space}/retention`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Retention {
+    /// True if the space has ever had a policy or an erasure.
+    pub opted_in: bool,
+    /// The policy; absent if nothing is pruned.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub policy: Option<Policy>,
+    /// The keepers that can still prune, under their current keys.
+    pub keepers: Vec<Holder>,
+    /// The last prune on this node.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub last_prune: Option<Prune>,
+    /// True while this node prunes or erases.
+    pub busy: bool,
+    /// On a keeper: milliseconds of running time until its next prune, unless a member holds that up.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub next_prune_ms: Option<u64>,
+    /// The members that hold up the next prune.
+    pub waiting_for: Vec<Awaited>,
+    /// The members whose grace period has ended.
+    pub absent: Vec<Holder>,
+    /// The progress of the last erasure.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub erasure: Option<ErasureProgress>,
+    /// The contents of the store.
+    pub usage: Usage,
+}
+
+/// The oldest available version of a document whose earlier changes were pruned.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct OldestVersion {
+    /// Its heads.
+    pub heads: Heads,
+    /// The latest time of any pruned change by its author's clock, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub claimed_time: Option<String>,
+}

@@ -1,0 +1,221 @@
+//! Retention policies and erasures, and reports on their progress.
+
+use std::time::Duration;
+
+use starling_api::{
+    Code, Problem,
+    member::Holder,
+    retention::{
+        Awaited, Erase, Erasure, ErasureProgress, ExpiryRule, GRACE_DEFAULT_S, Policy, Prune, Retention,
+        RetentionChange, SetRetention, Usage,
+    },
+    space::Role,
+};
+use starling_crdt::{
+    admin::{Erased, Planner},
+    charter::{Charter, Prefix, RetentionPolicy},
+    feature::Feature,
+    id::{AuthorKey, SpaceId},
+    replica::{Command, RetentionStatus},
+};
+
+use super::{Signed, Signing, find_member, key, malformed};
+use crate::service::{
+    Service, ServiceError, access::Part, backend::Backend, first_sync, read, report, roster::Roster,
+};
+
+impl Service {
+    /// The retention policy, and the progress of pruning and of the last erasure.
+    pub async fn retention(&self, space: &str) -> Result<Retention, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let (status, roster) = tokio::try_join!(node.retention(space), Roster::load(node, space))?;
+        Ok(describe(space, status, &roster))
+    }
+
+    /// Sets the retention policy. Settings that the request omits keep their values.
+    pub async fn set_retention(
+        &self,
+        space: &str,
+        request: SetRetention,
+    ) -> Result<RetentionChange, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let signing =
+            Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
+        if !request.allow_stale && !request.dry_run && node.is_stale(space).await {
+            return Err(first_sync::stale(
+                "it may not know the current policy and members",
+                "pass --allow-stale",
+            ));
+        }
+        let own = node.key();
+        let planned = signing.run(node, space, move |planner, roster| {
+            let charter = planner.charter();
+            let policy = requested_policy(charter, &request, own, |text| find_member(charter, roster, text))?;
+            let mut change = RetentionChange::default();
+            change.policy = describe_policy(&policy, roster);
+            let drafts = planner.retention(policy)?.drafts;
+            change.statement = drafts.last().map(|draft| draft.id().to_string());
+            if !drafts.is_empty() {
+                (change.opts_in, change.outdated) = opt_in(planner, roster);
+            }
+            if !request.force && !request.dry_run {
+                refuse_outdated(&change.outdated)?;
+            }
+            Ok((change, drafts))
+        });
+        let (mut change, Signed { applied, drafts }) = planned.await?;
+        (change.applied, change.drafts) = (applied, drafts);
+        Ok(change)
+    }
+
+    /// Erases the history of documents on every member. It returns once the statement is durable, and this node then
+    /// writes the present values again. Drafts must therefore be submitted to this node.
+    pub async fn erase(&self, space: &str, request: Erase) -> Result<Erasure, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let erased = match (&request.doc, request.prefix) {
+            (Some(doc), None) => Erased::Document(read::document_name(doc)?),
+            (None, Some(prefix)) if !prefix.is_empty() => Erased::Prefix(prefix),
+            _ => return Err(malformed("give either doc or a prefix that is not empty")),
+        };
+        let signing =
+            Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
+        if !request.allow_stale && !request.dry_run && node.is_stale(space).await {
+            return Err(first_sync::stale(
+                "it could keep an old value and miss changes",
+                "pass --allow-stale",
+            ));
+        }
+        let own = node.key();
+        let planned = signing.run(node, space, move |planner, roster| {
+            let (plan, mut erasure) = (planner.erase(&erased, own)?, Erasure::default());
+            erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
+            (erasure.documents, erasure.changes) = (plan.documents, plan.changes);
+            (erasure.opts_in, erasure.outdated) = opt_in(planner, roster);
+            if !request.force && !request.dry_run {
+                refuse_outdated(&erasure.outdated)?;
+            }
+            Ok((erasure, plan.drafts))
+        });
+        let (mut erasure, Signed { applied, drafts }) = planned.await?;
+        (erasure.applied, erasure.drafts) = (applied, drafts);
+        Ok(erasure)
+    }
+}
+
+impl Backend {
+    pub(in crate::service) async fn retention(
+        &self,
+        space: SpaceId,
+    ) -> Result<RetentionStatus, ServiceError> {
+        self.command(space, Command::Retention).await?;
+        Ok(self.handle.recovery().retention(space))
+    }
+}
+
+/// The policy that a request asks for, with the charter's values for the settings that it omits. `node` is the keeper
+/// if there is no other, and `find_keeper` resolves a name. The holder of an admin key checks a draft against this.
+pub fn requested_policy(
+    charter: &Charter,
+    request: &SetRetention,
+    node: AuthorKey,
+    find_keeper: impl Fn(&str) -> Result<AuthorKey, ServiceError>,
+) -> Result<RetentionPolicy, ServiceError> {
+    if request.period_s == 0 {
+        if request.grace_s.is_some() || request.expire.is_some() || !request.keepers.is_empty() {
+            return Err(malformed("keepers, a grace period and expiry rules need a retention period"));
+        }
+        return Ok(RetentionPolicy::default());
+    }
+    let current = charter.retention_policy().filter(|policy| policy.period().is_some());
+    let mut keepers = match request.keepers.as_slice() {
+        [] => charter.keepers(),
+        named => named.iter().map(|text| find_keeper(text)).collect::<Result<_, _>>()?,
+    };
+    if keepers.is_empty() {
+        keepers.push(node);
+    }
+    let grace = request.grace_s.or(current.map(|policy| policy.grace().as_secs())).unwrap_or(GRACE_DEFAULT_S);
+    let rule =
+        |rule: &ExpiryRule| Prefix::new(&rule.prefix).map(|prefix| (prefix, Duration::from_secs(rule.age_s)));
+    let expiry = match &request.expire {
+        Some(rules) => rules.iter().map(rule).collect::<Result<_, _>>().map_err(malformed)?,
+        None => current
+            .into_iter()
+            .flat_map(RetentionPolicy::expiry)
+            .map(|(prefix, age)| (prefix.clone(), age))
+            .collect(),
+    };
+    RetentionPolicy::new(Duration::from_secs(request.period_s), Duration::from_secs(grace), keepers, expiry)
+        .map_err(malformed)
+}
+
+/// Returns true if a policy or an erasure would be the space's first, with the members that could not read it.
+fn opt_in(planner: &Planner<'_>, roster: &Roster) -> (bool, Vec<Holder>) {
+    let opts_in = !planner.charter().has_retention_formats();
+    let nodes = planner.charter().nodes().map(|member| member.key);
+    (opts_in, roster.holders(nodes.filter(|key| opts_in && !roster.supports(*key, Feature::RELEASE_0_3))))
+}
+
+fn refuse_outdated(members: &[Holder]) -> Result<(), ServiceError> {
+    if members.is_empty() {
+        return Ok(());
+    }
+    let detail = format!(
+        "these members run a release before {} or were never heard from, and would stall until upgraded: {}",
+        Feature::RELEASE_0_3.since(),
+        Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ")
+    );
+    Err(Problem::new(Code::PreconditionFailed, detail)
+        .with_hint("upgrade and start them, revoke those that are gone, or pass --force")
+        .into())
+}
+
+fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retention {
+    let mut retention = Retention::default();
+    (retention.opted_in, retention.busy) = (status.has_opted_in, status.is_busy);
+    retention.usage = usage(space, &status);
+    retention.policy = status.policy.and_then(|policy| describe_policy(&policy, roster));
+    (retention.keepers, retention.absent) = (roster.holders(status.keepers), roster.holders(status.absent));
+    retention.next_prune_ms = status.next_prune_in.map(report::millis);
+    retention.last_prune = status.last_prune.map(|last| {
+        let (mut prune, keeper) = (Prune::default(), roster.holder(last.keeper));
+        (prune.keeper, prune.keeper_name) = (keeper.key, keeper.name);
+        (prune.height, prune.claimed_time) = (last.height, report::time(last.time));
+        prune
+    });
+    retention.waiting_for = Vec::from_iter(status.waiting_for.into_iter().map(|(key, grace_left)| {
+        let (mut awaited, Holder { key, name }) = (Awaited::default(), roster.holder(key));
+        (awaited.key, awaited.name, awaited.grace_left_ms) = (key, name, grace_left.map(report::millis));
+        awaited
+    }));
+    retention.erasure = status.erasure.map(|erasure| {
+        let mut progress = ErasureProgress::default();
+        progress.statement = erasure.statement.to_string();
+        [progress.erased, progress.needs_restart, progress.pending] =
+            [erasure.erased, erasure.needs_restart, erasure.pending].map(|keys| roster.holders(keys));
+        progress
+    });
+    retention
+}
+
+fn describe_policy(policy: &RetentionPolicy, roster: &Roster) -> Option<Policy> {
+    let mut described = Policy::default();
+    (described.period_s, described.grace_s) = (policy.period()?.as_secs(), policy.grace().as_secs());
+    described.keepers = roster.holders(policy.keepers().iter().copied());
+    described.expire = Vec::from_iter(policy.expiry().map(|(prefix, age)| {
+        let mut rule = ExpiryRule::default();
+        (rule.prefix, rule.age_s) = (prefix.as_str().to_owned(), age.as_secs());
+        rule
+    }));
+    Some(described)
+}
+
+pub(in crate::service) fn usage(space: SpaceId, status: &RetentionStatus) -> Usage {
+    let (mut usage, counted) = (Usage::default(), status.usage);
+    (usage.space, usage.live, usage.history) = (space.to_string(), counted.live, counted.history);
+    (usage.deleted, usage.deleted_documents) = (counted.deleted, counted.deleted_documents);
+    usage.quarantined = counted.quarantined;
+    usage.retention_s =
+        status.policy.as_ref().and_then(RetentionPolicy::period).map(|period| period.as_secs());
+    usage
+}
