@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{ReadFault, Reader};
 use crate::codec;
-use crate::document::{Base, Document};
-use crate::history::Source;
+use crate::document::{Annotation, Base, Document};
+use crate::history::{Frontier, Source, Stream};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
 use crate::store::retention::{BlobId, Kind};
@@ -72,6 +72,28 @@ impl Reader {
                 heads: outline.heads,
             }
         }))
+    }
+
+    /// The hash and time of the change with which an erasure wrote a document's value again. `None` if the stored
+    /// history starts otherwise, or is pruned.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn erased(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+    ) -> Result<Option<(ChangeHash, i64)>, ReadFault> {
+        let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        if source.outline()?.is_some() {
+            return Ok(None);
+        }
+        let first = Stream::new(source, &Frontier::new(), &source.shown_frontier()?)?.next_group()?;
+        let mut roots =
+            first.iter().flatten().map(|change| &change.chunk).filter(|chunk| chunk.dependencies.is_empty());
+        Ok(roots
+            .find(|chunk| Annotation::of(chunk).message() == Some("erased"))
+            .map(|chunk| (chunk.hash, chunk.time)))
     }
 
     /// The earliest commit from which the change feed is complete. Deletions up to it have been pruned from the feed,

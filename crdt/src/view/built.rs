@@ -149,7 +149,7 @@ impl BuiltView {
     }
 
     /// Returns true if the view has every change that is stored, rather than a cached snapshot of some.
-    pub(crate) fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.trimmed() <= u64::from(!self.base.is_empty())
     }
 
