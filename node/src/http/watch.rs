@@ -43,28 +43,37 @@ pub(super) async fn watch(
     let start = if markers { marker(POSITION_EVENT, began) } else { beginning(began) };
     let events = feed.updates.filter_map(move |(update, id)| {
         ready(match update {
-            Update::Change(change) => Some(event(&change, id)),
-            _ => id.filter(|_| markers).map(|id| marker(SYNCED_EVENT, id)),
+            Update::Change(change) => Some((event(&change, id), id)),
+            _ => id.filter(|_| markers).map(|id| (marker(SYNCED_EVENT, id), Some(id))),
         })
     });
-    Ok((headers, Body::from_stream(with_comments(stream::iter([start]).chain(events)))).into_response())
+    let events = stream::iter([(start, None)]).chain(events);
+    let body = with_comments(events, began, move |sent| feed.progress.beyond(sent));
+    Ok((headers, Body::from_stream(body)).into_response())
 }
 
 fn position_header(position: Position) -> Result<HeaderValue, ServiceError> {
     HeaderValue::try_from(position.to_string()).map_err(|error| refused(Code::Internal, error.to_string()))
 }
 
-/// Encodes the starting position as an ID without data. A client stores it without dispatching an event (WHATWG HTML,
-/// section 9.2.6), and resumes from it if the connection breaks before the first event.
+/// Encodes a position as an ID without data. A client stores it without dispatching an event (WHATWG HTML,
+/// section 9.2.6), and resumes from it if the connection breaks before the next event.
 fn beginning(began: Position) -> Bytes {
     format!("id: {began}\n\n").into()
 }
 
-/// Keeps an idle connection open.
-fn with_comments(events: impl Stream<Item = Bytes> + Unpin) -> impl Stream<Item = Result<Bytes, Infallible>> {
-    stream::unfold(events, |mut events| async move {
-        let bytes = timeout(COMMENT_PERIOD, events.next()).await.unwrap_or(Some(COMMENT))?;
-        Some((Ok(bytes), events))
+/// Keeps an idle connection open, with a comment or with the later position that `beyond` returns.
+fn with_comments(
+    events: impl Stream<Item = (Bytes, Option<Position>)> + Unpin,
+    began: Position,
+    beyond: impl Fn(Position) -> Option<Position>,
+) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    stream::unfold((events, began, beyond), |(mut events, sent, beyond)| async move {
+        let (bytes, id) = match timeout(COMMENT_PERIOD, events.next()).await {
+            Ok(event) => event?,
+            Err(_) => beyond(sent).map_or((COMMENT, None), |reached| (beginning(reached), Some(reached))),
+        };
+        Some((Ok(bytes), (events, id.unwrap_or(sent), beyond)))
     })
 }
 

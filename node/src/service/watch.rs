@@ -3,11 +3,19 @@
 //! A watcher that receives an event with a position has seen everything up to that position. Only the last event of a
 //! commit carries its position, so resuming from it neither misses nor repeats events. If a document changed several
 //! times before the watcher caught up, only its latest state is reported.
+//!
+//! Pruning removes old deletions from the store. A watch that would miss one fails like a watch of another store.
 
 mod entries;
 mod feed;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
@@ -53,6 +61,13 @@ pub struct Watch {
     ready: VecDeque<Event>,
     /// The last commit processed. Live changes up to it are duplicates and are skipped.
     reached: u64,
+    /// The store's commit when the watch was opened. Deletions up to it that were pruned since do not matter to a watch
+    /// from position 0, because it has not reported those documents.
+    opened: u64,
+    /// The commit up to which every event has been returned, when the watch last waited for more.
+    idle_at: Arc<AtomicU64>,
+    /// True if it reads the whole feed, from position 0.
+    is_from_start: bool,
     /// True if past changes remain to be read from the store.
     behind: bool,
     _slot: Permits,
@@ -86,6 +101,9 @@ impl Service {
             }
             Some(since) => since,
         };
+        if began.commit > 0 && began.commit < now.commit {
+            check_feed(node.reader(), space, began.commit)?;
+        }
         let behind = began.commit < now.commit;
         Ok(Watch {
             caller: self.clone(),
@@ -96,6 +114,9 @@ impl Service {
             ready: VecDeque::new(),
             began,
             reached: began.commit,
+            opened: now.commit,
+            idle_at: Arc::default(),
+            is_from_start: began.commit == 0,
             behind,
             _slot: slot,
             _counted: node.host.metrics.watcher(),
@@ -129,6 +150,7 @@ impl Watch {
                 self.read_past().await.inspect_err(log_end).ok()?;
                 continue;
             }
+            self.idle_at.store(self.reached, Ordering::Relaxed);
             match self.live.recv().await {
                 // An empty list of changes signals a failed commit, whose changes may be in the store anyway.
                 Ok(step) if step.is_empty() => self.behind = true,
@@ -149,8 +171,11 @@ impl Watch {
         self.live = self.live.resubscribe();
         let (space, since) = (self.space, self.reached);
         // Read from a snapshot, so that the last page misses no document that is being changed.
-        let read = move |reader: &Reader| {
-            Reader::new(reader.store().snapshot()?, 0).changed_since(space, since, PAGE_CHANGES)
+        let needed_from = if self.is_from_start { since.max(self.opened) } else { since };
+        let read = move |reader: &Reader| -> Result<_, ServiceError> {
+            let reader = Reader::new(reader.store().snapshot()?, 0);
+            check_feed(&reader, space, needed_from)?;
+            Ok(reader.changed_since(space, since, PAGE_CHANGES)?)
         };
         let page = self.node.run_blocking(read).await??;
         let timeline = Timeline::load(self.node.store())?;
@@ -181,6 +206,20 @@ impl Watch {
             self.ready.push_back(Event { change, completes: true });
         }
     }
+}
+
+/// Fails if deletions after this commit have been pruned from the change feed.
+fn check_feed(reader: &Reader, space: SpaceId, since: u64) -> Result<(), ServiceError> {
+    if since >= reader.feed_start(space)? {
+        return Ok(());
+    }
+    let detail =
+        "the position is too old: documents were deleted after it, and have since been pruned or erased";
+    Err(Problem::new(Code::PositionOfAnotherStore, detail)
+        .with_hint(
+            "start a new watch with the current state (`--initial`), and drop the documents that it omits",
+        )
+        .into())
 }
 
 fn log_end(error: &ServiceError) {

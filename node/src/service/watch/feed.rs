@@ -6,7 +6,13 @@
 //! The *marker* is the `synced` event, sent once when the watcher has caught up. The order is: past document changes,
 //! expiring entries, the marker, then live changes.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use futures::{
     StreamExt as _,
@@ -16,7 +22,11 @@ use starling_api::{
     Code,
     feed::{Change, FeedQuery, Update},
 };
-use starling_crdt::{id::Position, store::Timeline};
+use starling_crdt::{
+    id::{Position, SpaceId},
+    store::Timeline,
+    view::Reader,
+};
 
 use super::{Event, Watch, entries::EntryWatch, log_end};
 use crate::service::{Service, ServiceError, read::parse_value, readiness::CHECK_PERIOD, refused, report};
@@ -31,6 +41,26 @@ pub struct Feed {
     pub began: Position,
     /// Each update, with a new position to resume from if there is one. It ends when a [`Watch`] would.
     pub updates: BoxStream<'static, (Update, Option<Position>)>,
+    pub(crate) progress: Progress,
+}
+
+/// The progress of a feed past changes that it does not select.
+pub(crate) struct Progress {
+    reader: Reader,
+    space: SpaceId,
+    idle_at: Arc<AtomicU64>,
+}
+
+impl Progress {
+    /// A position after `sent` that the feed has reached without an update. In a space that prunes, an idle watcher needs
+    /// it to resume, because its own position becomes too old. `None` in other spaces.
+    pub(crate) fn beyond(&self, sent: Position) -> Option<Position> {
+        let commit = self.idle_at.load(Ordering::Relaxed);
+        if commit <= sent.commit || self.reader.feed_start(self.space).ok()? == 0 {
+            return None;
+        }
+        Some(Timeline::load(self.reader.store()).ok()?.position(commit))
+    }
 }
 
 impl Service {
@@ -45,7 +75,7 @@ impl Service {
         let (mut began, position) = (watch.began, watch.began);
         if query.initial && since.is_none() {
             began = Timeline::load(watch.node.store())?.position(0);
-            (watch.reached, watch.behind) = (0, true);
+            (watch.reached, watch.behind, watch.is_from_start) = (0, true, true);
         }
         let mut entries =
             query.entries.then(|| EntryWatch::new(watch.node.clone(), watch.space, watch.prefix.clone()));
@@ -53,6 +83,11 @@ impl Service {
             entries.resend();
         }
         let marker = if watch.awaits_sync() { Marker::AwaitingFirstSync } else { Marker::AwaitingEntries };
+        let progress = Progress {
+            reader: watch.node.reader().clone(),
+            space: watch.space,
+            idle_at: watch.idle_at.clone(),
+        };
         let source = Source { watch, entries, values: query.values || query.initial, position, marker };
         let updates = stream::unfold(source, |mut source| async move {
             let update = source.next().await.inspect_err(log_end).ok()??;
@@ -60,7 +95,7 @@ impl Service {
             Some((update, source))
         });
         let caller = self.clone();
-        Ok(Feed { began, updates: updates.take_until(async move { caller.ended().await }).boxed() })
+        Ok(Feed { began, progress, updates: updates.take_until(async move { caller.ended().await }).boxed() })
     }
 }
 
