@@ -5,7 +5,8 @@
 //!
 //! To *build* a document is to apply its stored changes in memory. A long history is built from a *snapshot* and lacks
 //! the versions before it. If a read needs one of those, it fails with `UnknownHeads` and `Reader::recent` retries from
-//! an older snapshot.
+//! an older snapshot. Nothing precedes the start of a pruned or erased history, so that error then names the oldest
+//! available version.
 
 mod blame;
 mod census;
@@ -15,6 +16,7 @@ mod evidence;
 mod history;
 mod moment;
 mod people;
+mod pruned;
 mod undo;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -31,6 +33,7 @@ use starling_crdt::{
 pub(crate) use census::Census;
 
 pub(crate) use moment::time_or_now;
+pub(crate) use pruned::name_oldest;
 pub(crate) use undo::Plan;
 
 /// Default and maximum number of changes or values in a page.
@@ -145,7 +148,7 @@ impl<'a> Inspector<'a> {
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
-        Ok(outcome)
+        Ok(self.name_oldest(name, outcome))
     }
 }
 

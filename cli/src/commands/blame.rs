@@ -1,10 +1,11 @@
 //! `starling blame`: shows who wrote each value of a document.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::past::{BlameItem, BlamePage, BlameQuery, Writer, WrittenValue};
+use starling_api::past::{BlameItem, BlameQuery, FullBlamePage, Writer, WrittenValue};
 
 use crate::args::Global;
 use crate::commands::history::name;
@@ -21,7 +22,10 @@ const PAGE_ITEMS: u32 = 1_000;
 /// Concurrent values that lost a conflict appear below the winner. Times are by each author's clock. A
 /// counter or list shows its creator; use `history` to see who added to it.
 ///
-/// Piped columns: pointer, shown or hidden, value, author, time, change.
+/// An author is proven by its own signature, unless it is marked `attested`: that change was pruned, and a keeper
+/// attests who made it.
+///
+/// Piped columns: pointer, shown or hidden, value, author, time, change, and `attested` if it is.
 #[derive(Debug, Args)]
 pub(crate) struct BlameArgs {
     /// The document's name.
@@ -58,11 +62,15 @@ pub(crate) async fn run(global: &Global, args: BlameArgs, out: &mut Output) -> O
 struct Printer {
     seen: u64,
     begun: bool,
+    /// The pruned changes among those printed.
+    attested: BTreeSet<String>,
 }
 
 impl Printer {
     /// Prints one page and advances `query`. Returns true if another page follows.
-    fn page(&mut self, page: BlamePage, query: &mut BlameQuery, out: &mut Output) -> io::Result<bool> {
+    fn page(&mut self, full: FullBlamePage, query: &mut BlameQuery, out: &mut Output) -> io::Result<bool> {
+        let page = full.page;
+        self.attested.extend(full.attested);
         if out.is_json() && !self.begun {
             out.raw(&format!("{{\"heads\":{},\"items\":[", serde_json::to_string(&page.heads)?))?;
         }
@@ -88,7 +96,8 @@ impl Printer {
                 let time = value.writer.claimed_time.clone().unwrap_or_default();
                 let (value, writer) = (value.value.to_string(), &value.writer);
                 let cells = [item.pointer.clone(), state.to_owned(), value, name(writer, out), time];
-                [cells.to_vec(), vec![writer.change.clone()]].concat()
+                let attested = self.attested.contains(&writer.change).then(|| "attested".to_owned());
+                Vec::from_iter(cells.into_iter().chain([writer.change.clone()]).chain(attested))
             };
             let shown = row("shown", &item.shown, out);
             let hidden: Vec<_> = item.hidden.iter().map(|value| row("hidden", value, out)).collect();
@@ -98,28 +107,39 @@ impl Printer {
         let value = item.shown.value.to_string();
         out.pieces(&[(Some(Colour::Yellow), pointer), (None, "  "), (None, &value)])?;
         if item.parts.is_empty() {
-            Self::by("    by ", &item.shown.writer, out)?;
+            self.by("    by ", &item.shown.writer, out)?;
         }
         for part in &item.parts {
             let text = serde_json::Value::String(part.text.clone()).to_string();
             out.pieces(&[(None, "    "), (Some(Colour::Green), &text)])?;
-            Self::by("      by ", &part.writer, out)?;
+            self.by("      by ", &part.writer, out)?;
         }
         for value in &item.hidden {
             let text = value.value.to_string();
             out.pieces(&[(None, "    lost: "), (Some(Colour::Red), &text)])?;
-            Self::by("      by ", &value.writer, out)?;
+            self.by("      by ", &value.writer, out)?;
         }
         Ok(())
     }
 
-    fn by(start: &str, writer: &Writer, out: &mut Output) -> io::Result<()> {
+    fn by(&self, start: &str, writer: &Writer, out: &mut Output) -> io::Result<()> {
         let time = writer.claimed_time.as_deref().unwrap_or("invalid time");
-        let line = format!("{start}{}, change {}, dated {time}", name(writer, out), out.id(&writer.change));
+        let attested = if self.attested.contains(&writer.change) { " (attested by a keeper)" } else { "" };
+        let line = format!(
+            "{start}{}{attested}, change {}, dated {time}",
+            name(writer, out),
+            out.id(&writer.change)
+        );
         out.pieces(&[(Some(Colour::Dim), &line)])
     }
 
     fn end(self, out: &mut Output) -> io::Result<()> {
-        if out.is_json() { out.raw("]}\n") } else { Ok(()) }
+        match (out.is_json(), self.attested.is_empty()) {
+            (false, _) => Ok(()),
+            (true, true) => out.raw("]}\n"),
+            (true, false) => {
+                out.raw(&format!("],\"attested\":{}}}\n", serde_json::to_string(&self.attested)?))
+            }
+        }
     }
 }

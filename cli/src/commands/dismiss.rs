@@ -3,7 +3,9 @@
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::recovery::Dismiss;
-use starling_api::warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, STRUCK};
+use starling_api::warning::{
+    HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
+};
 
 use crate::args::Global;
 use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
@@ -18,10 +20,12 @@ use crate::output::{Output, hint};
 ///
 /// `not-synced` applies only to this node. It declares the node's copy up to date, so dismiss it only if no member has
 /// anything newer.
+///
+/// Dismissing `prune-refused` accepts a prune that only drops or changes a document, with the keeper's version of it.
 #[derive(Debug, Args)]
 pub(crate) struct DismissArgs {
     /// The warning's code, from `starling status`.
-    #[arg(value_parser = [HIDDEN_CHANGES.code, LATE_CHANGES.code, STRUCK.code, NOT_SYNCED.code])]
+    #[arg(value_parser = [HIDDEN_CHANGES, LATE_CHANGES, STRUCK, PRUNE_REFUSED, PRUNE_WITHDRAWN, NOT_SYNCED].map(|kind| kind.code))]
     code: String,
     /// Proceed although members on an older release will stall until they are upgraded.
     #[arg(long)]

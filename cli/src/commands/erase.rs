@@ -68,9 +68,10 @@ pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> O
     bulk::check_prefix(args.prefix.as_deref())?;
     let session = Session::open(global)?;
     let (space, timeout) = (session.space().await?, args.timeout);
+    let earlier = session.client.retention(&space).await?.erasure.map(|progress| progress.statement);
     let erasure = submit((&session, &space), args).await?;
     let progress = match erasure.applied {
-        true => Some(wait((&session, &space), &erasure.statement, timeout).await?),
+        true => Some(wait((&session, &space), earlier.as_deref(), timeout).await?),
         false => None,
     };
     if out.is_json() {
@@ -111,16 +112,17 @@ async fn submit((session, space): (&Session, &str), args: EraseArgs) -> Result<E
     Ok(erasure)
 }
 
-/// Waits until this node has erased, and then up to `timeout` for the members that are alive. A later erasure also
-/// counts, because its progress includes the earlier ones.
+/// Waits until this node has erased, and then up to `timeout` for the members that are alive. Any erasure after
+/// `earlier` counts, because its progress includes those before it.
 async fn wait(
     (session, space): (&Session, &str),
-    statement: &str,
+    earlier: Option<&str>,
     timeout: Duration,
 ) -> Result<ErasureProgress, Failure> {
     let (_working, began, mut applied_at) = (activity_indicator("erasing"), Instant::now(), None);
     loop {
         let progress = session.client.retention(space).await?.erasure;
+        let progress = progress.filter(|progress| Some(progress.statement.as_str()) != earlier);
         let members = session.client.members(space).await?.items;
         let is_pending = |pending: &[Holder], state| {
             members
@@ -135,8 +137,7 @@ async fn wait(
                 }
             }
             None if began.elapsed() >= APPLY_TIME_MAX => {
-                let what =
-                    format!("erasure {statement:.12} is durable, but this node has not applied it yet");
+                let what = "the erasure is durable, but this node has not applied it yet";
                 return Err(Failure::new(Exit::Unconfirmed, "unconfirmed", what).next(
                     "follow its progress with `starling space retention`, and check `starling status`",
                 ));

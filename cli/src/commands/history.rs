@@ -7,6 +7,7 @@ use starling_api::ExitCode as Exit;
 use starling_api::changes::{AnnotatedChange, ChangesPage, ChangesQuery};
 use starling_api::charter::{KeptRun, LateChanges, LateQuery};
 use starling_api::past::{ChangeItem, Deed, DeedKind, Writer};
+use starling_api::retention::OldestVersion;
 
 use crate::args::Global;
 use crate::commands::moment;
@@ -84,6 +85,7 @@ pub(crate) struct Printer {
     /// True if the history covers all documents, so that each line must name its document.
     several: bool,
     late: LateChanges,
+    pruned: Option<OldestVersion>,
 }
 
 impl Printer {
@@ -94,6 +96,7 @@ impl Printer {
             ended: false,
             several: args.doc.is_none(),
             late,
+            pruned: None,
         }
     }
 
@@ -126,7 +129,7 @@ impl Printer {
             self.seen += 1;
         }
         self.ended = page.next.is_none();
-        query.after = page.next;
+        (query.after, self.pruned) = (page.next, page.pruned);
         out.flush()
     }
 
@@ -160,10 +163,25 @@ impl Printer {
     }
 
     pub(crate) fn end(self, out: &mut Output) -> io::Result<()> {
-        if !out.is_json() {
-            return Ok(());
+        if out.is_json() {
+            out.raw(if self.seen == 0 { "{\"items\":[]" } else { "]" })?;
+            if let Some(oldest) = &self.pruned {
+                out.raw(&format!(",\"pruned\":{}", serde_json::to_string(oldest)?))?;
+            }
+            return out.raw("}\n");
         }
-        out.raw(if self.seen == 0 { "{\"items\":[]}\n" } else { "]}\n" })
+        let Some(oldest) = self.pruned else { return Ok(()) };
+        let heads = Vec::from_iter(oldest.heads.to_string().split(',').map(|head| out.id(head))).join(",");
+        let time = oldest.claimed_time.as_deref().unwrap_or("invalid time");
+        let line = format!(
+            "earlier changes were pruned or erased; the oldest available version is {heads}, dated {time}"
+        );
+        if out.is_terminal() {
+            return out.prose((None, ""), (Some(Colour::Dim), &line));
+        }
+        // Every line in a pipe is a change.
+        note(&line);
+        Ok(())
     }
 }
 

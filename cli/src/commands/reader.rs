@@ -6,7 +6,7 @@ use starling_api::Client;
 use starling_api::changes::{ChangesPage, ChangesQuery};
 use starling_api::charter::{LateChanges, LateQuery};
 use starling_api::evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery};
-use starling_api::past::{BlamePage, BlameQuery};
+use starling_api::past::{BlameQuery, FullBlamePage};
 
 use super::offline;
 use super::offline::read::{StoppedSpace, document_name};
@@ -71,12 +71,13 @@ impl Reader {
         }
     }
 
-    pub(super) async fn blame(&self, document: &str, query: &BlameQuery) -> Result<BlamePage, Failure> {
+    pub(super) async fn blame(&self, document: &str, query: &BlameQuery) -> Result<FullBlamePage, Failure> {
         match self {
-            Self::Running { client, space } => Ok(client.blame(space, document, query).await?),
-            Self::Stopped(store) => {
-                store.inspector().blame(&document_name(document)?, query).map_err(|problem| (*problem).into())
-            }
+            Self::Running { client, space } => Ok(client.full_blame(space, document, query).await?),
+            Self::Stopped(store) => store
+                .inspector()
+                .full_blame(&document_name(document)?, query)
+                .map_err(|problem| (*problem).into()),
         }
     }
 

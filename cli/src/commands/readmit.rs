@@ -16,11 +16,14 @@ use crate::output::{Output, activity_indicator, hint, note};
 /// Errors that are printed. The rest are only counted.
 const ERRORS_MAX: usize = 10;
 
-/// Restore changes that a revocation, a key rotation or a fork hides.
+/// Restore changes that a revocation, a key rotation or a fork hides, or that are overdue.
 ///
 /// They return on every node, together with the changes they depend on, and merge with what was written since. Their
 /// authors stay revoked. Running it again changes nothing more. `starling get DOC --at CHANGE` shows beforehand what a
 /// change contains.
+///
+/// A change is overdue if the history that it needs was pruned or erased. Only a member that holds it can restore it;
+/// `starling status` names them.
 ///
 /// Piped columns with --all, --author or --prefix: document, author, author's key, cause, changes.
 #[derive(Debug, Args)]

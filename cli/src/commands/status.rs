@@ -6,15 +6,21 @@ use clap::Args;
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_api::member::Member;
+use starling_api::retention::Usage;
 use starling_api::space::Space;
 use starling_api::status::{Distance, FullStatus, Status, StoreStatus};
 
 use crate::args::Global;
 use crate::commands::offline::read::{self, StoppedStatus};
 use crate::commands::reader::Target;
-use crate::commands::{age, bytes, counted, members};
+use crate::commands::{age, bytes, counted, members, retention};
 use crate::failure::Outcome;
 use crate::output::{Colour, Output};
+
+/// Bytes of history and deleted documents from which a retention is suggested.
+const PRUNABLE_BYTES_MIN: u64 = 32 * 1024 * 1024;
+/// They must also be this many times the live bytes.
+const PRUNABLE_RATIO_MIN: u64 = 3;
 
 /// Show this node's addresses, spaces, store and warnings.
 #[derive(Debug, Args)]
@@ -87,6 +93,7 @@ pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
         ("started", Some(format!("{} ({} ago)", status.started, age(status.uptime_ms)))),
     ])?;
     print_spaces(&status.spaces, out)?;
+    print_usage(full, out)?;
     print_lag(status, out)?;
     for growing in &full.growing {
         let space =
@@ -143,6 +150,23 @@ fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
     Ok(())
 }
 
+/// Prints the contents of the store for each space.
+fn print_usage(full: &FullStatus, out: &mut Output) -> io::Result<()> {
+    for usage in &full.usage {
+        let space = full.status.spaces.iter().find(|space| space.id == usage.space);
+        let name = space.map_or(usage.space.as_str(), |space| space.name.as_str());
+        let hint = format!("{name} is mostly history; `starling space retention 30d` would prune it");
+        out.fields([("stored", Some(format!("{name}: {}", retention::stored(usage))))])?;
+        out.fields([("hint", needs_retention(usage).then_some(hint))])?;
+    }
+    Ok(())
+}
+
+fn needs_retention(usage: &Usage) -> bool {
+    let threshold = PRUNABLE_BYTES_MIN.max(usage.live.saturating_mul(PRUNABLE_RATIO_MIN));
+    usage.retention_s.is_none() && usage.history.saturating_add(usage.deleted) >= threshold
+}
+
 /// Prints the replication lag of each space.
 fn print_lag(status: &Status, out: &mut Output) -> io::Result<()> {
     for lag in &status.lag {
@@ -184,4 +208,24 @@ fn store(store: &StoreStatus, out: &Output) -> String {
 
 fn some(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_is_suggested_only_if_much_could_be_pruned() {
+        for (live, history, deleted, retention_s, expected) in [
+            (1, 20, 20, None, true),
+            (1, 20, 20, Some(5), false),
+            (0, 10, 10, None, false),
+            (50, 50, 50, None, false),
+        ] {
+            let mut usage = Usage::default();
+            [usage.live, usage.history, usage.deleted] = [live, history, deleted].map(|mib: u64| mib << 20);
+            usage.retention_s = retention_s;
+            assert_eq!(needs_retention(&usage), expected, "{usage:?}");
+        }
+    }
 }

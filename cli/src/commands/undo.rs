@@ -142,18 +142,22 @@ async fn find_changes(
     query.changes = Some(prefixes.join(","));
     // The node narrows an empty prefix to that of the caller's token.
     query.prefix = args.doc.is_none().then(|| args.prefix.clone().unwrap_or_default());
-    loop {
+    let is_pruned = loop {
         let page = client.changes(space, args.doc.as_deref(), &query).await?;
         found.extend(page.items.into_iter().map(|change| (change.item.doc, change.item.writer.change)));
         query.after = page.next;
         if query.after.is_none() {
-            break;
+            break page.pruned.is_some();
         }
-    }
+    };
     for digits in prefixes.iter().map(|digits| digits.trim().to_ascii_lowercase()) {
         // Equal writes to different documents can have the same hash.
         match &Vec::from_iter(found.iter().filter(|(_, hash)| hash.starts_with(&digits)))[..] {
-            [] => return Err(not_found(&digits)),
+            [] => match args.doc.clone().filter(|_| is_pruned) {
+                // The node's error names the oldest available version.
+                Some(doc) => by_document.entry(doc).or_default().push(digits),
+                None => return Err(not_found(&digits)),
+            },
             [(doc, hash)] => by_document.entry(doc.clone()).or_default().push(hash.clone()),
             several => {
                 let named =
@@ -169,6 +173,7 @@ async fn find_changes(
 }
 
 fn not_found(what: &str) -> Failure {
-    Failure::new(Exit::NotFound, "unknown-heads", format!("no change {what} was found"))
-        .next("`starling history` lists the changes and their units")
+    Failure::new(Exit::NotFound, "unknown-heads", format!("no change {what} was found")).next(
+        "`starling history` lists the changes and their units; pruned or erased changes cannot be undone",
+    )
 }

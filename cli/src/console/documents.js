@@ -48,7 +48,11 @@ async function history({ route, read }, base) {
     parents.length > 0 && link("Diff", { ...base, tab: "diff", from: parents.join(), to: change }),
     link("Diff to now", { ...base, tab: "diff", from: change }),
   ]);
-  return [table(["Change", "Claimed time", "Author", "Edits", "", ""], rows, "No changes."), pager(route, page.next)];
+  return [
+    table(["Change", "Claimed time", "Author", "Edits", "", ""], rows, "No changes."),
+    page.pruned !== undefined && muted("Earlier changes were pruned or erased."),
+    pager(route, page.next),
+  ];
 }
 
 async function diff({ route, read }) {
@@ -70,7 +74,7 @@ async function blame({ route, read }, base) {
   const rows = page.items.map((item) => [
     h("code", {}, item.pointer),
     [inline(item.value), item.hidden?.length > 0 && muted(`hides ${count(item.hidden.length, "concurrent value")}`)],
-    author(item),
+    [author(item), (page.attested ?? []).includes(item.change) && muted("attested by a keeper")],
     time(item.claimed_time),
     link(h("code", {}, item.change.slice(0, 12)), { ...base, at: item.change }),
   ]);

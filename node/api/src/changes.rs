@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::past::{ChangeItem, HistoryPage, HistoryQuery};
+use crate::retention::OldestVersion;
 
 /// Query parameters that annotate a write. `history` shows them with the change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -80,6 +81,10 @@ pub struct ChangesPage {
     /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
+    /// On the last page of one document's history: the oldest available version, if earlier changes were pruned or
+    /// erased.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub pruned: Option<OldestVersion>,
 }
 
 impl From<ChangesPage> for HistoryPage {

@@ -206,6 +206,20 @@ pub struct BlameItem {
 
 /// Response of `GET /v1/spaces/{space}/blame/{*name}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "BlamePage"))]
+#[non_exhaustive]
+pub struct FullBlamePage {
+    /// The fields that every release has.
+    #[serde(flatten)]
+    pub page: BlamePage,
+    /// The changes in `items` that were pruned, hex. A keeper attests their authors and times. The authors of all other
+    /// changes are proven by their own signatures.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub attested: Vec<String>,
+}
+
+/// The fields of `GET /v1/spaces/{space}/blame/{*name}` that every release has.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BlamePage {
     /// The heads it was read at.

@@ -37,7 +37,7 @@ pub struct Readmitted {
     pub author: String,
     /// That member's name, or the first digits of its key.
     pub author_name: String,
-    /// `removal` or `fork`.
+    /// `removal`, `fork` or `overdue`.
     pub cause: String,
     /// Number of changes that were restored, or would be.
     pub restored: u64,
@@ -66,7 +66,7 @@ pub struct ReadmitPage {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Dismiss {
-    /// The warning: `hidden-changes`, `late-changes`, `struck` or `not-synced`.
+    /// The warning: `hidden-changes`, `late-changes`, `struck`, `prune-refused`, `prune-withdrawn` or `not-synced`.
     pub code: String,
     /// Proceed although live members run a release that would stall.
     #[serde(default)]

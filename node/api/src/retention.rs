@@ -234,14 +234,14 @@ pub struct Retention {
     pub usage: Usage,
 }
 
-/// The oldest available version of a document whose earlier changes were pruned.
+/// The oldest available version of a document whose earlier changes were pruned or erased.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct OldestVersion {
     /// Its heads.
     pub heads: Heads,
-    /// The latest time of any pruned change by its author's clock, in RFC 3339.
+    /// Its time by its authors' clocks, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub claimed_time: Option<String>,
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Position, space::Space};
+use crate::{Position, retention::Usage, space::Space};
 
 /// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,11 +91,14 @@ pub struct FullStatus {
     /// The fastest-growing documents with long histories, fastest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub growing: Vec<GrowingDocument>,
+    /// The contents of the store, for each space.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub usage: Vec<Usage>,
 }
 
 impl From<Status> for FullStatus {
     fn from(status: Status) -> Self {
-        Self { status, growing: Vec::new() }
+        Self { status, growing: Vec::new(), usage: Vec::new() }
     }
 }
 

@@ -99,7 +99,8 @@ warnings! {
          result with `starling dismiss struck`.",
         "starling charter";
     HIDDEN_CHANGES "hidden-changes"
-        "Valid changes are not shown, because a revocation or key rotation did not accept them or a fork cut them off.",
+        "Valid changes are not shown, because a revocation or key rotation did not accept them, a fork cut them off, \
+         or the history that they need was pruned or erased.",
         "They may be a thief's, or confirmed work. Restore those that you want with `starling readmit`, then run \
          `starling dismiss hidden-changes`.",
         "starling readmit --all --dry-run";
@@ -108,6 +109,17 @@ warnings! {
         "They may be a thief's. Take back those that you do not want with `starling undo`, then run \
          `starling dismiss late-changes`.",
         "starling history DOC";
+    PRUNE_REFUSED "prune-refused"
+        "This node did not install a keeper's prune, because it would alter a document.",
+        "The keeper is faulty or compromised, or this node's copy is damaged. This node keeps its history. \
+         Revoke the keeper, or run `starling dismiss prune-refused` to accept a prune that only drops or changes a \
+         document.",
+        "starling compare DOC KEEPER";
+    PRUNE_WITHDRAWN "prune-withdrawn"
+        "This node gave up a prune by a member that is no longer a keeper.",
+        "Documents whose deletion only that prune recorded may be back. Delete them again, then run \
+         `starling dismiss prune-withdrawn`.",
+        "starling ls";
     UNSAFE_NAME "unsafe-name"
         "A document's name has a `.` or `..` segment.",
         "HTTP clients resolve such a name to a different path, so a script may change or delete the wrong \
@@ -176,6 +188,10 @@ warnings! {
         "Anyone who can read the file can recover it. Restart the node, or stop it and compact. Both rewrite the \
          file, which needs free space for a copy of the remaining data.",
         "starling compact";
+    NO_KEEPER "no-keeper"
+        "A space has a retention policy, but none of its keepers may still prune.",
+        "Nothing is pruned and no document expires, so the store grows. No data is lost.",
+        "starling space retention PERIOD --keeper MEMBER";
     MEMBERS_AWAY "members-away"
         "Some members have stopped sending heartbeats.",
         "Members that are away cannot exchange changes with this node. They catch up automatically when \

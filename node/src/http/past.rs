@@ -4,7 +4,7 @@ use starling_api::{
     changes::{ChangesPage, ChangesQuery},
     document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
-    past::{BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery},
+    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
 };
 
 use super::answer::{JsonResult, PathParams, QueryParams, ok};
@@ -22,8 +22,8 @@ pub(super) async fn blame(
     service: Service,
     PathParams((space, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<BlameQuery>,
-) -> JsonResult<BlamePage> {
-    service.blame(&space, &name, query).await.map(ok)
+) -> JsonResult<FullBlamePage> {
+    service.full_blame(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn diff(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use starling_api::{
     Code,
-    past::{BlameItem, BlamePage, BlameQuery, TextPart, WrittenValue},
+    past::{BlameItem, BlamePage, BlameQuery, FullBlamePage, TextPart, WrittenValue},
 };
 use starling_crdt::{
     document::{self, BlameRange, ConflictValue, Document, Pointer},
@@ -24,6 +24,14 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document, the pointer or the heads are unknown.
     pub fn blame(&mut self, name: &DocumentName, query: &BlameQuery) -> Inspected<BlamePage> {
+        self.full_blame(name, query).map(|full| full.page)
+    }
+
+    /// Like [`Inspector::blame`], and names the changes whose authors are only attested.
+    ///
+    /// # Errors
+    /// As for [`Inspector::blame`].
+    pub fn full_blame(&mut self, name: &DocumentName, query: &BlameQuery) -> Inspected<FullBlamePage> {
         let pointer = query.pointer.as_deref().unwrap_or_default().parse::<Pointer>();
         let pointer = pointer.map_err(|error| problem(Code::BadPointer, error.to_string()))?;
         query.at.as_deref().map_or(Ok(()), moment::check)?;
@@ -49,7 +57,7 @@ impl Inspector<'_> {
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
-        page
+        self.name_oldest(name, page)
     }
 
     fn blame_of(
@@ -59,7 +67,7 @@ impl Inspector<'_> {
         pointer: &Pointer,
         query: &BlameQuery,
         witness: &mut Witness<'_>,
-    ) -> Inspected<BlamePage> {
+    ) -> Inspected<FullBlamePage> {
         let at = query.at.as_deref().map(|text| moment::heads(document, text)).transpose()?;
         let range = BlameRange {
             skip: query.skip.map_or(0, |skip| usize::try_from(skip).unwrap_or(usize::MAX)),
@@ -70,7 +78,16 @@ impl Inspector<'_> {
         let writers = self.writers(document, name, &page, witness)?;
         let items = page.values.iter().map(|blamed| item(blamed, &writers)).collect::<Inspected<_>>()?;
         let heads = heads_of(&at.unwrap_or_else(|| document.heads()));
-        Ok(BlamePage { heads, items, next: page.next.map(|next| next as u64) })
+        let mut full = FullBlamePage::default();
+        full.page = BlamePage { heads, items, next: page.next.map(|next| next as u64) };
+        if let Some(pruned) = self.pruned(name)? {
+            let changes = writers.0.keys().filter_map(|hash| document.change(hash));
+            let attested = changes.filter(|change| {
+                pruned.actors.get(&change.actor).is_some_and(|(_, last)| change.seq <= *last)
+            });
+            full.attested = attested.map(|change| change.hash.to_string()).collect();
+        }
+        Ok(full)
     }
 
     /// Returns the authors of the changes in a page, after checking their signatures.

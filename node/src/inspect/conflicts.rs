@@ -1,6 +1,9 @@
 //! Conflicts: locations where concurrent writes left more than one value, in one document or a whole space.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 
 use starling_api::{
     document::{Conflict, ConflictValue},
@@ -8,7 +11,7 @@ use starling_api::{
 };
 use starling_crdt::{
     document,
-    id::{ChangeHash, DocumentName},
+    id::{AuthorKey, ChangeHash, DocumentName},
     view::Witness,
 };
 
@@ -34,9 +37,9 @@ impl Inspector<'_> {
             return Ok((Vec::new(), heads));
         }
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
-        // Check that the reported authors signed these changes.
-        witness.authors(name, changes).map_err(|error| store_problem(&error))?;
-        let reported = found.iter().map(|conflict| self.conflict(conflict, &mut witness));
+        // Check that the reported authors signed these changes. A keeper attests those of pruned changes.
+        let authors = witness.authors(name, changes).map_err(|error| store_problem(&error))?;
+        let reported = found.iter().map(|conflict| self.conflict(conflict, &authors, &mut witness));
         Ok((reported.collect::<Inspected<_>>()?, heads))
     }
 
@@ -68,10 +71,18 @@ impl Inspector<'_> {
         Ok(ConflictsPage { items, next: listed.next })
     }
 
-    fn conflict(&self, conflict: &document::Conflict, witness: &mut Witness<'_>) -> Inspected<Conflict> {
+    fn conflict(
+        &self,
+        conflict: &document::Conflict,
+        authors: &BTreeMap<ChangeHash, AuthorKey>,
+        witness: &mut Witness<'_>,
+    ) -> Inspected<Conflict> {
         let (mut values, mut hidden) = (Vec::with_capacity(conflict.values.len()), BTreeSet::new());
         for (rank, value) in conflict.values.iter().enumerate() {
-            let author = witness.author(value.actor).map_err(|error| store_problem(&error))?;
+            let author = match authors.get(&value.change) {
+                Some(author) => *author,
+                None => witness.author(value.actor).map_err(|error| store_problem(&error))?,
+            };
             // An author has several actors, which may have written the same version.
             if rank > 0 && !hidden.insert((author, value.value.as_ref().map(document::Json::to_text))) {
                 continue;

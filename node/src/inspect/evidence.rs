@@ -9,7 +9,7 @@ use starling_api::{
 use starling_crdt::{
     document::{PastChange, PoisonReason},
     id::{DocumentName, Hex},
-    store::tables::{FORKED, NOT_REISSUED, REISSUED, REVOKED},
+    store::tables::{FORKED, NOT_REISSUED, OVERDUE, REISSUED, REVOKED},
     time::WallTime,
     view::{ForkPlace, KeptFork, KeptOut},
 };
@@ -153,6 +153,8 @@ fn advice(code: &str) -> &'static str {
         "review it with `starling get DOC --at CHANGE`; if it is legitimate, restore it with `starling readmit DOC CHANGE`"
     } else if code == FORKED {
         "see `starling forks`; if its author does not write it again, `starling readmit DOC CHANGE` does"
+    } else if code == OVERDUE {
+        "if you still want it, apply it again with `starling readmit DOC CHANGE` on this node"
     } else if code == REISSUED {
         "no action needed"
     } else if code == NOT_REISSUED {

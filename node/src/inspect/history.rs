@@ -10,7 +10,7 @@ use starling_api::{
 use starling_crdt::{
     document::{self, Annotation, Document, PastChange, Telling, Told},
     id::{Actor, ChangeHash, DocumentName, Hex},
-    view::{ChangeFilter, SignedChange, Witness},
+    view::{BuiltView, ChangeFilter, SignedChange, Witness},
 };
 
 use super::{
@@ -84,6 +84,12 @@ impl Inspector<'_> {
         let (part, mut page) =
             (self.part(name, &history_filter, after, PAGE_BYTES_MAX)?, ChangesPage::default());
         (page.items, page.next) = (part.items, part.resume_after.map(|hash| hash.to_string()));
+        if page.next.is_none() {
+            let since = history_filter.changes.since;
+            let oldest =
+                self.oldest(name)?.filter(|oldest| since.is_none_or(|since| since <= oldest.time_seconds));
+            page.pruned = oldest.map(|oldest| oldest.describe());
+        }
         Ok(page)
     }
 
@@ -166,9 +172,7 @@ impl Inspector<'_> {
             let outcome = reader.recent(
                 self.space,
                 name,
-                |view, _| {
-                    self.part_of(view.document(), name, history_filter, &range, bytes_max, &mut witness)
-                },
+                |view, _| self.part_of(view, name, history_filter, &range, bytes_max, &mut witness),
                 |part| super::is_final(part) && !part.as_ref().is_ok_and(|part| part.ends_at_snapshot),
             );
             let (part, found) = outcome.map_err(|fault| load_problem(&fault))?;
@@ -183,13 +187,14 @@ impl Inspector<'_> {
 
     fn part_of(
         &self,
-        document: &Document,
+        view: &BuiltView,
         name: &DocumentName,
         history_filter: &HistoryFilter,
         range: &ChangeRange,
         bytes_max: usize,
         witness: &mut Witness<'_>,
     ) -> Inspected<PagePart> {
+        let document = view.document();
         let mut matching_changes = matching_changes(document, name, history_filter, range, witness)?;
         let more = matching_changes.len() > history_filter.limit;
         let has_oldest = range.selected.as_ref().is_some_and(|selected| {
@@ -199,6 +204,7 @@ impl Inspector<'_> {
         });
         let ends_at_snapshot = !more
             && !has_oldest
+            && !view.is_complete()
             && document
                 .trimmed_until()
                 .is_some_and(|until| history_filter.changes.since.is_none_or(|since| since <= until));

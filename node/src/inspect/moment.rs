@@ -52,7 +52,9 @@ impl super::Inspector<'_> {
             };
             // With no heads, the document did not exist yet. `at_time` on an empty document returns that error.
             return match document.heads() {
-                heads if heads.is_empty() => at_time(&Document::new(), text, seconds).map(|_| None),
+                heads if heads.is_empty() => {
+                    self.name_oldest(name, at_time(&Document::new(), text, seconds)).map(|_| None)
+                }
                 heads => Ok(Some((document, heads))),
             };
         }
@@ -64,7 +66,9 @@ impl super::Inspector<'_> {
             };
             heads.insert(match candidates[..] {
                 [only] => only,
-                [] => return Err(heads_problem(&HeadsFault::Unknown(digits))),
+                // The heads of a base are not among the stored changes.
+                [] if self.pruned(name)?.is_some() => return Ok(None),
+                [] => return self.name_oldest(name, Err(heads_problem(&HeadsFault::Unknown(digits)))),
                 _ => return Err(heads_problem(&HeadsFault::Ambiguous { digits, candidates })),
             });
         }
@@ -84,7 +88,7 @@ impl super::Inspector<'_> {
         let Some(seconds) = seconds else {
             return self.with_document(name, |document, _| read(document, document.heads()))?;
         };
-        match self
+        let (value, heads) = match self
             .reader
             .version_at(self.space, name, seconds)
             .map_err(|fault| super::load_problem(&fault))?
@@ -93,7 +97,9 @@ impl super::Inspector<'_> {
             None => {
                 self.with_document(name, |document, _| read(document, heads_up_to(document, seconds)?))?
             }
-        }
+        }?;
+        self.check_not_erased(name, &heads)?;
+        Ok((value, heads))
     }
 
     /// Loads the version at revoked or forked changes. Returns `None` unless `text` names only such changes.

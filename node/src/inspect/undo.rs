@@ -91,7 +91,14 @@ impl Inspector<'_> {
         };
         self.plan(&documents, |inspector, name| {
             let selected = inspector.reader.undoable(inspector.space, name, (&filter, own), &mut witness);
-            let Some(selected) = selected.map_err(|fault| load_problem(&fault))? else { return Ok(None) };
+            let selected = selected.map_err(|fault| load_problem(&fault))?;
+            if filter.unit.is_none()
+                && let Some(oldest) = inspector.oldest(name)?
+                && oldest.is_reached_by(&filter, selected.is_some())
+            {
+                return Err(oldest.problem(name));
+            }
+            let Some(selected) = selected else { return Ok(None) };
             let mut target = Target::default();
             if selected.is_empty() {
                 target.remarks.effect = Effect::AlreadyUndone;
@@ -126,14 +133,15 @@ impl Inspector<'_> {
             dry_run: *dry_run,
         };
         self.plan(&documents, |inspector, name| {
-            let (mut target, later) = inspector.with_document(name, |document, _| {
+            let (mut target, later, version) = inspector.with_document(name, |document, _| {
                 let (version, keeps_same_second) = version_to_restore(document, to)?;
                 let read = |at| document.existing_value(at).map_err(|error| read_problem(&error));
                 let (current, wanted) = (read(None)?, read(Some(&version))?);
                 let mut target = Target { heads: document.heads(), current, wanted, ..Target::default() };
                 target.remarks.keeps_same_second = keeps_same_second;
-                Ok((target, document.changes_since(&version).map_err(|error| read_problem(&error))?))
+                Ok((target, document.changes_since(&version).map_err(|error| read_problem(&error))?, version))
             })??;
+            inspector.check_not_erased(name, &version)?;
             if target.current == target.wanted {
                 return Ok(target.remarks.keeps_same_second.then_some(target));
             }
@@ -264,8 +272,12 @@ fn document_name(text: &str) -> Inspected<DocumentName> {
 /// Changes are dated in whole seconds, so such a change may have been made before or after a time inside the second.
 fn version_to_restore(document: &Document, to: &str) -> Inspected<(Vec<ChangeHash>, bool)> {
     let Some(seconds) = moment::seconds(to) else { return Ok((moment::heads(document, to)?, false)) };
-    let (with, without) =
-        (moment::heads_up_to(document, seconds)?, moment::heads_up_to(document, seconds - 1)?);
+    let with = moment::heads_up_to(document, seconds)?;
+    let without = match moment::heads_up_to(document, seconds - 1) {
+        // The oldest available version is dated in this very second.
+        Err(_) if !moment::has_fraction(to) => Vec::new(),
+        without => without?,
+    };
     if with == without || !moment::has_fraction(to) {
         let is_same_second = with != without;
         return Ok((with, is_same_second));

@@ -1,11 +1,11 @@
-//! Gauges that are computed at each scrape from this node's membership view of each space.
+//! Gauges that are computed at each scrape from this node's view of each space.
 
 use starling_crdt::{
     presence::State,
-    replica::{LastWord, MemberReport},
+    replica::{LastWord, MemberReport, RetentionStatus},
 };
 
-use super::{Metrics, gauge};
+use super::{Kind, Metrics, gauge};
 
 const STATES: [(&str, Option<State>); 5] = [
     ("alive", Some(State::Alive)),
@@ -31,6 +31,23 @@ impl Metrics {
             .replication_lag
             .set(largest(|heartbeat| heartbeat.changes.saturating_sub(heartbeat.own_changes)));
         self.0.member_lag.set(largest(|heartbeat| heartbeat.own_changes.saturating_sub(heartbeat.changes)));
+    }
+
+    /// Sets the progress of pruning and the contents of the store, given the status of every space.
+    pub(crate) fn retention(&self, spaces: &[&RetentionStatus]) {
+        let sum = |count: fn(&RetentionStatus) -> u64| gauge(spaces.iter().copied().map(count).sum());
+        let prunes =
+            spaces.iter().filter(|space| space.policy.is_some()).filter_map(|space| space.last_prune);
+        self.0.last_prune.set(prunes.map(|prune| prune.time.0 / 1_000).min().unwrap_or(0));
+        self.0.prune_waiting.set(sum(|space| space.waiting_for.len() as u64));
+        for (kind, bytes) in [
+            ("live", sum(|space| space.usage.live)),
+            ("history", sum(|space| space.usage.history)),
+            ("deleted", sum(|space| space.usage.deleted)),
+            ("quarantined", sum(|space| space.usage.quarantined)),
+        ] {
+            self.0.change_bytes.get_or_create(&Kind { kind }).set(bytes);
+        }
     }
 
     /// Records whether the replica answered in time for this scrape.

@@ -170,6 +170,15 @@ metric_table! {
     "starling_store_bytes" Gauge "bytes" []
         "Size of the store file",
         "growing faster than planned";
+    "starling_change_bytes" Gauge "bytes" ["kind"]
+        "Bytes of stored changes, by kind: live (an estimate), history, deleted, quarantined",
+        "`history` and `deleted` dominate and keep growing: see `starling space retention`";
+    "starling_last_prune_timestamp_seconds" Gauge "seconds" []
+        "Unix time of the last prune, the earliest among the spaces with a retention; 0 if there was none",
+        "older than twice the retention while documents change: see `starling space retention`";
+    "starling_prune_waiting_members" Gauge "members" []
+        "Members that the next prune waits for, summed over spaces",
+        "above 0 for days: `starling space retention` names them";
     "starling_store_room_bytes" Gauge "bytes" []
         "Free space on the store's file system",
         "under 256 MiB (`status` warns), or under a day's growth";

@@ -48,7 +48,7 @@ use super::{
 };
 use crate::{
     handle::{AskError, NodeHandle},
-    identity,
+    identity, inspect,
     network::PeerBytes,
     sync_record::Reason,
 };
@@ -283,12 +283,23 @@ impl Backend {
         mut write: Write,
         annotation: Annotation,
     ) -> Result<Written, ServiceError> {
-        let space = write.space;
+        let (space, name) = (write.space, write.document.clone());
         let (given_id, permits) = self.admit(&mut write, SUBMIT_TIME_MAX).await?;
         let request = LocalRequest::Write(Box::new(write));
         let reply = self.handle.submit_annotated(request, annotation).map_err(to_service_error)?;
         let written = PendingWrite { reply, given_id }.holding(permits).written().await;
-        written.map_err(|error| self.host.readiness.note_unfinished_join(space, error))
+        written.map_err(|error| self.explain_write(space, &name, error))
+    }
+
+    /// Adds what the replica's refusal lacks: the oldest available version, or that the join is unfinished.
+    pub(super) fn explain_write(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        error: ServiceError,
+    ) -> ServiceError {
+        let error = ServiceError(inspect::name_oldest(self.reader(), space, name, error.0));
+        self.host.readiness.note_unfinished_join(space, error)
     }
 
     pub(super) async fn status(&self) -> Result<Status, ServiceError> {

@@ -291,11 +291,11 @@ pub(super) async fn submit(
     annotation: &Annotation,
     timeout: Duration,
 ) -> Result<impl Future<Output = Result<Written, ServiceError>> + use<>, ServiceError> {
-    let space = write.space;
+    let (space, name) = (write.space, write.document.clone());
     let node =
         service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
     let pending = node.submit(write, annotation, timeout).await?;
-    Ok(pending.written().map_err(move |error| node.host.readiness.note_unfinished_join(space, error)))
+    Ok(pending.written().map_err(move |error| node.explain_write(space, &name, error)))
 }
 
 fn result(doc: Option<String>, outcome: Result<Written, ServiceError>) -> BatchResult {

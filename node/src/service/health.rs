@@ -8,7 +8,9 @@ use starling_api::{
 use super::{
     Service, ServiceError,
     access::Target,
-    census, first_sync,
+    census,
+    charter::retention,
+    first_sync,
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, readiness, report,
 };
@@ -66,6 +68,8 @@ impl Service {
         };
         let mut answer = FullStatus::from(answer);
         answer.growing = growing(&node_snapshot.spaces);
+        let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
+        answer.usage = node_snapshot.spaces.iter().map(usage).collect();
         Ok(answer)
     }
 
@@ -101,6 +105,9 @@ impl Service {
         if let Ok(node_snapshot) = node_snapshot {
             let members = node_snapshot.spaces.iter().flat_map(|space| &space.members);
             node.host.metrics.members(&Vec::from_iter(members.filter(|member| !member.this_node)));
+            node.host.metrics.retention(&Vec::from_iter(
+                node_snapshot.spaces.iter().map(|space| &space.recovery.retention),
+            ));
             monitor::count(node, &node_snapshot.warnings());
         }
         Ok(node.host.metrics.render())

@@ -102,7 +102,9 @@ async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
     if !report.incidents.is_empty() {
         names = Roster::load(node, space).await.map(|roster| roster.names()).unwrap_or_default();
     }
-    RecoverySnapshot { report, awaits_sync: node.awaits_sync(space), names }
+    // If the replica cannot answer, use its previous answer.
+    let retention = node.retention(space).await.unwrap_or_else(|_| node.handle.recovery().retention(space));
+    RecoverySnapshot { report, retention, awaits_sync: node.awaits_sync(space), names }
 }
 
 /// Applies a timeout to a request to the replica, whose thread may be blocked on a hung disk.

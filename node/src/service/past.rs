@@ -7,7 +7,8 @@ use starling_api::{
     document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, HistoryPage,
+        HistoryQuery,
     },
     space::Role,
 };
@@ -55,10 +56,20 @@ impl Service {
 
     /// The author of each value of a document.
     pub async fn blame(&self, space: &str, name: &str, query: BlameQuery) -> Result<BlamePage, ServiceError> {
+        self.full_blame(space, name, query).await.map(|full| full.page)
+    }
+
+    /// Like [`Service::blame`], and names the changes whose authors are only attested.
+    pub async fn full_blame(
+        &self,
+        space: &str,
+        name: &str,
+        query: BlameQuery,
+    ) -> Result<FullBlamePage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let target = ReadTarget::Historical(space, Some(name.clone()));
         node.inspect(target, member_names(node, space).await?, move |inspector| {
-            inspector.blame(&name, &query)
+            inspector.full_blame(&name, &query)
         })
         .await
     }

@@ -1,16 +1,20 @@
-//! Warnings about hidden changes, struck statements and a missing first sync. Each names its cause and the command
-//! that repairs it.
+//! Warnings about hidden changes, struck statements, pruning and a missing first sync. Each names its cause and the
+//! command that repairs it.
 
 use std::collections::BTreeMap;
 
 use starling_api::{
+    duration,
     status::Warning,
-    warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, STRUCK, WarningKind},
+    warning::{
+        HIDDEN_CHANGES, LATE_CHANGES, NO_KEEPER, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
+        WarningKind,
+    },
 };
 use starling_crdt::{
     charter::Struck,
     id::AuthorKey,
-    replica::{Affected, IncidentKind, Recovery, SpaceReport},
+    replica::{Affected, IncidentKind, Recovery, RetentionStatus, SpaceReport},
 };
 
 use super::{join_names, shell_quote, short_key};
@@ -24,6 +28,7 @@ const GRANT_CAUTION: &str = "; a thief can choose any name, so use `starling gra
 #[derive(Default)]
 pub(crate) struct RecoverySnapshot {
     pub(crate) report: Recovery,
+    pub(crate) retention: RetentionStatus,
     pub(crate) awaits_sync: Option<Reason>,
     /// The names of current and former members, if there are incidents.
     pub(crate) names: BTreeMap<AuthorKey, String>,
@@ -34,6 +39,8 @@ pub(crate) fn warning_for(incident: &IncidentKind) -> WarningKind {
     match incident {
         IncidentKind::Kept(..) => LATE_CHANGES,
         IncidentKind::Struck(..) => STRUCK,
+        IncidentKind::RefusedPrune(..) => PRUNE_REFUSED,
+        IncidentKind::WithdrawnPrune(_) => PRUNE_WITHDRAWN,
         _ => HIDDEN_CHANGES,
     }
 }
@@ -50,7 +57,13 @@ fn is_lost_membership(incident: &IncidentKind) -> bool {
 impl RecoverySnapshot {
     /// `space_flag` is appended to each command.
     pub(super) fn warnings(&self, space: &SpaceReport, space_flag: &str) -> Vec<Warning> {
-        let kinds = [(STRUCK, "struck in"), (HIDDEN_CHANGES, "hidden in"), (LATE_CHANGES, "shown in")];
+        let kinds = [
+            (STRUCK, "struck in"),
+            (HIDDEN_CHANGES, "hidden in"),
+            (LATE_CHANGES, "shown in"),
+            (PRUNE_REFUSED, "refused in"),
+            (PRUNE_WITHDRAWN, "withdrawn in"),
+        ];
         let of_kind = |(kind, heading): (WarningKind, &str)| {
             let incidents = self.report.incidents.iter().map(|incident| &incident.kind);
             let mut incidents = Vec::from_iter(incidents.filter(|incident| warning_for(incident) == kind));
@@ -66,7 +79,22 @@ impl RecoverySnapshot {
             warning.command = format!("{}{space_flag}", if is_common { first } else { kind.command });
             Some(warning)
         };
-        kinds.into_iter().filter_map(of_kind).chain(self.not_synced(space)).collect()
+        kinds
+            .into_iter()
+            .filter_map(of_kind)
+            .chain(self.not_synced(space))
+            .chain(self.no_keeper(space, space_flag))
+            .collect()
+    }
+
+    fn no_keeper(&self, space: &SpaceReport, space_flag: &str) -> Option<Warning> {
+        let period =
+            self.retention.policy.as_ref().filter(|_| self.retention.keepers.is_empty())?.period()?;
+        let mut warning =
+            NO_KEEPER.warn(format!("{:?} has a retention policy, but no keeper is left", space.name));
+        warning.command =
+            format!("starling space retention {} --keeper MEMBER{space_flag}", duration::exact(period));
+        Some(warning)
     }
 
     fn not_synced(&self, space: &SpaceReport) -> Option<Warning> {
@@ -113,8 +141,31 @@ impl RecoverySnapshot {
                 format!("the close of invite {} (statement {})", short(invite), short(id)),
                 format!("starling invite close {invite}"),
             ),
+            IncidentKind::Overdue(holders, affected) => (self.overdue(holders, affected)?, readmit(affected)),
+            IncidentKind::RefusedPrune(keeper, document) => (
+                format!("a prune by {} that would alter {:?}", self.name(*keeper), document.as_str()),
+                format!("starling compare {} {keeper}", shell_quote(document.as_str())),
+            ),
+            IncidentKind::WithdrawnPrune(keeper) => (
+                format!("a prune by the former keeper {}", self.name(*keeper)),
+                PRUNE_WITHDRAWN.command.to_owned(),
+            ),
             _ => return None,
         })
+    }
+
+    fn overdue(&self, holders: &[AuthorKey], affected: &Affected) -> Option<String> {
+        // Only a holder knows the documents and the authors.
+        let changes = self.changes(affected).unwrap_or_else(|| {
+            let plural = |count: u64| if count == 1 { "" } else { "s" };
+            let Affected { changes, documents, .. } = *affected;
+            format!("{changes} change{} to {documents} document{}", plural(changes), plural(documents))
+        });
+        Some(format!(
+            "{} whose history was pruned or erased (held by {}; `readmit` works only there)",
+            changes.replacen(" change", " overdue change", 1),
+            join_names(holders.iter().map(|key| self.name(*key)))?
+        ))
     }
 
     fn changes(&self, affected: &Affected) -> Option<String> {

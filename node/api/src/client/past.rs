@@ -5,7 +5,8 @@ use crate::{
     changes::{ChangesPage, ChangesQuery},
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, HistoryPage,
+        HistoryQuery,
     },
     route,
 };
@@ -56,6 +57,19 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn blame(&self, space: &str, name: &str, query: &BlameQuery) -> Result<BlamePage, ClientError> {
+        self.full_blame(space, name, query).await.map(|full| full.page)
+    }
+
+    /// Like [`Client::blame`], and names the changes whose authors are only attested.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn full_blame(
+        &self,
+        space: &str,
+        name: &str,
+        query: &BlameQuery,
+    ) -> Result<FullBlamePage, ClientError> {
         let (skip, limit) =
             (query.skip.map(|skip| skip.to_string()), query.limit.map(|limit| limit.to_string()));
         let parameters = [

@@ -16,7 +16,7 @@ use starling_api::{
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
     member::{MemberList, Wait, Waited},
-    past::{BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery},
+    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
@@ -272,7 +272,7 @@ fn past(to: &mut Writer) {
     to.operation(route::HISTORY, "get", operation);
     let operation = history("space_history", "List the changes to all documents.");
     to.operation(route::SPACE_HISTORY, "get", operation);
-    let (query, page) = (to.query::<BlameQuery>(), to.schema::<BlamePage>());
+    let (query, page) = (to.query::<BlameQuery>(), to.schema::<FullBlamePage>());
     let operation = Operation::new("blame", "Show who wrote each value of a document.")
         .parameters(query)
         .answers(200, "In document order; pass `next` as `skip` and `heads` as `at`.", page)

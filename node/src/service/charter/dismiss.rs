@@ -7,7 +7,7 @@ use starling_api::{
     Code,
     recovery::{Dismiss, Dismissed},
     space::Role,
-    warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, STRUCK},
+    warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK},
 };
 use starling_crdt::{admin::PlanError, replica::Command};
 
@@ -30,8 +30,11 @@ impl Service {
             }
             return Ok(dismissed);
         }
-        if ![HIDDEN_CHANGES, LATE_CHANGES, STRUCK].iter().any(|kind| kind.code == request.code) {
-            let detail = "only hidden-changes, late-changes, struck and not-synced can be dismissed";
+        if ![HIDDEN_CHANGES, LATE_CHANGES, STRUCK, PRUNE_REFUSED, PRUNE_WITHDRAWN]
+            .iter()
+            .any(|kind| kind.code == request.code)
+        {
+            let detail = "only hidden-changes, late-changes, struck, prune-refused, prune-withdrawn and not-synced can be dismissed";
             return Err(refused(Code::BadRequest, detail));
         }
         let mut incidents = node.recovery(space).await.incidents;

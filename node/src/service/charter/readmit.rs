@@ -1,4 +1,4 @@
-//! Readmission of the valid changes that a removal or a fork hides.
+//! Readmission of the valid changes that a removal, a fork, a prune or an erasure hides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -158,10 +158,10 @@ impl Selection<'_> {
         let mut remaining = if dry_run { Vec::new() } else { before.clone() };
         let error = self.restore(&mut remaining).await.err().map(ServiceError::into_problem);
         let remaining = count(&remaining);
-        let item = |(group @ (author, is_cut), changes): ((AuthorKey, bool), u64)| {
+        let item = |(group @ (author, cause), changes): ((AuthorKey, &'static str), u64)| {
             let (mut item, author) = (blank.clone(), roster.holder(author));
             (item.author, item.author_name) = (author.key, author.name);
-            item.cause = if is_cut { "fork" } else { "removal" }.to_owned();
+            item.cause = cause.to_owned();
             item.remaining = remaining.get(&group).copied().unwrap_or(0);
             item.restored = changes.saturating_sub(item.remaining);
             item.error = error.clone().filter(|_| item.remaining > 0);
@@ -171,20 +171,25 @@ impl Selection<'_> {
     }
 }
 
-/// Counts changes by author and by whether a fork hides them.
-fn count(changes: &[HiddenChange]) -> BTreeMap<(AuthorKey, bool), u64> {
+/// Counts changes by author and cause.
+fn count(changes: &[HiddenChange]) -> BTreeMap<(AuthorKey, &'static str), u64> {
+    let cause = |hidden: &HiddenChange| match hidden {
+        HiddenChange { is_overdue: true, .. } => "overdue",
+        HiddenChange { is_cut: true, .. } => "fork",
+        _ => "removal",
+    };
     let mut counts = BTreeMap::new();
-    changes.iter().for_each(|hidden| *counts.entry((hidden.author, hidden.is_cut)).or_default() += 1);
+    changes.iter().for_each(|hidden| *counts.entry((hidden.author, cause(hidden))).or_default() += 1);
     counts
 }
 
 fn not_restorable() -> ServiceError {
-    let detail = "a change alters values that are still hidden, does not fit in the document, or is another \
-                  member's and follows this node's own fork";
+    let detail = "a change alters values that are still hidden or gone, does not fit in the document, or is \
+                  another member's and follows this node's own fork";
     Problem::new(Code::PreconditionFailed, detail)
         .with_hint(
             "use `starling readmit --all` on a node that did not fork, or copy the values from \
-             `starling get DOC --at CHANGE`",
+             `starling get DOC --at CHANGE`; `starling quarantine` shows those of an overdue change",
         )
         .into()
 }
@@ -195,16 +200,19 @@ fn find_quarantined(
     name: &DocumentName,
     text: &str,
 ) -> Result<ChangeHash, ServiceError> {
-    reader.document(space, name)?;
-    let (prefix, mut found) = (reader.space(space)?.index.document_rows(name), Vec::new());
+    let overdue = reader.hidden(space, name, |hidden| hidden.is_overdue)?;
+    // An overdue edit can outlive its document.
+    if overdue.is_empty() {
+        reader.document(space, name)?;
+    }
+    let prefix = reader.space(space)?.index.document_rows(name);
+    let mut found = BTreeSet::from_iter(overdue.into_iter().map(|hidden| hidden.change));
     walk_prefix(reader.store(), Table::Quarantine, &prefix, |key, _| {
-        let hash = ChangeHash::from_slice(&key[prefix.len()..]);
-        found.extend(
-            hash.filter(|hash| text.len() >= PREFIX_DIGITS_MIN && hash.to_string().starts_with(text)),
-        );
+        found.extend(ChangeHash::from_slice(&key[prefix.len()..]));
         Ok(())
     })?;
-    let (code, count) = match found[..] {
+    found.retain(|hash| text.len() >= PREFIX_DIGITS_MIN && hash.to_string().starts_with(text));
+    let (code, count) = match Vec::from_iter(found)[..] {
         [one] => return Ok(one),
         [] => (Code::UnknownHeads, "no"),
         _ => (Code::AmbiguousHeads, "more than one"),

@@ -55,6 +55,7 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
         "grant" => ("", json!({"member": "x"})),
         "readmit" => ("", json!({"doc": "secret", "change": "x"})),
         "dismiss" => ("", json!({"code": "struck"})),
+        "set_retention" => ("", json!({"period_s": 0})),
         "submit_statements" => ("", json!({"statements": []})),
         "join" => ("", json!({"ticket": "x"})),
         "operate" => ("", json!({"op": "set", "pointer": "/a", "value": 1})),
@@ -82,7 +83,7 @@ const OPEN: &str = "health ready openapi list_spaces";
 const FILTERED: &str = "show_space list_members list_documents list_space_conflicts space_diff watch";
 const READS: &str = "status metrics log_level list_peers read_document list_conflicts document_history \
                      space_history blame diff list_quarantine list_forks wait compare charter list_invites \
-                     late_changes";
+                     late_changes retention";
 const WRITES: &str = "put_document patch_document delete_document operate batch undo revert";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
