@@ -44,6 +44,7 @@ mod refusals;
 mod remote;
 mod repairing;
 mod restoring;
+mod retention;
 mod revoking;
 mod routes;
 mod runbooks;

@@ -1,0 +1,289 @@
+//! Retention and erasure on real nodes.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::restoring::{on, stop};
+use crate::schema::fits;
+use crate::support::{Node, Ran, run, until};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const SECRET: &str = "q7Zk-4f1e-Xw93";
+
+/// Two nodes of a space whose only admin is an offline key.
+struct Fleet {
+    home: tempfile::TempDir,
+}
+
+impl Fleet {
+    fn new() -> (Self, Node, Node) {
+        let fleet = Self { home: tempfile::tempdir().expect("a directory") };
+        run(["space", "init", "shop", "--out", &fleet.path("")]).expect(0);
+        let (hub, till) = (fleet.start("hub"), fleet.start("till"));
+        connect(&till, &hub);
+        until("the hub has heard from the till", TIMEOUT, || {
+            let members = json(&hub, "members")["items"].take();
+            members
+                .as_array()
+                .expect("a list")
+                .iter()
+                .filter(|member| member["version"].is_string())
+                .any(|member| member["name"] == "till")
+        });
+        (fleet, hub, till)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.home.path().join(name).display().to_string()
+    }
+
+    fn start(&self, name: &str) -> Node {
+        Node::start(self.path(name).as_ref(), &["--name", name, "--bootstrap", &self.path("bootstrap")])
+    }
+
+    fn admin(&self, node: &Node, line: &str) -> Ran {
+        ask(node, &format!("{line} --admin-key {}", self.path("admin.pem")))
+    }
+}
+
+fn ask(node: &Node, line: &str) -> Ran {
+    node.run(&Vec::from_iter(line.split(' ')))
+}
+
+#[track_caller]
+fn json(node: &Node, line: &str) -> Value {
+    ask(node, &format!("--output json {line}")).expect(0).json()
+}
+
+#[track_caller]
+fn text(node: &Node, line: &str) -> String {
+    ask(node, line).expect(0).line().to_owned()
+}
+
+fn connect(from: &Node, to: &Node) {
+    from.run(&["peers", "add", json(to, "status")["listen"][0].as_str().expect("an address")]).expect(0);
+}
+
+fn warning(node: &Node, code: &str) -> Option<String> {
+    let warnings = json(node, "status")["warnings"].take();
+    let found = warnings.as_array()?.iter().find(|warning| warning["code"] == code)?;
+    found["message"].as_str().map(str::to_owned)
+}
+
+fn holds_secret(directory: &Path) -> bool {
+    let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
+    paths
+        .filter(|path| path.is_file())
+        .any(|path| String::from_utf8_lossy(&fs::read(path).expect("a file")).contains(SECRET))
+}
+
+/// A running `watch`, which is killed on drop.
+struct Watcher(Child, Receiver<Value>);
+
+impl Watcher {
+    fn start(node: &Node, line: &str) -> Self {
+        let words = Vec::from_iter(["--output", "json", "watch"].into_iter().chain(line.split(' ')));
+        let mut child = node.command(&words).stdout(Stdio::piped()).spawn().expect("the program was built");
+        let (lines, (send, receive)) =
+            (BufReader::new(child.stdout.take().expect("piped")).lines(), mpsc::channel());
+        std::thread::spawn(move || {
+            lines
+                .map_while(Result::ok)
+                .try_for_each(|line| send.send(serde_json::from_str(&line).expect("JSON")))
+        });
+        Self(child, receive)
+    }
+
+    /// The name in the next line; null for the marker.
+    #[track_caller]
+    fn next(&self) -> Value {
+        self.1.recv_timeout(TIMEOUT).expect("an event")["name"].clone()
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+#[test]
+fn a_prune_keeps_values_and_names_the_oldest_version() {
+    let (fleet, hub, till) = Fleet::new();
+    ask(&hub, "space retention 5s").expect(4);
+    fleet.admin(&hub, "space retention 5s").expect(2);
+    fleet.admin(&hub, "space retention 4s --yes").expect(2);
+    let set = fleet.admin(&hub, "space retention 1h --keeper hub --expire old/=400d --yes").expect(0).stdout;
+    assert!(
+        ["ends the way back", "below a day", "running time"].iter().all(|part| set.contains(part)),
+        "{set}"
+    );
+
+    text(&hub, r#"put doc {"a":1,"b":1}"#);
+    let first = text(&hub, "get doc --heads");
+    let position = json(&hub, "put gone {}")["position"].as_str().expect("a position").to_owned();
+    text(&hub, "set doc /a 2");
+    text(&hub, "rm gone");
+    let deletion = json(&hub, "history gone")["items"].take();
+    assert_eq!((&deletion[0]["deletes"], deletion.as_array().map(Vec::len)), (&json!(true), Some(2)));
+    assert!(!deletion.to_string().contains("message"), "{deletion}");
+    let (value, heads) = (text(&hub, "get doc"), text(&hub, "get doc --heads"));
+    let (all, idle) = (Watcher::start(&hub, "--initial"), Watcher::start(&hub, "new/ --initial"));
+    assert_eq!([all.next(), all.next(), idle.next()], [json!("doc"), Value::Null, Value::Null]);
+
+    let set = fleet.admin(&hub, "--output json space retention 5s --yes").expect(0).json();
+    fits("retention-change", &set);
+    assert_eq!((&set["policy"]["expire"][0]["prefix"], &set["opts_in"]), (&json!("old/"), &json!(false)));
+    for node in [&hub, &till] {
+        until("the history is pruned", TIMEOUT, || {
+            ask(node, "history doc").stderr.contains("earlier changes were pruned")
+                && text(node, "history").is_empty()
+        });
+        assert_eq!((&text(node, "get doc"), &text(node, "get doc --heads")), (&value, &heads));
+        assert_eq!(text(node, &format!("get doc --at {heads}")), value);
+    }
+    let status = json(&till, "space retention");
+    fits("retention", &status);
+    assert_eq!(status["last_prune"]["keeper_name"], "hub");
+    assert!(text(&hub, "charter").contains("set retention to 5s, grace 90d"));
+    assert!(text(&hub, "status").contains("stored\tshop: about "));
+    for line in [
+        "get doc --at HASH",
+        "get doc --at 1h",
+        "blame doc --at HASH",
+        "diff doc HASH",
+        "revert doc --to HASH",
+        "revert doc --to 1h",
+        "undo HASH --doc doc",
+        "undo --author hub --since 1h",
+        "put doc {} --base HASH",
+        "export --at 1h",
+    ] {
+        let refused = ask(&hub, &line.replace("HASH", &first));
+        assert!(refused.code == Some(3) && refused.stderr.contains(&heads), "{line}: {refused:?}");
+    }
+    let stale = ask(&hub, &format!("--output json watch --since {position}")).expect(3);
+    assert_eq!(stale.failure()["code"], "position-of-another-store");
+    let fresh = Watcher::start(&hub, "--initial");
+    assert_eq!([fresh.next(), fresh.next()], [json!("doc"), Value::Null]);
+
+    // The next changes must outlast the test.
+    fleet.admin(&hub, "space retention 1h --yes").expect(0);
+    text(&hub, "put new/a {}");
+    assert_eq!([all.next(), idle.next()], ["new/a", "new/a"]);
+    drop((all, idle, fresh));
+    text(&hub, "set doc /a 3");
+    let (blame, history) = (json(&hub, "blame doc"), json(&hub, "history doc"));
+    fits("blame", &blame);
+    fits("history", &history);
+    assert_eq!((&blame["attested"], &blame["items"][1]["author_name"]), (&json!([first]), &json!("hub")));
+    assert_eq!(history["items"].as_array().map(Vec::len), Some(1));
+    text(&hub, &format!("undo {}", text(&hub, "get doc --heads")));
+    assert_eq!(text(&hub, "get doc"), value);
+
+    text(&hub, &format!("backup {}", fleet.path("backup")));
+    stop(hub);
+    let restored = fleet.home.path().join("restored");
+    on(&restored, &["restore", &fleet.path("backup")]).expect(0);
+    on(&restored, &["verify"]).expect(0);
+    assert!(on(&restored, &["blame", "doc", "/b"]).expect(0).line().ends_with("\tattested"));
+    assert!(on(&restored, &["get", "doc", "--at", &first]).expect(3).stderr.contains(&heads));
+    let hub = fleet.start("hub");
+    assert_eq!(text(&hub, "get doc"), value);
+    text(&hub, "verify");
+
+    let revoked = fleet.admin(&till, "revoke hub --keep-invite --yes").expect(0).stdout;
+    assert!(revoked.contains("pruning stops"), "{revoked}");
+    assert!(
+        warning(&till, "no-keeper").is_some() && text(&till, "charter").contains("accepted the last prune")
+    );
+    fleet.admin(&till, "space retention off --yes").expect(0);
+    assert!(
+        warning(&till, "no-keeper").is_none() && text(&till, "space retention").starts_with("retention\toff")
+    );
+    assert_eq!(text(&till, "get doc /b"), "1");
+}
+
+#[test]
+fn an_erased_secret_is_in_no_file_after_a_restart() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, &format!(r#"put config/db {{"password":"{SECRET}"}}"#));
+    text(&hub, r#"put config/db {"password":"new"} --confirm 1 --timeout 60s"#);
+    assert!(holds_secret(&till.directory));
+    fleet.admin(&hub, "erase missing --yes").expect(3);
+    fleet.admin(&hub, "erase config/db").expect(2);
+    let preview = fleet.admin(&hub, "erase --prefix config/ --dry-run").expect(0).stdout;
+    assert!(preview.starts_with("would erase 2 changes of 1 document") && preview.contains("old backups"));
+
+    let erased = fleet.admin(&hub, "--output json erase config/db --yes --timeout 50s").expect(0).json();
+    fits("erasure", &erased);
+    assert_eq!(erased["progress"]["needs_restart"].as_array().map(Vec::len), Some(2), "{erased}");
+    // The document existed at that time, so a revert must not delete it.
+    assert!(ask(&hub, "revert --prefix config/ --to 1h").expect(3).stderr.contains("were erased"));
+    until("the till has the value", TIMEOUT, || ask(&till, "get config/db /password").line() == "\"new\"");
+    text(&hub, &format!("backup {}", fleet.path("before-restart.backup")));
+    stop(hub);
+    stop(till);
+    let (hub, till) = (fleet.start("hub"), fleet.start("till"));
+    connect(&till, &hub);
+    text(&till, &format!("backup {}", fleet.path("after-restart.backup")));
+    assert!(
+        !holds_secret(&hub.directory) && !holds_secret(&till.directory) && !holds_secret(fleet.home.path())
+    );
+    until("both report it", TIMEOUT, || {
+        json(&hub, "space retention")["erasure"]["erased"].as_array().map(Vec::len) == Some(2)
+    });
+}
+
+#[test]
+fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, r#"put d/kept {"a":1}"#);
+    text(&hub, r#"put d/gone {"a":1}"#);
+    text(&hub, "wait --nodes 2 --timeout 60s");
+    text(&hub, "peers block till");
+    until("the nodes are apart", TIMEOUT, || json(&till, "status")["peers"] == 0);
+    text(&till, "set d/kept /b 2");
+    text(&till, "set d/gone /b 2");
+    text(&hub, "rm d/gone");
+    let erased = fleet.admin(&hub, "erase --prefix d/ --yes --timeout 0s").expect(0).stdout;
+    assert!(erased.contains("not erased yet\ttill"), "{erased}");
+    text(&hub, "peers unblock till");
+    connect(&hub, &till);
+    for node in [&hub, &till] {
+        until("the warning names the holder", TIMEOUT, || {
+            warning(node, "hidden-changes")
+                .is_some_and(|text| text.contains("2 overdue changes") && text.contains("till"))
+        });
+    }
+    until("the till has the value", TIMEOUT, || ask(&till, "get d/kept /a").line() == "1");
+    ask(&till, "get d/gone").expect(3);
+    stop(till);
+    assert_eq!(
+        on(fleet.path("till").as_ref(), &["quarantine"]).expect(0).stdout.matches("\toverdue\t").count(),
+        2
+    );
+
+    let till = fleet.start("till");
+    connect(&till, &hub);
+    let preview = json(&till, "readmit --author till --dry-run");
+    fits("readmitted-all", &preview);
+    assert_eq!(
+        (&preview["items"][0]["doc"], &preview["items"][1]["cause"]),
+        (&json!("d/gone"), &json!("overdue"))
+    );
+    let change = json(&till, "quarantine d/gone")["change"].as_str().expect("a hash").to_owned();
+    text(&till, &format!("readmit d/gone {change:.12}"));
+    text(&till, "readmit --all");
+    until("the edits are back and the warning clears", TIMEOUT, || {
+        ["d/kept", "d/gone"].iter().all(|doc| ask(&hub, &format!("get {doc} /b")).line() == "2")
+            && warning(&hub, "hidden-changes").is_none()
+    });
+}
