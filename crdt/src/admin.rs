@@ -114,6 +114,8 @@ pub struct Plan {
     pub changes: u64,
     /// Number of documents that contain those changes.
     pub documents: u64,
+    /// The documents whose history is erased.
+    pub erased: Vec<DocumentName>,
 }
 
 /// Plans statements of one issuer in one space.

@@ -25,6 +25,7 @@ mod snapshots;
 mod witness;
 mod writer;
 
+pub(crate) use base::ERASED_MESSAGE;
 pub use base::PrunedHistory;
 pub use built::BuiltView;
 pub(crate) use built::{Effort, Refreshed, Size};

@@ -97,6 +97,7 @@ async fn submit((session, space): (&Session, &str), args: EraseArgs) -> Result<E
     request.dry_run = args.admin.dry_run || !args.yes;
     let mut erasure = session.client.erase(space, &request).await?;
     if args.admin.dry_run {
+        (erasure.drafts, erasure.names) = (None, None);
         return Ok(erasure);
     }
     if !args.yes {
@@ -107,7 +108,9 @@ async fn submit((session, space): (&Session, &str), args: EraseArgs) -> Result<E
         erasure = session.client.erase(space, &request).await?;
     }
     if let Some(key) = key {
-        erasure.applied = key.submit(session, space, erasure.drafts.take(), Intent::Erase).await?;
+        let names = erasure.names.take().unwrap_or_default();
+        erasure.applied =
+            key.submit(session, space, erasure.drafts.take(), Intent::Erase(&request, &names)).await?;
     }
     Ok(erasure)
 }

@@ -1,11 +1,16 @@
 //! Plans retention policies and erasures.
 
+use std::collections::BTreeSet;
+
 use super::frontier::walk_documents;
 use super::{Plan, PlanError, Planner};
-use crate::charter::{AcceptBaseline, Accepted, Amendment, Drafts, Erasure, RetentionPolicy, Role, covers};
+use crate::charter::{
+    AcceptBaseline, Accepted, Amendment, Drafts, Erasure, RetentionPolicy, Role, StatementKind,
+    VerifiedStatement, covers,
+};
 use crate::document::{Annotation, Commit, Document, Edit};
 use crate::exchange::Signed;
-use crate::history::Source;
+use crate::history::{ItemKey, Source};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::retention::Header;
 use crate::store::StoreError;
@@ -20,6 +25,28 @@ pub enum Erased {
     Document(DocumentName),
     /// Every document whose name starts with this text.
     Prefix(String),
+}
+
+impl Erased {
+    /// Returns true if `statements` are one erasure with its whole frontier, and erase only these documents. A frontier
+    /// has only hashes of names, so the node that planned it must supply the `names`.
+    #[must_use]
+    pub fn permits(&self, statements: &[VerifiedStatement], names: &[DocumentName]) -> bool {
+        let is_asked = |name: &&DocumentName| match self {
+            Self::Document(asked) => *name == asked,
+            Self::Prefix(prefix) => name.as_str().starts_with(prefix),
+        };
+        let asked = BTreeSet::from_iter(
+            names.iter().filter(is_asked).map(|name| ItemKey::range_of(name).0.document()),
+        );
+        let Some((last, parts)) = statements.split_last() else { return false };
+        let mut previous = None;
+        parts.iter().all(|statement| {
+            matches!(statement.kind(), StatementKind::Frontier(part)
+                if part.previous == previous.replace(statement.id())
+                    && part.entries.iter().all(|entry| asked.contains(&entry.item.document())))
+        }) && matches!(last.kind(), StatementKind::Erasure(erasure) if Some(erasure.frontier) == previous)
+    }
 }
 
 impl Planner<'_> {
@@ -92,7 +119,7 @@ impl Planner<'_> {
             plan.changes += self.check_value(name, node)?;
         }
         // A document without rows may survive in overdue edits, and in the unused pages of a store file.
-        let (installed, mut absent) = (self.installed()?, std::collections::BTreeSet::new());
+        let (installed, mut absent) = (self.installed()?, BTreeSet::new());
         match erased {
             Erased::Document(name) => {
                 absent.extend(self.charter.has_retention_formats().then(|| name.clone()))
@@ -108,7 +135,9 @@ impl Planner<'_> {
         let frontier = drafts.frontier(entries).ok_or(PlanError::NothingToErase)?;
         let height = installed.map_or(0, |header| header.height);
         drafts.amend(Amendment::Erasure(Erasure { frontier, height, writer: node }));
-        Ok(Plan { drafts: drafts.finish(), documents: names.len() as u64, ..plan })
+        plan.documents = names.len() as u64;
+        names.extend(absent);
+        Ok(Plan { drafts: drafts.finish(), erased: names, ..plan })
     }
 
     /// Checks that `node` can write a document's value as one change. Returns the number of its changes.

@@ -66,9 +66,9 @@ pub struct Succession {
 #[cbor(map)]
 pub struct FrontierPart {
     #[n(0)]
-    pub(super) previous: Option<StatementId>,
+    pub(crate) previous: Option<StatementId>,
     #[cbor(n(1), decode_with = "decode_entries")]
-    pub(super) entries: Vec<Accepted>,
+    pub(crate) entries: Vec<Accepted>,
 }
 
 /// The last accepted change of one actor in one document.

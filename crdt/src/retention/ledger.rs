@@ -10,7 +10,7 @@ use crate::chunk::{ChangeChunk, Serial};
 use crate::codec;
 use crate::history::{ItemKey, originals};
 use crate::id::{Actor, ChangeHash, DocumentName};
-use crate::store::retention::ChangeId;
+use crate::store::retention::{BlobId, ChangeId};
 
 /// Entries in one page: at most 80 KiB.
 const PAGE_ENTRIES: usize = 2_048;
@@ -21,7 +21,7 @@ pub(crate) struct Ledger {
     serials: BTreeMap<(Actor, u64), u64>,
     /// For changes without a serial number, the last pruned sequence number of each item.
     items: BTreeMap<ItemKey, u64>,
-    /// The first half of the hash of each change that a pruned change wrote again.
+    /// The [`digest`] of each change that a pruned change wrote again.
     repeated: BTreeSet<[u8; 16]>,
 }
 
@@ -43,8 +43,10 @@ impl From<&ChangeChunk> for ChangeId {
     }
 }
 
-fn half(hash: ChangeHash) -> [u8; 16] {
-    std::array::from_fn(|at| hash.0[at])
+/// Identifies a change. Its hash alone does not, because two documents can have identical changes.
+fn digest(name: &DocumentName, change: ChangeHash) -> [u8; 16] {
+    let BlobId(hash) = BlobId::of(&[&change.0, name.as_str().as_bytes()].concat());
+    std::array::from_fn(|at| hash[at])
 }
 
 impl Ledger {
@@ -60,8 +62,8 @@ impl Ledger {
     }
 
     /// Returns true if a pruned change wrote this one again.
-    pub(crate) fn has_repeated(&self, change: ChangeHash) -> bool {
-        self.repeated.contains(&half(change))
+    pub(crate) fn has_repeated(&self, name: &DocumentName, change: ChangeHash) -> bool {
+        self.repeated.contains(&digest(name, change))
     }
 
     fn covers(&self, actor: Actor, first: u64, last: u64) -> bool {
@@ -79,7 +81,8 @@ impl Ledger {
             Some(serial) => Entry::Serials(chunk.actor, serial, 0),
             None => Entry::Item(ItemKey::of(name, chunk.actor), chunk.seq),
         });
-        self.repeated.extend(chunk.message.as_deref().and_then(originals).into_iter().flatten().map(half));
+        let repeated = chunk.message.as_deref().and_then(originals).into_iter().flatten();
+        self.repeated.extend(repeated.map(|change| digest(name, change)));
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {

@@ -10,6 +10,9 @@ use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
 use crate::store::retention::{BlobId, Kind};
 
+/// The message of the change with which an erasure writes a value again.
+pub(crate) const ERASED_MESSAGE: &str = "erased";
+
 /// The start of a history whose earlier changes were pruned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -92,7 +95,7 @@ impl Reader {
         let mut roots =
             first.iter().flatten().map(|change| &change.chunk).filter(|chunk| chunk.dependencies.is_empty());
         Ok(roots
-            .find(|chunk| Annotation::of(chunk).message() == Some("erased"))
+            .find(|chunk| Annotation::of(chunk).message() == Some(ERASED_MESSAGE))
             .map(|chunk| (chunk.hash, chunk.time)))
     }
 

@@ -134,6 +134,9 @@ pub struct Erasure {
     /// With `issuer`: the unsigned statements, in base64 and in order.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub drafts: Option<Vec<String>>,
+    /// With `issuer`: the names of the documents, against which the signer checks the drafts.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub names: Option<Vec<String>>,
 }
 
 /// The members' progress with an erasure and the erasures before it.

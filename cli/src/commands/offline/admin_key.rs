@@ -8,8 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use starling_api::charter::{CharterChange, Grant, Revoke, Statements};
-use starling_api::retention::SetRetention;
+use starling_api::retention::{Erase, SetRetention};
 use starling_api::{Code, Problem};
+use starling_crdt::admin::Erased;
 use starling_crdt::charter::{Charter, Draft, Prefix, RetentionPolicy, StatementKind, VerifiedStatement};
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::Issuer;
@@ -39,7 +40,8 @@ pub(crate) enum Intent<'a> {
     Grant(&'a Grant),
     Dismiss,
     Retention(&'a RetentionPolicy),
-    Erase,
+    /// The request, and the names that the node says it covers.
+    Erase(&'a Erase, &'a [String]),
 }
 
 impl AdminKeyArgs {
@@ -143,16 +145,25 @@ fn unverified() -> Failure {
 }
 
 impl Intent<'_> {
-    /// Returns true if the statements have the number of erasures, policies and acceptances that the command needs.
+    /// Returns true if the statements together do what the command asks, and no more.
     fn is_complete(self, signed: &[VerifiedStatement]) -> bool {
         let count = |is_kind: fn(StatementKind<'_>) -> bool| {
             signed.iter().filter(|statement| is_kind(statement.kind())).count()
         };
-        let decisions = count(|kind| matches!(kind, StatementKind::Erasure(_) | StatementKind::Retention(_)));
+
         count(|kind| matches!(kind, StatementKind::AcceptBaseline(_))) <= 1
             && match self {
-                Self::Erase => decisions == 1,
-                Self::Retention(_) => decisions == 1 || signed.is_empty(),
+                Self::Erase(request, names) => {
+                    let document =
+                        request.doc.as_ref().and_then(|name| name.parse().ok()).map(Erased::Document);
+                    let names = Vec::from_iter(names.iter().filter_map(|name| name.parse().ok()));
+                    document
+                        .or(request.prefix.clone().map(Erased::Prefix))
+                        .is_some_and(|asked| asked.permits(signed, &names))
+                }
+                Self::Retention(_) => {
+                    signed.is_empty() || count(|kind| matches!(kind, StatementKind::Retention(_))) == 1
+                }
                 Self::Remove(_) | Self::Grant(_) | Self::Dismiss => true,
             }
     }
@@ -162,9 +173,9 @@ impl Intent<'_> {
             (Self::Remove(allowed), StatementKind::Revoke(revoke)) => {
                 revoke.member != statement.issuer && allowed.permits(revoke)
             }
-            (Self::Remove(_) | Self::Dismiss | Self::Erase, StatementKind::Frontier(_))
+            (Self::Remove(_) | Self::Dismiss | Self::Erase(..), StatementKind::Frontier(_))
             | (Self::Remove(_) | Self::Retention(_), StatementKind::AcceptBaseline(_))
-            | (Self::Erase, StatementKind::Erasure(_)) => true,
+            | (Self::Erase(..), StatementKind::Erasure(_)) => true,
             (Self::Retention(asked), StatementKind::Retention(policy)) => asked == policy,
             (Self::Remove(allowed), StatementKind::CloseInvite(close)) => {
                 allowed.invites.contains(&close.invite)
@@ -224,12 +235,12 @@ mod tests {
             let drafts = drafts.finish().iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
             key.sign_all(Some(drafts), intent).is_ok()
         };
-        let asked = policy(30, 2);
+        let (asked, erase) = (policy(30, 2), Erase::default());
         assert!(is_signed(&[policy(30, 2)], Intent::Retention(&asked)));
         assert!(!is_signed(&[policy(1, 2)], Intent::Retention(&asked)));
         assert!(!is_signed(&[policy(30, 3)], Intent::Retention(&asked)));
-        assert!(!is_signed(&[policy(30, 2)], Intent::Erase));
-        assert!(!is_signed(&[], Intent::Erase));
+        assert!(!is_signed(&[policy(30, 2)], Intent::Erase(&erase, &[])));
+        assert!(!is_signed(&[], Intent::Erase(&erase, &[])));
     }
 
     #[test]

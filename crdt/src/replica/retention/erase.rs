@@ -174,7 +174,7 @@ impl Core {
             condition: Condition::default(),
             request_id: None,
         };
-        let annotation = Annotation::default().with_message("erased").unwrap_or_default();
+        let annotation = Annotation::default().with_message(crate::view::ERASED_MESSAGE).unwrap_or_default();
         let written = self.load(step, id, name).and_then(|()| self.apply_edit(step, &write, &annotation));
         if let Err(error) = written.map_err(WriteError::into_refusal) {
             // Committing now would lose the value.

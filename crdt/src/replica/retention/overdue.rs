@@ -92,7 +92,8 @@ impl OverdueIndex {
         ledger: &Ledger,
     ) -> Result<(), StoreError> {
         self.remove_where(step, index, |name, edit| {
-            ledger.has_repeated(edit.change) || (!edit.is_replaced_base && ledger.contains(name, edit.id))
+            ledger.has_repeated(name, edit.change)
+                || (!edit.is_replaced_base && ledger.contains(name, edit.id))
         })
     }
 

@@ -104,3 +104,18 @@ fn an_erasure_survives_a_kill_before_the_value_is_written_again() {
     assert!(!holds(&mesh, 0, "555-0100") && !holds(&mesh, 1, "555-0100"));
     assert_settled(&mut mesh, &[0, 1], space);
 }
+
+#[test]
+fn a_signer_can_tell_that_an_erasure_covers_more_than_it_asked_for() {
+    use starling_crdt::admin::Erased;
+
+    let (mut mesh, space) = fleet(1, 1, &[]);
+    ["a/1", "a/2"].into_iter().for_each(|name| _ = mesh.put(0, space, name, "{}"));
+    let (identity, prefix) = (mesh.nodes[0].identity(), Erased::Prefix("a/".to_owned()));
+    let plan = mesh.administer(0, space, |planner| planner.erase(&prefix, identity.key())).unwrap();
+    let signed = Vec::from_iter(plan.drafts.into_iter().map(|draft| draft.sign(&identity).unwrap()));
+    assert!(prefix.permits(&signed, &plan.erased));
+    assert!(!Erased::Document(name("a/1")).permits(&signed, &plan.erased));
+    assert!(!prefix.permits(&signed, &plan.erased[1..]));
+    assert!(!prefix.permits(&signed[1..], &plan.erased), "the frontier could be any earlier one");
+}

@@ -90,6 +90,8 @@ impl Service {
             let (plan, mut erasure) = (planner.erase(&erased, own)?, Erasure::default());
             erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
             (erasure.documents, erasure.changes) = (plan.documents, plan.changes);
+            erasure.names =
+                request.issuer.map(|_| plan.erased.iter().map(|name| name.as_str().to_owned()).collect());
             (erasure.opts_in, erasure.outdated) = opt_in(planner, roster);
             if !request.force && !request.dry_run {
                 refuse_outdated(&erasure.outdated)?;
