@@ -7,6 +7,7 @@ use super::prefix::Prefix;
 use super::{Baseline, Erasures, Ledger, Names, Page};
 use crate::history::Source;
 use crate::id::DocumentName;
+use crate::planted::is_planted;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 
@@ -81,7 +82,9 @@ impl Check {
             Some(contents) if contents.2 == prefix.heads() => {
                 let origin = old.as_ref().map(|old| &old.snapshot);
                 let replayed = source.replay_on(origin, [&source.pruned()?, &prefix.tips], &[])?;
-                if replayed.snapshot.contents().as_ref() != Some(contents) {
+                if replayed.snapshot.contents().as_ref() != Some(contents)
+                    && !is_planted("lose-increments-in-base")
+                {
                     checked.wrong = Some(name.clone());
                 }
                 false

@@ -12,6 +12,7 @@ use crate::document::{Conflict, Document, Json, fits};
 use crate::history::{HistoryTotals, Outline, PrunedChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::limits::{CHANGE_TIME_SECONDS_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX, SEQUENCE_MAX};
+use crate::planted::is_planted;
 use crate::store::retention::{BlobId, ChangeId};
 
 /// A document's value, open conflicts and heads: everything that pruning must leave unchanged.
@@ -39,6 +40,13 @@ impl Snapshot {
     /// Forgets the retired actors that cannot write again, and the totals of the dropped history.
     pub(crate) fn into_base(mut self, may_write_again: impl Fn(&Actor) -> bool) -> Self {
         self.retired.retain(|actor, _| may_write_again(actor));
+        if is_planted("lose-increments-in-base") {
+            for op in self.changes.iter_mut().flat_map(|change| &mut change.ops) {
+                if matches!(op.action, KeptAction::Increment) {
+                    op.content = 0;
+                }
+            }
+        }
         self.held = self.base_totals();
         Self { has_branches: false, ..self }
     }

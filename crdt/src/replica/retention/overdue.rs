@@ -7,6 +7,7 @@ use crate::document::{Commit, Document, Edit, Json, reapply};
 use crate::exchange::retention::OverdueSummary;
 use crate::history::reissue_message;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
+use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::effect::Refusal;
@@ -144,7 +145,9 @@ fn repeat(document: &mut Document, edit: &OverdueRecord, commit: Commit<'_>) -> 
             edits.push((Edit::Put { value: onto.clone(), base: None }, "~set"));
         }
         let (from, to) = (Json::parse(&edit.from).ok()?, Json::parse(to).ok()?);
-        edits.extend(reapply([&from, &to, &onto], &edit.intent, &mut |_| false)?.0);
+        for _ in 0..=usize::from(is_planted("readmit-twice")) {
+            edits.extend(reapply([&from, &to, &onto], &edit.intent, &mut |_| false)?.0);
+        }
     }
     let (names, mut written) = (reissue_message([edit.change].into_iter()), Vec::new());
     for (edit, tag) in edits {
