@@ -37,7 +37,8 @@ pub(super) fn verify<E>(
 
 /// The faults to test by rerunning: first those active near a violation, then the most recent.
 fn suspects(record: &RunRecord) -> Vec<u32> {
-    let mut fired: Vec<_> = (0..).zip(&record.faults).filter(|(_, fault)| fault.fired > 0).collect();
+    let mut fired: Vec<_> =
+        (0..).zip(&record.faults).filter(|(_, fault)| fault.fired > 0 && !fault.is_action()).collect();
     fired.sort_by_key(|(index, fault)| {
         let near = record.violations.iter().position(|violation| violation.fault == Some(*index));
         (near.unwrap_or(usize::MAX), Reverse(fault.spans.last().map(|span| span.to_us)))
