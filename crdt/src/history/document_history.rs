@@ -208,7 +208,11 @@ impl DocumentHistory {
         let last_op =
             chunk.dependencies.iter().filter_map(|hash| self.nodes.get(hash)).map(|node| node.max_op).max();
         let expected = 1 + last_op.unwrap_or(0);
-        if chunk.start_op != expected {
+        // A base does not record the counter of a retired actor's last change.
+        let is_retired = |node: &Node| node.max_op == 0 && self.pruned.get(&node.actor) == Some(&node.seq);
+        let follows_retired =
+            || chunk.dependencies.iter().filter_map(|hash| self.nodes.get(hash)).any(is_retired);
+        if chunk.start_op < expected || (chunk.start_op > expected && !follows_retired()) {
             return Err(Misfit::StartOp { expected, found: chunk.start_op });
         }
         Ok(())
