@@ -235,11 +235,7 @@ impl Rules {
         let (mut stream, mut saved) = (Stream::new(source, kept, frontier)?, Vec::new());
         while let Some(group) = stream.next_group()? {
             for change in group {
-                let row = source
-                    .store
-                    .value(Table::Quarantine, &source.space.quarantined(source.name, change.chunk.hash))?;
-                let code =
-                    row.and_then(|row| record::<QuarantineRecord>(&row, "quarantine record").ok()?.code);
+                let code = quarantine_code(source, change.chunk.hash)?;
                 let edit = recorder.record(
                     &change.chunk,
                     &change.bytes,
@@ -256,19 +252,32 @@ impl Rules {
     }
 }
 
-/// The quarantined changes that are not between the first two frontiers.
+fn quarantine_code(source: Source<'_>, change: ChangeHash) -> Result<Option<String>, StoreError> {
+    let row = source.store.value(Table::Quarantine, &source.space.quarantined(source.name, change))?;
+    Ok(row.and_then(|row| record::<QuarantineRecord>(&row, "quarantine record").ok()?.code))
+}
+
+/// The quarantined changes that are not between the first two frontiers, and those that only the old base rejected,
+/// with their descendants.
 fn removed_from_quarantine(
     source: Source<'_>,
     [dropped, kept, frontier]: [&Frontier; 3],
 ) -> Result<Vec<ChangeHash>, StoreError> {
     let seq = |tips: &Frontier, actor| tips.get(&actor).map_or(0, |tip| tip.seq);
-    let (mut stream, mut removed) = (Stream::new(source, &source.shown(frontier)?, frontier)?, Vec::new());
+    let mut stream = Stream::new(source, &source.shown(frontier)?, frontier)?;
+    let (mut removed, mut remaining) = (Vec::new(), BTreeSet::new());
     while let Some(group) = stream.next_group()? {
-        let chunks = group.into_iter().map(|change| change.chunk);
-        let is_kept = |chunk: &crate::chunk::ChangeChunk| {
-            chunk.seq > seq(dropped, chunk.actor) && chunk.seq <= seq(kept, chunk.actor)
-        };
-        removed.extend(chunks.filter(|chunk| !is_kept(chunk)).map(|chunk| chunk.hash));
+        for chunk in group.into_iter().map(|change| change.chunk) {
+            let is_kept = chunk.seq > seq(dropped, chunk.actor) && chunk.seq <= seq(kept, chunk.actor);
+            if is_kept
+                && (quarantine_code(source, chunk.hash)?.is_some_and(|code| code != OVERDUE)
+                    || chunk.dependencies.iter().any(|hash| remaining.contains(hash)))
+            {
+                remaining.insert(chunk.hash);
+            } else {
+                removed.push(chunk.hash);
+            }
+        }
     }
     Ok(removed)
 }

@@ -2,6 +2,7 @@
 
 mod erasure;
 mod keepers;
+mod late_gossip;
 
 use std::time::Duration;
 

@@ -1,0 +1,45 @@
+//! Changes that a returning member gossips before it has installed the baseline.
+
+use super::*;
+
+/// Lets the keeper prune without node 2, and reconnects that node. Its first sync is still to come.
+fn return_after_grace(mesh: &mut Mesh) {
+    wait(mesh, GRACE + 5 * PERIOD);
+    mesh.heal();
+    mesh.run(Duration::from_millis(5));
+}
+
+#[test]
+fn a_change_that_follows_a_retired_actor_is_overdue_and_no_offence() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    mesh.put(2, space, "config", r#"{"a":0}"#);
+    mesh.set(2, space, "config", "/a", "1");
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 2);
+    (2..4).for_each(|value| _ = mesh.set(0, space, "config", "/a", &value.to_string()));
+    return_after_grace(&mut mesh);
+    mesh.set(2, space, "config", "/b", "1");
+    wait(&mut mesh, 10);
+    let mut effects = mesh.nodes.iter().flat_map(|node| &node.effects);
+    assert_eq!(effects.find(|effect| effect.starts_with("Offence")), None);
+    assert_eq!(mesh.quarantined(0, space, "config").len(), 1);
+    assert_eq!(mesh.readmit_all(2, space), 1);
+    wait(&mut mesh, 4 * PERIOD);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"a":3,"b":1}"#));
+}
+
+#[test]
+fn a_creation_that_a_base_kept_out_applies_once_that_base_is_dropped() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    isolate(&mut mesh, 2);
+    mesh.put(0, space, "config", r#"{"a":0}"#);
+    mesh.set(0, space, "config", "/a", "1");
+    return_after_grace(&mut mesh);
+    mesh.put(2, space, "config", r#"{"b":1}"#);
+    wait(&mut mesh, 3);
+    remove(&mut mesh, 0, space, "config");
+    assert_eq!(mesh.quarantined(0, space, "config").len(), 1);
+    wait(&mut mesh, 5 * PERIOD);
+    // A node that has never had the base shows the change, so all must.
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"b":1}"#));
+}
