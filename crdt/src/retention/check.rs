@@ -82,7 +82,9 @@ impl Check {
             Some(contents) if contents.2 == prefix.heads() => {
                 let origin = old.as_ref().map(|old| &old.snapshot);
                 let replayed = source.replay_on(origin, [&source.pruned()?, &prefix.tips], &[])?;
-                if replayed.snapshot.contents().as_ref() != Some(contents)
+                // After a merge, the new base can include changes that do not apply to this node's old one.
+                if replayed.poison.is_empty()
+                    && replayed.snapshot.contents().as_ref() != Some(contents)
                     && !is_planted("lose-increments-in-base")
                 {
                     checked.wrong = Some(name.clone());
