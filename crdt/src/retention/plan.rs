@@ -108,23 +108,27 @@ impl Rules {
             listed.map(|parts| source.read_base(parts)?.ok_or_else(|| source.damaged_base())).transpose()?;
         let mut prune =
             self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
-        prune.overdue.extend(
-            old.filter(|_| is_replaced).and_then(|old| overdue::of_base(&old, self.time, &self.erasures)),
-        );
+        // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
+        let is_void = outline.is_some_and(|base| base.erasure != self.erasures.last(name));
+        let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
+        prune.overdue.extend(lost.and_then(|old| overdue::of_base(&old, self.time, &self.erasures)));
         Ok(Some(Plan::Prune(Box::new(prune))))
     }
 
     /// Plans the removal of a document's whole history.
     pub(crate) fn erase(&self, source: Source<'_>) -> Result<Prune, StoreError> {
-        let (name, old, frontier) = (source.name, source.base()?, source.frontier()?);
+        let (old, frontier) = (source.base()?, source.frontier()?);
         let prefix = self.select(source, source.outline()?.as_ref(), &frontier)?;
         let mut prune = self.prune(source, (old.as_ref(), frontier), &prefix, Rest::Nothing)?;
-        // A keeper that had not seen the erasure may have pruned changes that the issuer had not seen.
-        let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(name, id.actor);
-        let unseen =
-            old.filter(|old| old.height > self.erasures.height(name) && old.heads.iter().any(is_unlisted));
+        let unseen = old.filter(|old| self.escapes_erasure(old));
         prune.overdue.extend(unseen.and_then(|old| overdue::of_base(&old, self.time, &self.erasures)));
         Ok(prune)
+    }
+
+    /// Returns true if a keeper that had not seen the erasure pruned changes that the issuer had not seen.
+    fn escapes_erasure(&self, base: &Base) -> bool {
+        let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(&base.name, id.actor);
+        base.height > self.erasures.height(&base.name) && base.heads.iter().any(is_unlisted)
     }
 
     fn select(

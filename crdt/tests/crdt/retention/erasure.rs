@@ -119,3 +119,17 @@ fn a_signer_can_tell_that_an_erasure_covers_more_than_it_asked_for() {
     assert!(!prefix.permits(&signed, &plan.erased[1..]));
     assert!(!prefix.permits(&signed[1..], &plan.erased), "the frontier could be any earlier one");
 }
+
+#[test]
+fn an_edit_that_a_rival_keeper_pruned_during_an_erasure_is_listed() {
+    let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    leak(&mut mesh, space);
+    isolate(&mut mesh, 2);
+    mesh.set(2, space, "config", "/late", "1");
+    mesh.erase(0, space, "config");
+    increment(&mut mesh, 0, space, "config", 1);
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    mesh.heal();
+    wait(&mut mesh, 4 * PERIOD);
+    assert!(mesh.quarantined(2, space, "config").iter().any(|edit| edit.reason.contains("late")));
+}
