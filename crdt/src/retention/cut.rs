@@ -119,7 +119,13 @@ impl Cut {
         };
         Ok(match base {
             Some(base) => Outcome::Folded(prefix.ledger, base),
-            None if is_required => Outcome::Listed(theirs.cloned().or(own_parts)),
+            None if is_required => {
+                if theirs.is_some_and(|theirs| own_parts.as_ref() != Some(theirs)) {
+                    let lost = source.base()?.filter(|own| !self.rival_includes(own));
+                    overdue.extend(lost.and_then(|own| self.save(&own)));
+                }
+                Outcome::Listed(theirs.cloned().or(own_parts))
+            }
             None => Outcome::Listed(own_parts),
         })
     }
@@ -208,18 +214,25 @@ impl Cut {
         if theirs.heads.iter().all(is_held) {
             return Ok(false);
         }
-        let is_included =
-            |id: &ChangeId| self.rival.as_ref().is_some_and(|rival| rival.ledger.contains(source.name, *id));
-        let Some(own) = source.base()?.filter(|own| !own.heads.iter().all(is_included)) else {
+        let Some(own) = source.base()?.filter(|own| !self.rival_includes(own)) else {
             return Ok(true);
         };
         let rank = |base: &Base| (base.snapshot.depth(), base.snapshot.floor().heads.into_iter().max());
         let is_preferred = rank(&theirs) > rank(&own);
-        let lost = overdue::of_base(if is_preferred { &own } else { &theirs }, self.time, &self.erasures);
-        overdue.extend(
-            lost.filter(|_| !is_planted("merge-rivals-silently")).map(|record| (source.name.clone(), record)),
-        );
+        overdue.extend(self.save(if is_preferred { &own } else { &theirs }));
         Ok(is_preferred)
+    }
+
+    fn rival_includes(&self, base: &Base) -> bool {
+        self.rival
+            .as_ref()
+            .is_some_and(|rival| base.heads.iter().all(|id| rival.ledger.contains(&base.name, *id)))
+    }
+
+    /// The record of a base that lost a merge.
+    fn save(&self, base: &Base) -> Option<(DocumentName, OverdueRecord)> {
+        let record = overdue::of_base(base, self.time, &self.erasures)?;
+        (!is_planted("merge-rivals-silently")).then(|| (base.name.clone(), record))
     }
 }
 
