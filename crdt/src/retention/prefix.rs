@@ -22,6 +22,7 @@ pub(super) struct Prefix {
     pub(super) bytes: u64,
     /// The dependencies of each actor's first change after the prefix, if that is shown.
     pub(super) later: Vec<Vec<ChangeHash>>,
+    is_built_on: bool,
 }
 
 impl Prefix {
@@ -52,6 +53,7 @@ impl Prefix {
                 }
                 left.insert(chunk.hash);
                 if ended.insert(chunk.actor) && is_shown {
+                    prefix.is_built_on |= chunk.dependencies.iter().any(|hash| !left.contains(hash));
                     prefix.later.push(change.chunk.dependencies);
                 }
             }
@@ -83,8 +85,8 @@ impl Prefix {
         !self.is_empty() && self.heads.values().all(|deletes| *deletes)
     }
 
-    /// Returns true if a shown change after the prefix may depend on it.
+    /// Returns true if an actor's first shown change after the prefix depends on it directly.
     pub(super) fn is_built_on(&self) -> bool {
-        self.later.iter().any(|dependencies| !dependencies.is_empty())
+        self.is_built_on
     }
 }
