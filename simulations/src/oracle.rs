@@ -5,6 +5,7 @@
 //!
 //! A *chain* is the sequence of one actor's changes to one document. Identifiers such as `RunKey` call it a run.
 
+pub(crate) mod archive;
 pub mod causal;
 pub mod chunk;
 pub mod ledger;

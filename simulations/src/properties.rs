@@ -24,6 +24,7 @@ pub(crate) mod merging;
 pub mod panics;
 pub mod quiescence;
 pub(crate) mod recovery;
+pub(crate) mod retention;
 pub mod selffork;
 pub mod sessions;
 
@@ -59,6 +60,12 @@ const ADDED: &[(u32, &str)] = &[
     (recovery::REPORTED, "nothing-hidden-silently"),
     (recovery::CURRENT, "no-action-on-stale-view"),
     (recovery::EXCLUDED, "removed-keys-read-nothing"),
+    (retention::NO_RESURRECTION, "no-resurrection"),
+    (retention::NO_SILENT_LOSS, "no-silent-loss"),
+    (retention::EXACT_COUNTERS, "exact-counters"),
+    (retention::TWIN, "equal-to-unpruned-twin"),
+    (retention::UNNOTICED, "pruning-goes-unnoticed"),
+    (retention::ERASURE, "erased-values-are-gone"),
 ];
 
 /// Number and name of every property, in numeric order.

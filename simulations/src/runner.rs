@@ -21,6 +21,7 @@ mod probes;
 mod races;
 mod reading;
 mod receipts;
+mod retention;
 mod revocations;
 mod run;
 mod sample;

@@ -32,6 +32,7 @@ mod parcels;
 pub mod process;
 pub mod queue;
 pub(crate) mod reach;
+mod retention;
 mod step;
 pub mod trace;
 mod traffic;

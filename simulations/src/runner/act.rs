@@ -108,6 +108,7 @@ impl Run<'_> {
             Agenda::Hostile { fault, time, node, round } => self.hostile_act(fault, time, node, round),
             Agenda::Write(_)
             | Agenda::Race(_)
+            | Agenda::Retention(_)
             | Agenda::Entries
             | Agenda::Sample
             | Agenda::Healed

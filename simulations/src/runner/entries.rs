@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use starling_crdt::document::Json;
 use starling_crdt::entry::Put;
-use starling_crdt::replica::{Refusal, Reply};
+use starling_crdt::replica::{Command, Refusal, Reply};
 
 use super::run::{Agenda, Run};
 use crate::properties::entries::{self, SKEW_MS, Sighting, TTL_MS};
@@ -44,7 +44,8 @@ impl Run<'_> {
             {
                 let (name, ttl) = (format!("service/{entry}"), Duration::from_millis(TTL_MS.unsigned_abs()));
                 let put = Put::new(name.parse().expect("a valid name"), &Json::Map(BTreeMap::new()), ttl);
-                if let Some(ticket) = self.world.put_entry(node, put.expect("within the limits")) {
+                let command = Command::PutEntry(put.expect("within the limits"));
+                if let Some(ticket) = self.world.command(node, command) {
                     self.note_entry(node, name.clone(), false);
                     self.entries.pending.insert(ticket, name);
                 }

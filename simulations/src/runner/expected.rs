@@ -51,7 +51,7 @@ impl Run<'_> {
                 && !entry.excused
                 && holdings.any(|holding| holding.tips.get(*key).is_none_or(|(held, _)| held < seq))
         });
-        lost.count()
+        lost.count() + self.retention.lost
     }
 
     /// Expectations on traffic, queues and memory.

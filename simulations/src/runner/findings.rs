@@ -22,12 +22,16 @@ pub(crate) struct Findings {
     checks: BTreeMap<u32, u64>,
     /// Reasons that make the run undecided.
     pub(crate) undecided: Vec<String>,
+    /// The properties that this run cannot check. They are reported as not checked.
+    pub(crate) not_applicable: &'static [u32],
 }
 
 impl Findings {
     /// Adds `times` to a property's check count.
     pub(crate) fn count_checks(&mut self, property: u32, times: u64) {
-        *self.checks.entry(property).or_default() += times;
+        if !self.not_applicable.contains(&property) {
+            *self.checks.entry(property).or_default() += times;
+        }
     }
 
     /// Records a finding as a violation, unless its property already failed for that node and document.
@@ -38,7 +42,10 @@ impl Findings {
         name: impl Fn(usize) -> &'a str,
     ) -> Option<&mut Violation> {
         let key = (finding.property, finding.node, finding.document.clone());
-        if self.violations.len() >= VIOLATIONS_MAX || !self.known.insert(key) {
+        if self.violations.len() >= VIOLATIONS_MAX
+            || self.not_applicable.contains(&finding.property)
+            || !self.known.insert(key)
+        {
             return None;
         }
         let mut words = finding.words;

@@ -33,6 +33,11 @@ pub(super) struct HealNoted {
 impl Run<'_> {
     /// Checks the store and documents of every running honest node.
     pub(super) fn sweep_all(&mut self, occasion: Occasion) {
+        if self.retention.is_on() {
+            return if occasion == Occasion::End {
+                self.check_retention()
+            };
+        }
         for node in self.sound() {
             // Pick up commits whose effects have not been released, and so not observed, yet.
             self.inspect_store(node, None);
@@ -143,6 +148,9 @@ impl Run<'_> {
 
     /// Like `unexcused`, but counts only writes acknowledged by `until`.
     pub(super) fn unexcused_before(&self, node: usize, until: u64) -> u64 {
+        if self.retention.is_on() {
+            return self.unreceived(node, until);
+        }
         let Some(holding) = self.oracle.ledger.holdings().get(node) else { return 0 };
         if self.oracle.ledger.missing(node) == 0 {
             return 0;
@@ -264,7 +272,9 @@ impl Run<'_> {
     }
 
     fn storm(&mut self, nodes: &[usize]) {
-        let Some(noted) = self.heal_noted.filter(|_| self.oracle.hostile.is_empty()) else { return };
+        // The allowance does not cover baselines.
+        let applies = self.oracle.hostile.is_empty() && !self.retention.is_on();
+        let Some(noted) = self.heal_noted.filter(|_| applies) else { return };
         self.count_check(14);
         let after: u64 = self
             .oracle
@@ -316,7 +326,9 @@ impl Run<'_> {
         let rests = self.converged.is_some_and(|converged| converged <= from);
         // In the network model, two processes with the same key take over each other's connections indefinitely.
         let twins = self.world.nodes().len() > self.plans.len();
-        if seconds < 10 || !rests || twins || !self.oracle.hostile.is_empty() {
+        // A keeper sets a mark in every retention period, and scenarios use periods of seconds.
+        let prunes = self.extensions.retention.is_some();
+        if seconds < 10 || !rests || twins || prunes || !self.oracle.hostile.is_empty() {
             return;
         }
         self.count_check(14);

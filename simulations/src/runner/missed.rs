@@ -15,6 +15,9 @@ pub(super) struct MissedSummary {
 impl Run<'_> {
     /// Updates the oracle from a node's store, for one document or for all, and reports anomalies.
     pub(super) fn inspect_store(&mut self, node: usize, document: Option<&str>) {
+        if self.retention.is_on() {
+            return;
+        }
         let wrong = self.oracle.look(&self.world, node, document);
         self.wrongs(node, wrong);
         self.count_waits();

@@ -13,6 +13,7 @@ use super::presence::Presences;
 use super::probes::Probes;
 use super::races::{RaceWrite, Races};
 use super::receipts::Receipts;
+use super::retention::{self, Retention};
 use super::revocations::Revocation;
 use super::sample::Samples;
 use super::sides::ActivePartitions;
@@ -52,6 +53,7 @@ pub(super) enum Agenda {
     /// Put and check expiring entries.
     Entries,
     Race(RaceWrite),
+    Retention(retention::Due),
     /// Start or end a fault.
     Begin {
         fault: usize,
@@ -178,6 +180,7 @@ pub(super) struct Run<'a> {
     pub(super) revocations: Vec<Revocation>,
     pub(super) forks: Forks,
     pub(super) entries: Entries,
+    pub(super) retention: Retention,
     /// Reusable buffer for observations.
     pub(super) seen: Vec<Seen>,
     pub(super) began: Instant,
@@ -240,6 +243,7 @@ impl<'a> Run<'a> {
             revocations: Vec::new(),
             forks: Forks::default(),
             entries: Entries::default(),
+            retention: Retention::default(),
             seen: Vec::new(),
             began,
             world,
@@ -255,6 +259,7 @@ impl<'a> Run<'a> {
             self.world.start(node);
         }
         self.oracle.founding(&self.world, nodes);
+        self.plan_retention();
         self.watch();
         for write in 0..self.writes.len() {
             let at = self.writes[write].at;
@@ -338,6 +343,7 @@ impl<'a> Run<'a> {
         match due {
             Agenda::Write(write) => self.write(write),
             Agenda::Race(write) => self.write_race(write),
+            Agenda::Retention(due) => self.retention_due(due),
             Agenda::Entries => self.entries_due(),
             Agenda::Sample => self.sample(),
             Agenda::Healed => self.heal(),

@@ -34,7 +34,8 @@ impl Run<'_> {
             Resources { at_us, frames: self.world.frames_under_way(), ..Resources::default() };
         for node in 0..self.world.nodes().len() {
             let runs = self.world.node(node).runs();
-            let missing = self.oracle.ledger.missing(node);
+            let missing =
+                if self.retention.is_on() { self.unexcused(node) } else { self.oracle.ledger.missing(node) };
             if let Some(line) = self.samples.lag.missing.get_mut(node) {
                 line.push(if runs { missing as i64 } else { -1 });
             }

@@ -27,7 +27,12 @@ impl Run<'_> {
             .iter()
             .any(|fault| !matches!(fault.kind, FaultKind::Partition(_)) && fault.is_active_at(now));
         let harmed = self.sound().into_iter().any(|node| self.is_harmed(node));
-        if open != self.standing.open || wrong || harmed || self.sound().len() < self.world.nodes().len() {
+        if open != self.standing.open
+            || self.retention.is_on()
+            || wrong
+            || harmed
+            || self.sound().len() < self.world.nodes().len()
+        {
             self.standing = ActivePartitions { open, since: now, checked_until: 0 };
             return;
         }

@@ -34,9 +34,11 @@ impl Run<'_> {
             }
             FaultKind::Wipe => {
                 let empty = self.world.empty_disk(node);
+                self.retention.roll_back(node, 0);
                 self.set_back(fault, node, Some(empty));
             }
-            FaultKind::Restore { .. } => {
+            FaultKind::Restore { age } => {
+                self.retention.roll_back(node, now.saturating_sub(age.0));
                 let backup = self.backups.remove(&(fault, time, node));
                 self.set_back(fault, node, backup);
             }

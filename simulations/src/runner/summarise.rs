@@ -67,7 +67,7 @@ impl Run<'_> {
             replay: format!("starling sim run {} --seed {}", self.scenario.name, self.seed),
             verdict: self.findings.verdict(),
             nodes: self.node_records(),
-            faults: [self.fault_records(), self.revocation_records()].concat(),
+            faults: [self.fault_records(), self.revocation_records(), self.retention_records()].concat(),
             timings: Timings {
                 virtual_us: now,
                 healed_us: goal.map_or(now, |goal| goal.since),
@@ -80,7 +80,10 @@ impl Run<'_> {
             violations: self.findings.violations,
             expectations,
             bands: self.bands,
-            writes: Writes { lost_with_disks: self.oracle.ledger.lost_with_disks(), ..self.clients.counts },
+            writes: Writes {
+                lost_with_disks: self.oracle.ledger.lost_with_disks() + self.retention.lost_with_disks,
+                ..self.clients.counts
+            },
             lag: self.samples.lag,
             divergence: self.samples.divergence,
             propagation,

@@ -31,6 +31,12 @@ impl Run<'_> {
 
     fn look(&mut self, seen: &Seen) {
         match &seen.what {
+            Observation::Stepped { node, .. } if self.retention.is_on() => self.observe_step(*node),
+            Observation::Changed { .. } if self.retention.is_on() => self.count_check(7),
+            Observation::Started { node } if self.retention.is_on() => {
+                self.observe_start(*node);
+                self.runs_again(*node);
+            }
             Observation::Changed { node, change } => {
                 let name = change.document.as_str();
                 self.inspect_store(*node, Some(name));
@@ -231,6 +237,7 @@ impl Run<'_> {
             let empty = self.world.empty_disk(node);
             self.world.replace_disk(node, empty);
             self.harm.destroyed.insert(node);
+            self.retention.roll_back(node, 0);
         }
         let at = self.world.now() + START_RETRY;
         self.put(at, Agenda::Start(node));

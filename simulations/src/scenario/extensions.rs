@@ -25,6 +25,9 @@ pub(crate) struct Extensions {
     pub(crate) workload: Workload,
     pub(crate) revoke: Vec<Revoke>,
     pub(crate) equivocate: Vec<Equivocate>,
+    pub(crate) retention: Option<Retention>,
+    pub(crate) erase: Vec<Erase>,
+    pub(crate) readmit: Vec<Readmit>,
     /// True for a drill.
     pub(crate) bootstrap: bool,
     #[serde(rename = "action")]
@@ -58,6 +61,44 @@ pub(crate) struct Equivocate {
     pub(crate) document: u32,
 }
 
+/// The `[retention]` table.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Retention {
+    #[serde(default)]
+    pub(crate) at: Span,
+    pub(crate) period: Span,
+    pub(crate) grace: Span,
+    pub(super) keepers: Vec<Selector>,
+    #[serde(default)]
+    pub(crate) short_lived: u32,
+    #[serde(default)]
+    pub(crate) power_cuts: f64,
+}
+
+impl Retention {
+    /// The keepers, in order.
+    pub(crate) fn keepers(&self, scenario: &Scenario) -> Vec<usize> {
+        self.keepers.iter().flat_map(|keepers| keepers.candidates(scenario)).collect()
+    }
+}
+
+/// An `[[erase]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Erase {
+    pub(crate) at: Span,
+    pub(crate) by: Selector,
+    #[serde(default)]
+    pub(crate) document: u32,
+}
+
+/// A `[[readmit]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Readmit {
+    pub(crate) at: Span,
+    #[serde(default)]
+    pub(crate) on: Selector,
+}
+
 /// Added keys of `[workload]`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -85,6 +126,11 @@ pub(crate) enum Profile {
 }
 
 impl Extensions {
+    /// Returns true if the scenario prunes or erases.
+    pub(crate) fn forgets(&self) -> bool {
+        self.retention.is_some() || !self.erase.is_empty()
+    }
+
     /// The confirmation that the write with this number, counted from 1, asks for. Such writes are evenly spaced.
     pub(crate) fn confirmation(&self, write: u64) -> Option<Confirm> {
         let (nodes, share) = (self.workload.confirm?, self.workload.confirm_share.unwrap_or(1.0));

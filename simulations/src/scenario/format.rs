@@ -57,6 +57,9 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     may("fault", Shape::List(&FAULT), "What goes wrong, and when."),
     added("revoke", Shape::List(&REVOKE), "Revocations of members."),
     added("equivocate", Shape::List(&EQUIVOCATE), "Forks: an author signs rival changes."),
+    added("retention", RETENTION, "A retention policy, which the founder sets."),
+    added("erase", Shape::List(&ERASE), "Erasures of a document's history."),
+    added("readmit", Shape::List(&READMIT), "Readmissions of all hidden changes."),
     added("action", Shape::List(&ACTION), "What the operator does in a drill, and when."),
     may("random", RANDOM, "Random faults, chosen from the seed."),
     must("expect", EXPECT, "Limits to check in addition to the invariants."),
@@ -88,6 +91,30 @@ const EQUIVOCATE: Shape = Shape::Table(&[
     must("by", Shape::Selector, "The author: one node."),
     must("sides", Shape::List(&Shape::Selector), "Who receives each branch."),
     may("document", Shape::Whole(0, 1_000_000), "The document's number. Default 0."),
+]);
+
+const RETENTION: Shape = Shape::Table(&[
+    may("at", Shape::Span, "When it is set. Default 0s."),
+    must("period", Shape::Span, "How long history is kept."),
+    must("grace", Shape::Span, "How long pruning waits for an absent member."),
+    must("keepers", Shape::List(&Shape::Selector), "The nodes that prune, in order."),
+    may(
+        "short_lived",
+        Shape::Whole(0, 10_000),
+        "Extra documents that writers create, edit, delete and create again. Default 0.",
+    ),
+    may("power_cuts", SHARE, "Fraction of a prune's commits after which the node loses power. Default 0."),
+]);
+
+const ERASE: Shape = Shape::Table(&[
+    must("at", Shape::Span, "When."),
+    must("by", Shape::Selector, "The admin: one node."),
+    may("document", Shape::Whole(0, 1_000_000), "The document's number. Default 0."),
+]);
+
+const READMIT: Shape = Shape::Table(&[
+    must("at", Shape::Span, "When. It may be during the drain."),
+    may("on", Shape::Selector, "The nodes that readmit. Default all."),
 ]);
 
 const CLOCK: Shape = Shape::Table(&[

@@ -1,9 +1,10 @@
 //! Semantic checks of a whole scenario, such as unknown names, faults that can never fire and missing expectations.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use starling_api::member::Nodes;
-use starling_crdt::charter::Label;
+use starling_crdt::charter::{Label, RetentionPolicy};
 use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
 
 use super::extensions::Extensions;
@@ -14,6 +15,7 @@ use super::shape::suggestion;
 use super::tree::{Complaint, Node};
 use super::workload::WRITES_MAX;
 use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
+use crate::world::founding::identity;
 
 /// Bytes of a change reserved for everything except its value.
 const CHANGE_OVERHEAD_BYTES: u64 = 48 * 1024;
@@ -38,6 +40,7 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
         lint.fault(index, fault);
     }
     lint.authority();
+    lint.retention();
     lint.random();
     lint.expect();
     lint.found.extend(super::drill::lint(scenario, extensions, tree));
@@ -77,6 +80,51 @@ impl Lint<'_> {
             if !revoke.is_empty() {
                 self.complain(&path, "one scenario cannot have both \"revoke\" and \"equivocate\"");
             }
+        }
+    }
+
+    fn retention(&mut self) {
+        let (scenario, Extensions { retention, erase, readmit, .. }) = (self.scenario, self.extensions);
+        let mut documents = scenario.workload.documents;
+        if let Some(retention) = retention {
+            documents += retention.short_lived;
+            retention.keepers.iter().for_each(|keepers| self.selector(keepers, &["retention", "keepers"]));
+            let (keepers, nodes) = (retention.keepers(scenario), scenario.nodes());
+            if keepers.iter().any(|keeper| nodes[*keeper].group.role == Role::Reader) {
+                self.complain(&["retention", "keepers"], "a reader cannot be a keeper");
+            }
+            let [period, grace] =
+                [retention.period, retention.grace].map(|span| Duration::from_micros(span.0));
+            let keys = keepers.into_iter().map(|keeper| identity(keeper).key()).collect();
+            if let Err(error) = RetentionPolicy::new(period, grace, keys, Vec::new()) {
+                self.complain(&["retention"], error.to_string());
+            }
+        }
+        for (index, event) in erase.iter().enumerate() {
+            let path = ["erase", &index.to_string()];
+            self.event(path, event.at, &[("by", &event.by)]);
+            if event.document >= documents {
+                self.complain(&path, format!("the documents are numbered from 0 to {}", documents - 1));
+            }
+        }
+        for (index, event) in readmit.iter().enumerate() {
+            let path = ["readmit", &index.to_string()];
+            self.selector(&event.on, &path);
+            if !self.extensions.forgets() || event.at >= scenario.end() {
+                self.complain(
+                    &path,
+                    "this needs \"retention\" or \"erase\", and must happen before the run ends",
+                );
+            }
+        }
+        if self.extensions.forgets()
+            && (!self.extensions.equivocate.is_empty() || self.extensions.workload.races > 0)
+        {
+            let path = if retention.is_some() { "retention" } else { "erase" };
+            self.complain(
+                &[path],
+                "a scenario that prunes or erases cannot have \"equivocate\" or \"races\"",
+            );
         }
     }
 

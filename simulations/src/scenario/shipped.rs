@@ -42,6 +42,11 @@ embed![
     "stolen-host",
     "admins-revoke-each-other",
     "equivocating-author",
+    "prune-long-absence",
+    "prune-rival-keepers",
+    "prune-restores",
+    "prune-revoked-keeper",
+    "prune-power-cuts",
     "churning-laptops",
     "everything-at-once",
 ];

@@ -1,6 +1,6 @@
 //! Issues revocations on behalf of admins, and forks on behalf of equivocating authors.
 
-use starling_crdt::admin::{Planner, Removal};
+use starling_crdt::admin::Removal;
 use starling_crdt::charter::Charter;
 use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::document::{Commit, Document, Edit, Json};
@@ -8,7 +8,7 @@ use starling_crdt::gossip::{ScreenedDelta, ScreenedFrame};
 use starling_crdt::history::{changes_up_to, frontier};
 use starling_crdt::id::{DocumentName, StatementId};
 use starling_crdt::incarnation::VerifiedIncarnation;
-use starling_crdt::replica::{self, Command, Input, MessageToken, RequestTicket};
+use starling_crdt::replica::{Input, MessageToken};
 
 use super::World;
 
@@ -20,17 +20,11 @@ impl World {
 
     /// Does what `starling revoke --keep-invite` does. Returns the revocation, unless the node is down or refuses.
     pub(crate) fn revoke(&mut self, admin: usize, member: usize) -> Option<StatementId> {
-        let (node, mut removal) = (&self.nodes[admin], Removal::default());
+        let mut removal = Removal::default();
         removal.members.insert(self.nodes[member].key);
         removal.keep_invites = true;
-        let (reader, time) = (node.reader()?, node.clock.now(self.now).wall);
-        let planner = Planner::new(reader.store(), &reader.space(self.space).ok()?, node.key, time).ok()?;
-        let drafts = planner.remove(&removal).ok()?.drafts;
-        let revocation = drafts.last()?.id();
+        let revocation = self.administer(admin, |planner| planner.remove(&removal))?;
         self.keys_differ = true;
-        self.tickets += 1;
-        let (ticket, command) = (RequestTicket(self.tickets), Command::Issue(drafts));
-        self.deliver(admin, replica::Event::Command { ticket, space: self.space, command }, 1);
         Some(revocation)
     }
 

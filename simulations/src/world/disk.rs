@@ -4,8 +4,8 @@
 //! store runs on a simulated block device with crashes, torn writes, limited space and bit rot.
 
 use std::io::ErrorKind;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::chance::Draws;
 use starling_crdt::id::StoreId;
@@ -49,6 +49,8 @@ pub enum Disk {
 pub struct SimStore {
     inner: Inner,
     commits: Arc<AtomicU64>,
+    /// The keys written since they were last taken; `None` until then.
+    keys: Mutex<Option<Vec<Vec<u8>>>>,
 }
 
 enum Inner {
@@ -86,7 +88,7 @@ impl Disk {
                 Inner::Redb(Box::new(RedbStore::with_backend(disk.clone(), options)?))
             }
         };
-        Ok(SimStore { inner, commits: Arc::default() })
+        Ok(SimStore { inner, commits: Arc::default(), keys: Mutex::default() })
     }
 
     /// Returns the disk as it is after a process crash or power failure.
@@ -186,6 +188,11 @@ impl SimStore {
         Arc::clone(&self.commits)
     }
 
+    /// Returns the keys of the rows that commits have written or removed since the last call.
+    pub(super) fn take_keys(&self) -> Vec<Vec<u8>> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner).replace(Vec::new()).unwrap_or_default()
+    }
+
     fn read(&self) -> &dyn StoreRead {
         match &self.inner {
             Inner::Memory(store) => store,
@@ -227,6 +234,9 @@ impl Store for SimStore {
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         if !batch.is_empty() {
             self.commits.fetch_add(1, Ordering::Relaxed);
+        }
+        if let Ok(Some(keys)) = self.keys.get_mut() {
+            keys.extend(batch.iter().map(|(_, key, _)| key.to_vec()));
         }
         match &mut self.inner {
             Inner::Memory(store) => store.commit(batch),

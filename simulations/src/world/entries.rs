@@ -1,9 +1,8 @@
-//! Local client access to expiring entries: putting them and checking their visibility.
+//! The expiring entries that a local client sees.
 
 use std::collections::BTreeMap;
 
-use starling_crdt::entry::Put;
-use starling_crdt::replica::{Action, Command, Event, RequestTicket};
+use starling_crdt::replica::Action;
 use starling_crdt::time::Moment;
 
 use super::World;
@@ -25,15 +24,6 @@ impl ShownEntries {
 }
 
 impl World {
-    /// Puts an entry. Returns the request's ticket, or `None` if the node is down.
-    pub(crate) fn put_entry(&mut self, node: usize, put: Put) -> Option<u64> {
-        self.nodes[node].process.as_ref()?;
-        self.tickets += 1;
-        let (ticket, space) = (RequestTicket(self.tickets), self.space());
-        self.deliver(node, Event::Command { ticket, space, command: Command::PutEntry(put) }, 1);
-        Some(ticket.0)
-    }
-
     /// Returns whether an entry is visible, checking its deadline as a real reader does. `None` if the node is down.
     pub(crate) fn shows_entry(&self, node: usize, name: &str) -> Option<bool> {
         let now = self.nodes[node].clock.now(self.now).monotonic;

@@ -105,6 +105,7 @@ pub(super) struct Process {
     pub(super) reader: Reader,
     pub(super) screener: Screener,
     pub(super) entries: super::entries::ShownEntries,
+    pub(super) reports: super::retention::Reports,
     pub(super) commits: Arc<AtomicU64>,
     /// Time of its next timer wake-up.
     pub(super) wake_at: Time,

@@ -112,6 +112,7 @@ impl World {
             unchecked: 0,
             idle_steps: 0,
             entries: Default::default(),
+            reports: Default::default(),
             links: BTreeMap::new(),
             asked: BTreeMap::new(),
             gossip: Neighbourhood::new(phase),

@@ -12,7 +12,6 @@ use starling_crdt::store::{Store, StoreError};
 use starling_crdt::time::Now;
 
 use super::World;
-use super::entries::ShownEntries;
 use super::event::{Event, Observation};
 use super::process::{Death, words};
 use super::queue::{MILLISECOND, Time};
@@ -31,14 +30,14 @@ fn handle<S: Store>(
     replica: &mut Replica<S>,
     at: Now,
     inbox: &mut VecDeque<replica::Event>,
-    entries: &mut ShownEntries,
+    note: impl FnMut(&Action),
 ) -> Result<Vec<Effect>, StoreError> {
     replica.ready(at)?;
     run_loads(replica, inbox);
     let count = inbox.len().min(STEP_INPUTS_MAX);
     let actions = replica.advance(at, inbox.drain(..count).collect())?;
     run_loads(replica, inbox);
-    actions.iter().for_each(|action| entries.note(action));
+    actions.iter().for_each(note);
     // Every simulated peer is a member, and relays are not modelled.
     Ok(actions.into_iter().filter_map(Action::into_effect).collect())
 }
@@ -105,7 +104,11 @@ impl World {
         let signatures = std::mem::take(&mut process.unchecked);
         let before = process.commits.load(Ordering::Relaxed);
         let (replica, inbox) = (&mut process.replica, &mut process.inbox);
-        let done = catch_unwind(AssertUnwindSafe(|| handle(replica, at, inbox, &mut process.entries)));
+        let note = |action: &Action| {
+            process.entries.note(action);
+            process.reports.note(action);
+        };
+        let done = catch_unwind(AssertUnwindSafe(|| handle(replica, at, inbox, note)));
         let count = waiting.saturating_sub(process.inbox.len());
         process.most.note(0, process.replica.memory().orphans);
         let committed = process.commits.load(Ordering::Relaxed) > before;
@@ -268,15 +271,13 @@ mod tests {
         let epoch_key = EpochKey::from_bytes([9; 32]);
         let create = LocalRequest::CreateSpace { name, nonce: [1; 16], epoch_key };
         let mut inbox = VecDeque::from([Input::Local { ticket: RequestTicket(1), request: create }.into()]);
-        handle(&mut replica, now, &mut inbox, &mut ShownEntries::default()).expect("it is refused");
+        handle(&mut replica, now, &mut inbox, |_| ()).expect("it is refused");
         inbox.push_back(Input::Local { ticket: RequestTicket(2), request: LocalRequest::Status }.into());
-        handle(&mut replica, now, &mut inbox, &mut ShownEntries::default())
-            .expect_err("memory cannot be read again");
+        handle(&mut replica, now, &mut inbox, |_| ()).expect_err("memory cannot be read again");
         assert_eq!(inbox.len(), 1);
 
         store.now(How::Works);
-        let effects =
-            handle(&mut replica, now, &mut inbox, &mut ShownEntries::default()).expect("it is there again");
+        let effects = handle(&mut replica, now, &mut inbox, |_| ()).expect("it is there again");
         let is_answer = |effect: &Effect| matches!(effect, Effect::Reply { ticket, .. } if ticket.0 == 2);
         assert!(inbox.is_empty() && effects.iter().any(is_answer), "{effects:?}");
     }

@@ -11,3 +11,4 @@ mod fuzzed;
 mod guide;
 mod membership;
 mod regressions;
+mod retention;

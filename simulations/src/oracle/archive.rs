@@ -1,0 +1,172 @@
+//! The archive of a document: every change that any node committed to it, kept after the nodes have pruned it.
+//!
+//! It replaces the ledger in runs that prune or erase. Changes are numbered in causal order. A *view* is the set of
+//! changes behind a node's heads, and its *twin* is the document that those changes build without any pruning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_crdt::chunk::ChangeChunk;
+use starling_crdt::document::{Annotation, Document};
+use starling_crdt::id::ChangeHash;
+
+use crate::world::queue::Time;
+
+/// A set of one document's changes, by number.
+pub(crate) type Changes = BTreeSet<usize>;
+
+#[derive(Default)]
+pub(crate) struct Change {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) dependencies: Vec<usize>,
+    /// The node on which it was first seen, and when.
+    pub(crate) author: usize,
+    pub(crate) born: Time,
+    pub(crate) deletes: bool,
+    /// True if it is a client's write, and not one that readmits, endorses or follows an erasure.
+    pub(crate) is_write: bool,
+    /// The changes that it writes again, as a readmission or as the first change after an erasure.
+    pub(crate) repeats: Changes,
+    /// The time since which each node has had it, as a change or in a base. Pruning does not end that.
+    pub(crate) held: BTreeMap<usize, Time>,
+    /// The time at which each node first showed it.
+    pub(crate) shown: BTreeMap<usize, Time>,
+    /// The first time at which a node listed it as overdue or quarantined.
+    pub(crate) listed: Option<Time>,
+    /// True if an erasure may remove it without a trace.
+    pub(crate) is_erased: bool,
+    /// True if it creates the document, and so does a concurrent change.
+    pub(crate) is_contested: bool,
+}
+
+/// One erasure of the document.
+pub(crate) struct Erasure {
+    /// The issuer's view.
+    pub(crate) view: Changes,
+    /// Every change that the issuer had.
+    pub(crate) held: Changes,
+    /// The change that writes the present value again.
+    pub(crate) rewrite: Option<usize>,
+}
+
+#[derive(Default)]
+pub(crate) struct Archive {
+    pub(crate) changes: Vec<Change>,
+    numbers: BTreeMap<ChangeHash, usize>,
+    /// Each node's current view.
+    pub(crate) views: BTreeMap<usize, Changes>,
+    /// The heads of every base that a node has had.
+    pub(crate) bases: BTreeSet<Changes>,
+    /// The changes in bases that were listed as replaced, by the head that stands for them.
+    pub(crate) replaced: BTreeMap<usize, Changes>,
+    pub(crate) erasures: Vec<Erasure>,
+}
+
+impl Archive {
+    pub(crate) fn number(&self, hash: &ChangeHash) -> Option<usize> {
+        self.numbers.get(hash).copied()
+    }
+
+    /// The numbers of these changes. `None` if one is unknown.
+    pub(crate) fn numbers(&self, hashes: &[ChangeHash]) -> Option<Changes> {
+        hashes.iter().map(|hash| self.number(hash)).collect()
+    }
+
+    /// Adds a change that `author` has committed. Returns its number, or `None` if a dependency is unknown.
+    pub(crate) fn add(&mut self, bytes: &[u8], author: usize, born: Time) -> Option<usize> {
+        let chunk = ChangeChunk::parse_stored(bytes).ok()?;
+        if let Some(number) = self.number(&chunk.hash) {
+            return Some(number);
+        }
+        let dependencies = Vec::from_iter(self.numbers(&chunk.dependencies)?);
+        let line = chunk.message.as_deref().and_then(|message| message.lines().next());
+        let originals = line.and_then(|line| line.strip_prefix("reissue "));
+        let named = originals.into_iter().flat_map(|hashes| hashes.split(' '));
+        let named = Changes::from_iter(named.filter_map(|hash| self.number(&hash.parse().ok()?)));
+        let mut repeats = self.with_replaced(named);
+        let is_rewrite = Annotation::of(&chunk).message() == Some("erased");
+        if let Some(erasure) = self.erasures.last_mut().filter(|_| is_rewrite) {
+            erasure.rewrite = Some(self.changes.len());
+            repeats.extend(&erasure.view);
+        }
+        let is_write = originals.is_none() && !is_rewrite && (chunk.ops > 0 || chunk.deletes());
+        let mut change = Change {
+            bytes: bytes.to_vec(),
+            dependencies,
+            author,
+            born,
+            is_write,
+            repeats,
+            ..Change::default()
+        };
+        change.deletes = chunk.deletes();
+        if self.creates(&change) {
+            for unseen in self.select(|other| self.creates(other) && !other.held.contains_key(&author)) {
+                (change.is_contested, self.changes[unseen].is_contested) = (true, true);
+            }
+        }
+        self.numbers.insert(chunk.hash, self.changes.len());
+        self.changes.push(change);
+        Some(self.changes.len() - 1)
+    }
+
+    fn creates(&self, change: &Change) -> bool {
+        !change.deletes && change.dependencies.iter().all(|below| self.changes[*below].deletes)
+    }
+
+    /// Adds the rest of each replaced base that one of `changes` stands for.
+    pub(crate) fn with_replaced(&self, mut changes: Changes) -> Changes {
+        let bases = Vec::from_iter(changes.iter().filter_map(|head| self.replaced.get(head)));
+        changes.extend(bases.into_iter().flatten());
+        changes
+    }
+
+    /// Records that a node lists the base with this head as replaced.
+    pub(crate) fn replace_base(&mut self, head: usize) {
+        let heads = self.bases.iter().filter(|heads| heads.contains(&head)).flatten().copied();
+        self.replaced.insert(head, self.past(heads.chain([head])));
+    }
+
+    /// These changes and their ancestors.
+    pub(crate) fn past(&self, changes: impl IntoIterator<Item = usize>) -> Changes {
+        self.reach(changes, |change| change.dependencies.iter())
+    }
+
+    /// These changes and all that they write again.
+    pub(crate) fn effects(&self, changes: impl IntoIterator<Item = usize>) -> Changes {
+        self.reach(changes, |change| change.repeats.iter())
+    }
+
+    fn reach<'a, I: Iterator<Item = &'a usize>>(
+        &'a self,
+        from: impl IntoIterator<Item = usize>,
+        next: impl Fn(&'a Change) -> I,
+    ) -> Changes {
+        let (mut is_reached, mut left) = (vec![false; self.changes.len()], Vec::from_iter(from));
+        while let Some(number) = left.pop() {
+            if !std::mem::replace(&mut is_reached[number], true) {
+                left.extend(next(&self.changes[number]));
+            }
+        }
+        (0..is_reached.len()).filter(|number| is_reached[*number]).collect()
+    }
+
+    /// The changes that `is_selected` accepts.
+    pub(crate) fn select(&self, is_selected: impl Fn(&Change) -> bool) -> Changes {
+        (0..self.changes.len()).filter(|number| is_selected(&self.changes[*number])).collect()
+    }
+
+    pub(crate) fn twin(&self, view: &Changes) -> Document {
+        let mut twin = Document::new();
+        twin.apply(&Vec::from_iter(view.iter().map(|number| self.changes[*number].bytes.as_slice())));
+        twin
+    }
+
+    /// Forgets what a node has received since `time`, because its disk went back to then.
+    pub(crate) fn roll_back(&mut self, node: usize, time: Time) {
+        for change in &mut self.changes {
+            for times in [&mut change.held, &mut change.shown] {
+                times.retain(|holder, since| *holder != node || *since < time);
+            }
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Properties 29 to 34: pruning and erasure remove what they should, and nothing else.
+
+use starling_crdt::document::{Conflict, Document, Json};
+use starling_crdt::id::ChangeHash;
+
+use crate::oracle::archive::{Archive, Changes};
+
+/// A deleted document returns only through a write.
+pub(crate) const NO_RESURRECTION: u32 = 29;
+/// Every write is shown, deleted, erased, or listed with a warning.
+pub(crate) const NO_SILENT_LOSS: u32 = 30;
+/// A counter is the sum of the increments in effect, each counted once.
+pub(crate) const EXACT_COUNTERS: u32 = 31;
+/// Values, conflicts and heads are those of the unpruned history.
+pub(crate) const TWIN: u32 = 32;
+/// No baseline is refused, and nothing is overdue while the members stay in touch.
+pub(crate) const UNNOTICED: u32 = 33;
+/// An erasure keeps the present value, and leaves earlier ones in no row.
+pub(crate) const ERASURE: u32 = 34;
+
+/// The properties whose checks need stores that hold every change. A run that prunes lists them as not checked.
+pub(crate) const NOT_APPLICABLE: &[u32] = &[3, 4, 5, 6, 8, 15, 19, 21];
+
+/// Everything in a document that pruning must leave unchanged.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Contents {
+    pub(crate) value: Option<Json>,
+    conflicts: Option<Vec<Conflict>>,
+    heads: Vec<ChangeHash>,
+}
+
+impl Contents {
+    pub(crate) fn of(document: &Document) -> Self {
+        let exists = document.changes() > 0 && !document.is_deleted(None);
+        let value = document.read(None, None).ok().filter(|_| exists);
+        Self { value, conflicts: document.conflicts().ok(), heads: document.heads() }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        self.value.as_ref().map_or("nothing".to_owned(), Json::to_text)
+    }
+
+    /// Describes the first difference from the twin.
+    pub(crate) fn difference(&self, twin: &Self) -> Option<String> {
+        if self.value != twin.value {
+            return Some(format!("shows {}, but the unpruned twin shows {}", self.text(), twin.text()));
+        }
+        let part = if self.heads == twin.heads { "conflicts" } else { "heads" };
+        (self != twin).then(|| format!("has other {part} than the unpruned twin"))
+    }
+}
+
+/// Returns true if a view has changes that a deletion removed, without the deletion or an edit concurrent with it.
+pub(crate) fn undoes(archive: &Archive, view: &Changes, deletion: usize) -> bool {
+    if view.contains(&deletion) {
+        return false;
+    }
+    let deleted = archive.past([deletion]);
+    let builds_on_it =
+        |number: &usize| archive.changes[*number].dependencies.iter().any(|below| deleted.contains(below));
+    !view.is_disjoint(&deleted) && !view.difference(&deleted).any(builds_on_it)
+}
+
+/// The writes in `held` that are neither in the view, listed, erased nor deleted, nor repeated by such a change.
+pub(crate) fn lost(archive: &Archive, held: &Changes, view: &Changes, listed: &Changes) -> Changes {
+    // A deletion that does not apply removes nothing.
+    let deletions = archive.select(|change| change.deletes).into_iter().filter(|one| !listed.contains(one));
+    let erased = archive.select(|change| change.is_erased);
+    let known = archive.past(deletions).into_iter().chain(erased).chain(view | listed);
+    let known = archive.effects(known);
+    held.difference(&known).copied().filter(|number| archive.changes[*number].is_write).collect()
+}
+
+/// Checks a counter against the sum of the acknowledged increments in effect, and that of the unacknowledged ones.
+pub(crate) fn miscount(shown: Option<i64>, sure: i64, perhaps: i64) -> Option<String> {
+    super::idempotence::check_counter(0, "", shown, sure, perhaps).map(|found| found.words)
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_crdt::document::{Commit, Edit};
+    use starling_crdt::id::Actor;
+
+    use super::*;
+
+    /// A creation (0), an edit of it (1), the deletion of both (2), and an edit concurrent with that (3).
+    fn archive() -> Archive {
+        let put = |text: &str| Edit::Put { value: Json::parse(text).unwrap(), base: None };
+        let steps = [
+            (None, put(r#"{"a":1}"#)),
+            (Some(0), put(r#"{"a":2}"#)),
+            (Some(1), Edit::Remove),
+            (Some(0), put(r#"{"a":1,"b":1}"#)),
+        ];
+        let mut archive = Archive::default();
+        for (actor, (below, edit)) in (0..).zip(steps) {
+            let commit = Commit { actor: Actor([actor; 16]), time_seconds: 0, message: None };
+            let edited = archive.twin(&archive.past(below)).edit(commit, &edit).unwrap();
+            archive.add(&edited.changes[0].bytes, 0, 0).unwrap();
+        }
+        archive
+    }
+
+    #[test]
+    fn deleted_changes_without_a_concurrent_edit_are_a_resurrection() {
+        for (view, is_undone) in [(&[][..], false), (&[0, 1, 2], false), (&[0, 3], false), (&[0], true)] {
+            assert_eq!(undoes(&archive(), &view.iter().copied().collect(), 2), is_undone, "{view:?}");
+        }
+    }
+
+    #[test]
+    fn a_write_that_is_not_shown_deleted_or_listed_is_lost() {
+        let (archive, all, none) = (archive(), Changes::from([0, 1, 2, 3]), Changes::new());
+        assert_eq!(lost(&archive, &all, &none, &none), [3].into());
+        assert_eq!(lost(&archive, &all, &none, &[3].into()), none);
+        assert_eq!(lost(&archive, &all, &[0, 3].into(), &[2].into()), [1].into());
+    }
+
+    #[test]
+    fn another_value_or_count_is_a_difference() {
+        let archive = archive();
+        let at = |head| Contents::of(&archive.twin(&archive.past([head])));
+        assert_eq!(at(1).difference(&at(1)), None);
+        assert!(at(1).difference(&at(0)).is_some());
+        assert_eq!([4, 5, 6].map(|shown| miscount(Some(shown), 5, 0).is_some()), [true, false, true]);
+    }
+}

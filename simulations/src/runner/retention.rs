@@ -1,0 +1,246 @@
+//! Runs a scenario's `[retention]`, `[[erase]]` and `[[readmit]]`, and the workload that deletes documents.
+//!
+//! In such a run, `observe` copies every commit into the archives, and `judge` checks properties 29 to 34 on them.
+
+mod judge;
+mod observe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use starling_crdt::admin::Erased;
+use starling_crdt::charter::RetentionPolicy;
+use starling_crdt::document::{Edit, Json, Pointer};
+use starling_crdt::id::StatementId;
+use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, Write};
+
+use super::run::{Agenda, Run};
+use super::workload;
+use crate::oracle::archive::{Archive, Erasure};
+use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
+use crate::record::{FaultRecord, FaultSpan};
+use crate::scenario::Role;
+use crate::world::chance::Purpose;
+use crate::world::founding::document_name;
+use crate::world::link::ppm;
+use crate::world::process::Death;
+use crate::world::queue::{SECOND, Time};
+
+/// Interval at which every node is asked for its incidents.
+const POLL: Time = 2 * SECOND;
+/// Time from a power cut during a prune until the restart.
+const DOWN: Time = 2 * SECOND;
+/// The power fails in one of this many following disk operations.
+const CUT_OPERATIONS: u64 = 8;
+
+/// A scheduled action.
+#[derive(Clone, Copy)]
+pub(super) enum Due {
+    Policy,
+    /// An `[[erase]]` or `[[readmit]]`, by its index.
+    Erase(usize),
+    Readmit(usize),
+    /// The write with this number to a short-lived document.
+    Write(u64),
+    Poll,
+    PowerOn(usize),
+}
+
+#[derive(Default)]
+pub(super) struct Retention {
+    /// One for each document, by number. Empty unless the scenario prunes or erases.
+    archives: Vec<Archive>,
+    /// The (node, document) pairs that were written and have not been read since.
+    unread: BTreeSet<(usize, usize)>,
+    /// The planned erasures, each with its document.
+    erasures: Vec<(usize, StatementId)>,
+    /// Each node's latest incidents.
+    incidents: BTreeMap<usize, Vec<Incident>>,
+    /// True once a node has reported that it gave up a baseline.
+    is_withdrawn: bool,
+    /// The first time at which a node showed a deletion undone, by (document, deletion, node).
+    undone: BTreeMap<(usize, usize, usize), Time>,
+    /// The last time at which each node was told to readmit.
+    readmitted: BTreeMap<usize, Time>,
+    /// The values written to short-lived documents, each with its document.
+    values: Vec<(usize, String)>,
+    actions: Vec<FaultRecord>,
+    prunes: u64,
+    power_cuts: u64,
+    /// Writes that were lost silently, and that were lost with a disk.
+    pub(super) lost: usize,
+    pub(super) lost_with_disks: u64,
+}
+
+impl Retention {
+    /// Returns true if the scenario prunes or erases.
+    pub(super) fn is_on(&self) -> bool {
+        !self.archives.is_empty()
+    }
+
+    /// Records that a node's disk went back to `time`.
+    pub(super) fn roll_back(&mut self, node: usize, time: Time) {
+        self.archives.iter_mut().for_each(|archive| archive.roll_back(node, time));
+    }
+}
+
+impl Run<'_> {
+    pub(super) fn plan_retention(&mut self) {
+        let extensions = self.extensions;
+        if !extensions.forgets() {
+            return;
+        }
+        let short_lived = extensions.retention.as_ref().map_or(0, |retention| retention.short_lived);
+        let documents = self.scenario.workload.documents + short_lived;
+        self.retention.archives.resize_with(documents as usize, Archive::default);
+        self.findings.not_applicable = NOT_APPLICABLE;
+        let policy = extensions.retention.iter().map(|retention| (retention.at.0, Due::Policy));
+        let erasures = (0..).zip(&extensions.erase).map(|(event, erase)| (erase.at.0, Due::Erase(event)));
+        let readmits = (0..).zip(&extensions.readmit).map(|(event, one)| (one.at.0, Due::Readmit(event)));
+        let write = (short_lived > 0 && self.scenario.workload.rate > 0.0)
+            .then_some((self.scenario.workload.from.0, Due::Write(0)));
+        for (at, due) in policy.chain(erasures).chain(readmits).chain(write).chain([(POLL, Due::Poll)]) {
+            self.put(at, Agenda::Retention(due));
+        }
+    }
+
+    pub(super) fn retention_due(&mut self, due: Due) {
+        let now = self.world.now();
+        match due {
+            Due::Policy => self.set_policy(),
+            Due::Erase(event) => self.erase(event),
+            Due::Readmit(event) => self.readmit(event),
+            Due::Write(number) => _ = self.write_short_lived(number),
+            Due::Poll => {
+                self.put(now + POLL, Agenda::Retention(Due::Poll));
+                self.sound().into_iter().for_each(|node| _ = self.world.command(node, Command::Recovery));
+            }
+            Due::PowerOn(node) => {
+                if self.world.kill_pending(node) {
+                    self.world.end(node, Death::Unsynced);
+                }
+                self.harm.end(node, now);
+                self.start(node);
+            }
+        }
+    }
+
+    fn set_policy(&mut self) {
+        let Some(retention) = &self.extensions.retention else { return };
+        let keepers = retention.keepers(self.scenario).into_iter().map(|node| self.world.node(node).key);
+        let [period, grace] = [retention.period, retention.grace].map(|span| Duration::from_micros(span.0));
+        let policy = RetentionPolicy::new(period, grace, keepers.collect(), Vec::new()).ok();
+        let founder = self.plans.iter().position(|plan| plan.group.role != Role::Reader).unwrap_or(0);
+        if policy.and_then(|policy| self.world.administer(founder, |plan| plan.retention(policy))).is_none() {
+            self.findings
+                .undecided
+                .push("the retention was not set: its node was down or refused".to_owned());
+        }
+    }
+
+    fn erase(&mut self, event: usize) {
+        let erase = &self.extensions.erase[event];
+        let (admin, document) = (erase.by.candidates(self.scenario)[0], erase.document as usize);
+        let (erased, key) = (Erased::Document(document_name(erase.document)), self.world.node(admin).key);
+        let Some(statement) = self.world.administer(admin, |planner| planner.erase(&erased, key)) else {
+            let why = format!("erase {event} did not happen: its node was down or refused");
+            return self.findings.undecided.push(why);
+        };
+        let archive = &mut self.retention.archives[document];
+        let view = archive.views.get(&admin).cloned().unwrap_or_default();
+        let held = archive.select(|change| change.held.contains_key(&admin));
+        // The value must survive. The issuer's hidden changes need not, nor edits that are already overdue anywhere.
+        for (number, change) in archive.changes.iter_mut().enumerate() {
+            change.is_erased |= held.contains(&number) && !view.contains(&number) && change.listed.is_some();
+        }
+        archive.erasures.push(Erasure { view, held, rewrite: None });
+        self.retention.erasures.push((document, statement));
+        self.retention.unread.extend((0..self.world.nodes().len()).map(|node| (node, document)));
+        let words = format!("erase {} at {}", document_name(erase.document), self.plans[admin].name);
+        self.note_action("erase", words, &[admin]);
+    }
+
+    fn readmit(&mut self, event: usize) {
+        let mut nodes = self.extensions.readmit[event].on.candidates(self.scenario);
+        nodes.retain(|node| self.is_honest(*node) && !self.is_harmed(*node));
+        for &node in &nodes {
+            self.retention.readmitted.insert(node, self.world.now());
+            (0..self.retention.archives.len())
+                .for_each(|document| self.world.readmit(node, document_name(document as u32)));
+        }
+        self.note_action("readmit", format!("readmit at {}", self.named(&nodes)), &nodes);
+    }
+
+    fn note_action(&mut self, kind: &str, words: String, nodes: &[usize]) {
+        let (now, nodes) = (self.world.now(), nodes.iter().map(|node| *node as u32).collect());
+        let span = FaultSpan { from_us: now, to_us: now, nodes };
+        self.retention.actions.push(FaultRecord::action(kind, words, span));
+    }
+
+    /// Creates a short-lived document if the node shows none by that name, and otherwise edits or deletes it.
+    fn write_short_lived(&mut self, number: u64) -> Option<u64> {
+        let (chance, plan) = (self.world.chance(), &self.scenario.workload);
+        let mut draws = chance.stream(Purpose::Workload, u64::from(NO_RESURRECTION), number);
+        let next = self.world.now() + draws.exponential((1e6 / plan.rate) as Time).max(1);
+        if next < plan.until.unwrap_or(self.scenario.duration).min(self.scenario.duration).0 {
+            self.put(next, Agenda::Retention(Due::Write(number + 1)));
+        }
+        let node = *draws.pick(&workload::writers(self.scenario, &chance))?;
+        let index = draws.between(plan.documents.into(), self.retention.archives.len() as u64 - 1);
+        let (space, document) = (self.founding.space, document_name(index as u32));
+        let present = self.world.node(node).reader()?.document(space, &document).is_ok_and(|it| !it.deleted);
+        let (text, at) = (format!("short-{number:06}"), |field: &str| Pointer::root().child(field));
+        let value = Json::String(text.clone());
+        self.retention.values.push((index as usize, text));
+        let edit = match draws.below(6) {
+            _ if !present => {
+                let fields = [("value", value), ("list", Json::List(Vec::new())), ("n", Json::Counter(0))];
+                Edit::Put {
+                    value: Json::Map(fields.map(|(key, value)| (key.to_owned(), value)).into()),
+                    base: None,
+                }
+            }
+            0 | 1 => Edit::Remove,
+            2 => Edit::Increment { pointer: at("n"), by: 1 },
+            3 => Edit::Set { pointer: at("list").child("-"), value },
+            _ => Edit::Set { pointer: at("value"), value },
+        };
+        let condition = Condition { absent: !present, present, ..Condition::default() };
+        let write = Write { space, document, edit, condition, request_id: None };
+        self.world.submit(node, LocalRequest::Write(Box::new(write)))
+    }
+
+    /// May cut the power of a node that has just committed part of a prune.
+    fn maybe_cut_power(&mut self, node: usize) {
+        let (now, share) =
+            (self.world.now(), self.extensions.retention.as_ref().map_or(0.0, |it| it.power_cuts));
+        let mut draws = self.world.chance().stream(Purpose::Fault, u64::MAX - node as u64, now);
+        if now + DOWN < self.scenario.duration.0 && !self.is_harmed(node) && draws.happens(ppm(share)) {
+            self.retention.power_cuts += 1;
+            self.harm.begin(node);
+            self.probes.health.disturb();
+            // It belongs to no `[[fault]]`.
+            self.world.kill_in_io(node, draws.between(1, CUT_OPERATIONS), usize::MAX, Death::Torn);
+            self.put(now + DOWN, Agenda::Retention(Due::PowerOn(node)));
+        }
+    }
+
+    /// The policy with its effects, and the operator's actions, for the run record.
+    pub(super) fn retention_records(&self) -> Vec<FaultRecord> {
+        let Retention { prunes, power_cuts, archives, actions, .. } = &self.retention;
+        let policy = self.extensions.retention.iter().map(|retention| {
+            let changes = archives.iter().flat_map(|archive| &archive.changes);
+            let hidden = changes.filter(|change| change.listed.is_some()).count();
+            let replaced: usize = archives.iter().map(|archive| archive.replaced.len()).sum();
+            let words = format!(
+                "retention {} (baselines installed: {prunes}, power cuts: {power_cuts}, changes hidden: {hidden}, \
+                 bases replaced: {replaced})",
+                retention.period
+            );
+            let nodes = retention.keepers(self.scenario).into_iter().map(|node| node as u32).collect();
+            let span = FaultSpan { from_us: retention.at.0, to_us: self.world.now(), nodes };
+            FaultRecord::action("retention", words, span)
+        });
+        policy.chain(actions.iter().cloned()).collect()
+    }
+}

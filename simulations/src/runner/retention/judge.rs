@@ -1,0 +1,270 @@
+//! The final checks of a run that prunes or erases.
+
+use starling_crdt::document::Json;
+use starling_crdt::id::ChangeHash;
+use starling_crdt::replica::IncidentKind;
+use starling_crdt::verify::verify;
+
+use crate::oracle::archive::Change;
+use crate::properties::Finding;
+use crate::properties::retention::{
+    self, Contents, ERASURE, EXACT_COUNTERS, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
+};
+use crate::report::figures;
+use crate::runner::run::Run;
+use crate::runner::workload::PlannedEdit;
+use crate::world::disk::rows_of;
+use crate::world::founding::document_name;
+use crate::world::queue::{SECOND, Time};
+
+/// Time that nodes may need to reconnect and sync after a fault.
+const RECONNECT: Time = 10 * SECOND;
+/// A shorter value may occur in a hash by chance.
+const VALUE_BYTES_MIN: usize = 8;
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes.windows(text.len()).any(|part| part == text.as_bytes())
+}
+
+impl Run<'_> {
+    pub(in crate::runner) fn check_retention(&mut self) {
+        let nodes = self.sound();
+        for &node in &nodes {
+            self.observe_all(node);
+            self.check_store(node);
+        }
+        for document in 0..self.retention.archives.len() {
+            for &node in &nodes {
+                let contents = self.check_twin(node, document);
+                self.check_counter(node, document, contents.and_then(|contents| contents.value));
+                self.check_loss(node, document, &nodes);
+            }
+            self.check_overdue(document);
+            self.check_erasures(document, &nodes);
+        }
+        self.check_resurrections();
+        if let Some(retention) = &self.extensions.retention {
+            if self.retention.prunes == 0 {
+                self.findings.undecided.push("nothing was pruned".to_owned());
+            } else if retention.power_cuts > 0.0 && self.retention.power_cuts == 0 {
+                self.findings.undecided.push("no power cut hit a prune".to_owned());
+            }
+        }
+    }
+
+    /// Counts a check, and records its failure if there is one.
+    pub(super) fn judge(&mut self, property: u32, node: usize, document: usize, failure: Option<String>) {
+        self.count_check(property);
+        if let Some(words) = failure {
+            self.find(
+                Finding::at(property, node, words).in_document(document_name(document as u32).as_str()),
+            );
+        }
+    }
+
+    /// Names a change by its author and time.
+    fn describe(&self, document: usize, number: usize) -> String {
+        let change = &self.retention.archives[document].changes[number];
+        let (author, at) = (&self.world.node(change.author).name, figures::time(change.born));
+        format!("the {} by {author} at {at}", if change.deletes { "deletion" } else { "write" })
+    }
+
+    fn check_store(&mut self, node: usize) {
+        let Some(report) = self.world.node(node).reader().map(|reader| verify(reader.store(), None)) else {
+            return;
+        };
+        self.count_check(10);
+        let fault = match report {
+            Ok(report) => report.findings.first().map(|finding| format!("{finding:?}")),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(fault) = fault.filter(|_| !self.has_bit_rot(node)) {
+            self.find(Finding::at(10, node, format!("its store fails verification: {fault}")));
+        }
+    }
+
+    /// Compares a document with the twin of its view, and returns its contents.
+    pub(super) fn check_twin(&mut self, node: usize, document: usize) -> Option<Contents> {
+        let (archive, name) = (&self.retention.archives[document], document_name(document as u32));
+        let twin = Contents::of(&archive.twin(archive.views.get(&node).filter(|view| !view.is_empty())?));
+        let reader = self.world.node(node).reader()?;
+        let read = reader.view(self.founding.space, &name, |view, _| Contents::of(view.document()));
+        let failure = match &read {
+            Ok((contents, _)) => contents.difference(&twin),
+            Err(_) if self.is_harmed(node) => return None,
+            Err(fault) => Some(format!("cannot read the document: {fault}")),
+        };
+        self.count_check(1);
+        self.judge(TWIN, node, document, failure);
+        read.ok().map(|(contents, _)| contents)
+    }
+
+    /// The acknowledged increments of a document: each one's change and amount.
+    fn increments(&self, document: usize) -> Vec<(usize, i64)> {
+        let writes = self.writes.iter().filter(|write| write.document as usize == document && !write.repeats);
+        let increments = writes.filter_map(|write| {
+            let PlannedEdit::Counter(by) = write.what else { return None };
+            let head = ChangeHash(*self.clients.replies.get(&write.number)?.first()?);
+            Some((self.retention.archives[document].number(&head)?, by))
+        });
+        increments.collect()
+    }
+
+    fn check_counter(&mut self, node: usize, document: usize, value: Option<Json>) {
+        let (archive, increments) = (&self.retention.archives[document], self.increments(document));
+        let Some(&(_, perhaps)) = self.clients.increments.get(&(document as u32)) else { return };
+        let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
+        // Readmitting a replaced base sets the counter. A node that lost its request IDs applies a retry again.
+        let is_set = |number: &usize| {
+            archive.replaced.keys().any(|head| archive.changes[*number].repeats.contains(head))
+        };
+        let may_repeat =
+            self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
+        if effects.iter().any(is_set) || may_repeat {
+            return;
+        }
+        let field = if let Some(Json::Map(fields)) = &value { fields.get("counter") } else { None };
+        let shown = if let Some(Json::Counter(count)) = field { Some(*count) } else { None };
+        let sure = increments.iter().filter(|(number, _)| effects.contains(number)).map(|(_, by)| by).sum();
+        let readmitted = self.retention.readmitted.get(&node).copied().filter(|_| !self.loses_disk(node));
+        let is_left = |number: &usize| {
+            let change = &archive.changes[*number];
+            increments.iter().any(|(increment, _)| increment == number)
+                && !effects.contains(number)
+                && change
+                    .listed
+                    .zip(readmitted)
+                    .is_some_and(|(listed, at)| listed + RECONNECT < at && change.held.get(&node) < Some(&at))
+        };
+        let left = self.listed(node, document).into_iter().find(is_left);
+        let left = left.map(|number| format!("did not readmit {}", self.describe(document, number)));
+        self.judge(EXACT_COUNTERS, node, document, retention::miscount(shown, sure, perhaps).or(left));
+    }
+
+    /// Returns true if a node warns about the changes that it hides.
+    fn warns(&self, node: usize) -> bool {
+        self.retention.incidents.get(&node).into_iter().flatten().any(|incident| match &incident.kind {
+            IncidentKind::Overdue(holders, _) => holders.contains(&self.world.node(node).key),
+            kind => matches!(kind, IncidentKind::Excluded(..)),
+        })
+    }
+
+    fn check_loss(&mut self, node: usize, document: usize, nodes: &[usize]) {
+        let archive = &self.retention.archives[document];
+        let listed =
+            nodes.iter().filter(|node| self.warns(**node)).flat_map(|node| self.listed(*node, document));
+        let listed = archive.with_replaced(listed.collect());
+        let held = archive.select(|change| nodes.iter().any(|node| change.held.contains_key(node)));
+        let view = archive.views.get(&node).cloned().unwrap_or_default();
+        let lost = retention::lost(archive, &held, &view, &listed);
+        if nodes.first() == Some(&node) {
+            let gone = &archive.select(|change| self.is_honest(change.author)) - &held;
+            self.retention.lost_with_disks += retention::lost(archive, &gone, &view, &listed).len() as u64;
+        }
+        let applies = |change: &Change| change.deletes && change.listed.is_none();
+        for deletion in &archive.select(applies) & &held {
+            if retention::undoes(archive, &view, deletion) {
+                self.retention.undone.entry((document, deletion, node)).or_insert(self.world.now());
+            }
+        }
+        self.retention.lost = self.retention.lost.max(lost.len());
+        let failure = lost.first().map(|first| {
+            format!(
+                "lacks {} writes that no node lists, first {}",
+                lost.len(),
+                self.describe(document, *first)
+            )
+        });
+        self.judge(NO_SILENT_LOSS, node, document, failure);
+    }
+
+    /// Reports the undone deletions that no warning explains.
+    fn check_resurrections(&mut self) {
+        for ((document, deletion, node), since) in std::mem::take(&mut self.retention.undone) {
+            let is_listed = self.retention.archives[document].changes[deletion].listed.is_some();
+            if self.is_honest(node) && !is_listed && !self.retention.is_withdrawn {
+                let at = figures::time(since);
+                let words =
+                    format!("showed the document again at {at}, after {}", self.describe(document, deletion));
+                self.judge(NO_RESURRECTION, node, document, Some(words));
+            }
+        }
+    }
+
+    /// The time from which an edit may be overdue: the first revocation, lost disk, clone, or run of faults that may
+    /// outlast the grace period. A very short grace period can end without any fault.
+    fn in_touch_until(&self) -> Time {
+        let grace = self.extensions.retention.as_ref().map_or(Time::MAX, |retention| retention.grace.0);
+        let spans = self.faults.iter().flat_map(|fault| &fault.spans);
+        let mut spans =
+            Vec::from_iter(spans.map(|span| (span.from_us, span.to_us.saturating_add(RECONNECT))));
+        spans.sort_unstable();
+        let (mut start, mut end) = (0, 0);
+        let long = spans.into_iter().find_map(|(from, to)| {
+            (start, end) = (if from > end { from } else { start }, end.max(to));
+            (end - start >= grace).then(|| start + grace)
+        });
+        let destructive = self
+            .faults
+            .iter()
+            .filter(|fault| ["wipe", "restore", "bit-rot", "clone"].contains(&fault.kind.name()));
+        let destructive = destructive.flat_map(|fault| &fault.spans).map(|span| span.from_us);
+        let revocations = self.extensions.revoke.iter().map(|revoke| revoke.at.0);
+        destructive
+            .chain(revocations)
+            .chain(long)
+            .chain((grace <= RECONNECT).then_some(0))
+            .min()
+            .unwrap_or(Time::MAX)
+    }
+
+    fn check_overdue(&mut self, document: usize) {
+        let (archive, until) = (&self.retention.archives[document], self.in_touch_until());
+        let erasures = self.extensions.erase.iter().filter(|erase| erase.document as usize == document);
+        let until = erasures.map(|erase| erase.at.0).fold(until, Time::min);
+        let is_contested =
+            |number: &usize| archive.past([*number]).iter().any(|below| archive.changes[*below].is_contested);
+        let early = archive.select(|change| change.listed.is_some_and(|at| at < until));
+        let first = early.into_iter().find(|number| !is_contested(number));
+        let node = first.map_or(0, |number| archive.changes[number].author);
+        let failure = first.map(|number| {
+            format!(
+                "{} became overdue, although no member was absent for the grace period",
+                self.describe(document, number)
+            )
+        });
+        self.judge(UNNOTICED, node, document, failure);
+    }
+
+    fn check_erasures(&mut self, document: usize, nodes: &[usize]) {
+        let archive = &self.retention.archives[document];
+        let Some(erasure) = archive.erasures.last() else { return };
+        let kept = Contents::of(&archive.twin(&erasure.view));
+        let rewritten = erasure.rewrite.map(|rewrite| Contents::of(&archive.twin(&[rewrite].into())));
+        let changed = rewritten.filter(|rewritten| rewritten.value != kept.value && kept.value.is_some());
+        let changed = changed.map(|now| format!("the erasure changed {} to {}", kept.text(), now.text()));
+
+        let planned = self.writes.iter().filter(|write| write.document as usize == document);
+        let short =
+            self.retention.values.iter().filter(|(of, _)| *of == document).map(|(_, value)| value.clone());
+        let mut values =
+            Vec::from_iter(planned.map(|write| write.value(self.scenario.workload.value.0)).chain(short));
+        // A value is erased unless it is still current, or a change that the issuer lacked has it too.
+        values.retain(|value| {
+            let writes = archive.select(|change| contains(&change.bytes, value));
+            value.len() >= VALUE_BYTES_MIN
+                && !writes.is_empty()
+                && writes.is_subset(&erasure.held)
+                && !writes.is_disjoint(&erasure.view)
+        });
+        for &node in nodes {
+            let rows = self.world.node(node).reader().and_then(|reader| rows_of(reader.store()).ok());
+            let left = rows.iter().flat_map(|rows| rows.iter()).find_map(|(table, key, row)| {
+                let value = values.iter().find(|value| contains(row.unwrap_or_default(), value))?;
+                let key = key[..key.len().min(32)].escape_ascii();
+                Some(format!("still has the erased value {value} in the {} row {key}", table.name()))
+            });
+            self.judge(ERASURE, node, document, changed.clone().or(left));
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Reads each document after every commit that touches it, so that the archives have its changes before a prune.
+
+use starling_crdt::id::{ChangeHash, DocumentName};
+use starling_crdt::replica::IncidentKind;
+use starling_crdt::store::Table;
+use starling_crdt::store::tables::{DeltaRecord, OVERDUE, record};
+use starling_crdt::view::{KeptOut, ReadFault};
+
+use crate::oracle;
+use crate::oracle::archive::{Changes, Erasure};
+use crate::properties::Finding;
+use crate::properties::retention::{self, ERASURE, NO_RESURRECTION, UNNOTICED};
+use crate::runner::run::Run;
+use crate::world::founding::document_name;
+use crate::world::queue::Time;
+
+/// Start of the reason that a node gives for a replaced base.
+const REPLACED: &str = "another keeper's version";
+/// The kinds of retention row that a prune writes: the header, the marker of an unfinished one, blobs and bases.
+const PRUNE_ROWS: [u8; 4] = [0, 2, 5, 6];
+
+/// One document in one store.
+struct Stored {
+    changes: Vec<Vec<u8>>,
+    heads: Vec<ChangeHash>,
+    exists: bool,
+    base: Option<Vec<ChangeHash>>,
+    hidden: Vec<KeptOut>,
+}
+
+/// The number of the document that a row's key names.
+fn document_in(key: &[u8]) -> Option<usize> {
+    let digits = &key[key.windows(4).position(|part| part == b"doc/")? + 4..];
+    str::from_utf8(digits.split(|byte| !byte.is_ascii_digit()).next()?).ok()?.parse().ok()
+}
+
+impl Run<'_> {
+    /// Reads every document of a node that has just started.
+    pub(in crate::runner) fn observe_start(&mut self, node: usize) {
+        self.harm.unsound.remove(&node);
+        if self.harm.destroyed.remove(&node) {
+            self.harm.bare.insert(node);
+        }
+        self.retention.incidents.remove(&node);
+        self.observe_all(node);
+    }
+
+    pub(super) fn observe_all(&mut self, node: usize) {
+        self.retention.unread.extend((0..self.retention.archives.len()).map(|document| (node, document)));
+        self.observe_step(node);
+    }
+
+    /// Collects a node's reports, and reads the documents that it has written.
+    pub(in crate::runner) fn observe_step(&mut self, node: usize) {
+        let (reports, documents) = (self.world.take_reports(node), self.retention.archives.len());
+        let written = reports.keys.iter().filter_map(|key| document_in(key)).filter(|one| *one < documents);
+        self.retention.unread.extend(written.map(|document| (node, document)));
+        self.retention.prunes += reports.prunes;
+        if let Some(incidents) = reports.incidents {
+            incidents.iter().for_each(|incident| self.note_incident(node, &incident.kind));
+            self.retention.incidents.insert(node, incidents);
+        }
+        let unread = Vec::from_iter(self.retention.unread.range((node, 0)..(node + 1, 0)).map(|pair| pair.1));
+        for &document in &unread {
+            // A store that has just failed is read after a later step.
+            if let Some(stored) = self.stored(node, &document_name(document as u32)) {
+                self.retention.unread.remove(&(node, document));
+                self.archive(node, document, &stored);
+            }
+        }
+        if !unread.is_empty() {
+            self.note_progress(node);
+        }
+        let prefix = [b"retention/", self.oracle.space_index().all().as_slice()].concat();
+        let mut kinds = reports.keys.iter().filter_map(|key| key.strip_prefix(prefix.as_slice())?.first());
+        if kinds.any(|kind| PRUNE_ROWS.contains(kind)) {
+            self.maybe_cut_power(node);
+        }
+    }
+
+    fn note_incident(&mut self, node: usize, kind: &IncidentKind) {
+        match kind {
+            IncidentKind::WithdrawnPrune(_) => self.retention.is_withdrawn = true,
+            IncidentKind::RefusedPrune(_, name) => self
+                .find(Finding::at(UNNOTICED, node, "refused an honest baseline").in_document(name.as_str())),
+            _ => {}
+        }
+    }
+
+    fn note_progress(&mut self, node: usize) {
+        let mut initial = self.retention.archives.iter().take(self.scenario.workload.documents as usize);
+        if initial.all(|archive| archive.views.get(&node).is_some_and(|view| !view.is_empty()))
+            && self.harm.bare.remove(&node)
+        {
+            self.harm.note(node, self.world.now());
+        }
+        if let Some(goal) = self.oracle.goal.filter(|goal| goal.reached.is_none()) {
+            self.set_goal(goal.since);
+        }
+        self.maybe_converged();
+    }
+
+    fn stored(&self, node: usize, name: &DocumentName) -> Option<Stored> {
+        let (reader, space) = (self.world.node(node).reader()?, self.founding.space);
+        let (heads, exists) = match reader.document(space, name) {
+            Ok(record) => (record.heads, !record.deleted),
+            Err(ReadFault::UnknownDocument(_)) => (Vec::new(), false),
+            Err(_) => return None,
+        };
+        let (prefix, mut changes) = (self.oracle.space_index().document_rows(name), Vec::new());
+        for (_, row) in oracle::rows(reader.store(), Table::Deltas, &prefix).ok()? {
+            let delta = record::<DeltaRecord>(&row, "delta record").ok()?;
+            changes.extend(delta.changes.into_iter().take(delta.admitted as usize).map(Vec::from));
+        }
+        let base = reader.pruned(space, name).ok()?.map(|base| base.heads);
+        let hidden = reader.kept_out(space, Some(name), None).ok()?.map(|found| found.changes);
+        Some(Stored {
+            changes,
+            exists: exists && !heads.is_empty(),
+            heads,
+            base,
+            hidden: hidden.unwrap_or_default(),
+        })
+    }
+
+    fn archive(&mut self, node: usize, document: usize, stored: &Stored) {
+        let (now, name) = (self.world.now(), document_name(document as u32));
+        let archive = &mut self.retention.archives[document];
+        let (mut held, mut left) = (Changes::new(), Vec::from_iter(&stored.changes));
+        // Rows are not in causal order.
+        for _ in &stored.changes {
+            left.retain(|bytes| archive.add(bytes, node, now).map(|number| held.insert(number)).is_none());
+        }
+        let Some(view) = archive.numbers(&stored.heads).map(|heads| archive.past(heads)) else {
+            return self
+                .findings
+                .undecided
+                .push(format!("a change to {name} was pruned before it was recorded"));
+        };
+        for number in held.union(&view) {
+            let change = &mut archive.changes[*number];
+            if !change.held.contains_key(&node) && change.author != node && change.born > 0 {
+                self.oracle.delays.push(now - change.born);
+            }
+            change.held.entry(node).or_insert(now);
+        }
+        view.iter().for_each(|number| _ = archive.changes[*number].shown.entry(node).or_insert(now));
+        for deletion in
+            archive.select(|change| stored.exists && change.deletes && change.shown.contains_key(&node))
+        {
+            if retention::undoes(archive, &view, deletion) {
+                self.retention.undone.entry((document, deletion, node)).or_insert(now);
+            }
+        }
+        let is_back = |erasure: &Erasure| {
+            erasure.rewrite.is_some_and(|new| view.contains(&new)) && !held.is_disjoint(&erasure.view)
+        };
+        let has_erased = archive.erasures.iter().any(is_back);
+        archive.views.insert(node, view);
+        let base = stored.base.as_ref().and_then(|heads| archive.numbers(heads));
+        if base.is_some_and(|base| archive.bases.insert(base)) && self.is_honest(node) {
+            self.check_twin(node, document);
+        }
+        if has_erased && self.is_honest(node) {
+            self.judge(ERASURE, node, document, Some("stored an erased change again".to_owned()));
+        }
+        self.note_hidden(node, document, &stored.hidden);
+        self.count_check(NO_RESURRECTION);
+        // Nodes drop a deleted document at different times.
+        let heads = stored.heads.iter().filter(|_| stored.exists).map(|head| head.0);
+        self.oracle.ledger.show(node, name.as_str(), heads.collect());
+    }
+
+    fn note_hidden(&mut self, node: usize, document: usize, hidden: &[KeptOut]) {
+        let Some(reader) = self.world.node(node).reader().filter(|_| !hidden.is_empty()) else { return };
+        let awaits_erasure = self.retention.erasures.iter().any(|(erased, statement)| {
+            let key = self.oracle.space_index().statement(*statement);
+            *erased == document && reader.store().value(Table::Statements, &key) == Ok(None)
+        });
+        let (archive, now) = (&mut self.retention.archives[document], self.world.now());
+        for kept in hidden {
+            let Some(number) = archive.number(&kept.change) else { continue };
+            let mut listed = Changes::from([number]);
+            if kept.reason.starts_with(REPLACED) {
+                archive.replace_base(number);
+                listed = archive.with_replaced(listed);
+            }
+            for number in listed {
+                let change = &mut archive.changes[number];
+                change.listed.get_or_insert(now);
+                change.is_erased |= awaits_erasure && kept.code.as_deref() == Some(OVERDUE);
+            }
+        }
+    }
+
+    /// The changes to a document that a node lists as overdue or quarantined.
+    pub(super) fn listed(&self, node: usize, document: usize) -> Changes {
+        let archive = &self.retention.archives[document];
+        let hidden = self.stored(node, &document_name(document as u32)).map(|stored| stored.hidden);
+        hidden.into_iter().flatten().filter_map(|kept| archive.number(&kept.change)).collect()
+    }
+
+    /// Counts the changes made by `until` that a node has never had, although an honest node shows them.
+    pub(in crate::runner) fn unreceived(&self, node: usize, until: Time) -> u64 {
+        let missing = self.retention.archives.iter().flat_map(|archive| {
+            let is_shown = |number: &usize| {
+                archive.views.iter().any(|(other, view)| view.contains(number) && self.is_honest(*other))
+            };
+            let lacked = archive.select(|change| change.born <= until && !change.held.contains_key(&node));
+            lacked.into_iter().filter(is_shown)
+        });
+        missing.count() as u64
+    }
+}

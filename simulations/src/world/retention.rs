@@ -1,0 +1,68 @@
+//! Administers retention as an operator would, and reports what the nodes prune.
+
+use starling_crdt::admin::{Plan, PlanError, Planner};
+use starling_crdt::id::{DocumentName, StatementId};
+use starling_crdt::replica::{Action, Command, Event, Incident, RequestTicket};
+
+use super::World;
+
+/// The reports of a process that have not been collected.
+#[derive(Default)]
+pub(crate) struct Reports {
+    /// Number of baselines installed.
+    pub(crate) prunes: u64,
+    /// The last reply to [`Command::Recovery`].
+    pub(crate) incidents: Option<Vec<Incident>>,
+    /// The keys of the rows that it wrote or removed.
+    pub(crate) keys: Vec<Vec<u8>>,
+}
+
+impl Reports {
+    pub(super) fn note(&mut self, action: &Action) {
+        match action {
+            Action::Pruned(..) => self.prunes += 1,
+            Action::Recovery(_, recovery) => self.incidents = Some(recovery.incidents.clone()),
+            _ => {}
+        }
+    }
+}
+
+impl World {
+    /// Collects a process's reports. It records keys only after the first call.
+    pub(crate) fn take_reports(&mut self, node: usize) -> Reports {
+        let Some(process) = self.nodes[node].process.as_mut() else { return Reports::default() };
+        Reports { keys: process.replica.store().take_keys(), ..std::mem::take(&mut process.reports) }
+    }
+
+    /// Submits a command as a local client. Returns its ticket, or `None` if the node is down.
+    pub(crate) fn command(&mut self, node: usize, command: Command) -> Option<u64> {
+        self.nodes[node].process.as_ref()?;
+        self.tickets += 1;
+        let (ticket, space) = (RequestTicket(self.tickets), self.space);
+        self.deliver(node, Event::Command { ticket, space, command }, 1);
+        Some(ticket.0)
+    }
+
+    /// Makes a plan on an admin's node and issues it. Returns its last statement, unless the node is down or refuses.
+    pub(crate) fn administer(
+        &mut self,
+        admin: usize,
+        plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
+    ) -> Option<StatementId> {
+        let node = &self.nodes[admin];
+        let (reader, time) = (node.reader()?, node.clock.now(self.now).wall);
+        let planner = Planner::new(reader.store(), &reader.space(self.space).ok()?, node.key, time).ok()?;
+        let drafts = plan(&planner).ok()?.drafts;
+        let statement = drafts.last()?.id();
+        self.command(admin, Command::Issue(drafts)).map(|_| statement)
+    }
+
+    /// Readmits the hidden changes of one document.
+    pub(crate) fn readmit(&mut self, node: usize, document: DocumentName) {
+        let hidden = self.nodes[node].reader().map(|reader| reader.hidden(self.space, &document, |_| true));
+        if let Some(hidden) = hidden.and_then(Result::ok).filter(|hidden| !hidden.is_empty()) {
+            let changes = hidden.iter().map(|hidden| hidden.change).collect();
+            self.command(node, Command::ReadmitAll { document, changes });
+        }
+    }
+}
