@@ -37,7 +37,7 @@ use crate::id::{AuthorKey, StatementId};
 use crate::retention::{Erasures, Header, Ledger};
 use crate::store::retention::Kind;
 use crate::store::tables::SpaceIndex;
-use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
 /// The row of kind [`Kind::State`].
@@ -226,10 +226,4 @@ fn readable<T>(
 fn digest(fields: Signable) -> u64 {
     let hash = fields.hash();
     u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
-}
-
-/// Returns true if any key of [`Table::Meta`] starts with `prefix`.
-fn has_rows(store: &dyn StoreRead, prefix: &[u8]) -> Result<bool, StoreError> {
-    let end = after_prefix(prefix).unwrap_or_default();
-    Ok(!store.rows(Table::Meta, KeyRange::between(prefix, &end), 1)?.is_empty())
 }

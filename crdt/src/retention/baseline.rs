@@ -53,6 +53,9 @@ pub struct Header {
     pub(crate) ledger: Vec<BlobId>,
     #[cbor(n(6), decode_with = "decode_pages")]
     pub(crate) manifest: Vec<BlobId>,
+    /// The mark of the rival that was merged since the last periodic cut.
+    #[n(7)]
+    pub(crate) merged: Option<u64>,
 }
 
 fn decode_pages<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<BlobId>, minicbor::decode::Error> {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use super::prefix::Prefix;
 use super::{Baseline, Erasures, Ledger, Names, Page};
 use crate::history::Source;
-use crate::id::DocumentName;
+use crate::id::{ChangeHash, DocumentName};
 use crate::planted::is_planted;
+use crate::store::retention::DormantRecord;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 
@@ -78,8 +79,17 @@ impl Check {
             return Ok(());
         }
         let old = source.base()?;
+        let (mut heads, dormant) = (prefix.heads(), DormantRecord::of(source.store, source.space, name)?);
+        let is_dormant = |head: &ChangeHash| {
+            dormant.iter().flat_map(|record| record.tips.values()).any(|tip| tip.hash == *head)
+        };
+        // The keeper has dropped a deletion that is still dormant here, and the document was created afresh.
+        let has_older_life =
+            contents.as_ref().is_some_and(|contents| contents.2 != heads) && heads.iter().any(is_dormant);
+        heads.retain(|head| !has_older_life || !is_dormant(head));
         let is_changed = match &contents {
-            Some(contents) if contents.2 == prefix.heads() => {
+            Some(contents) if contents.2 == heads && has_older_life => false,
+            Some(contents) if contents.2 == heads => {
                 let origin = old.as_ref().map(|old| &old.snapshot);
                 let replayed = source.replay_on(origin, [&source.pruned()?, &prefix.tips], &[])?;
                 // After a merge, the new base can include changes that do not apply to this node's old one.

@@ -21,9 +21,10 @@ const RECENT_MAX: usize = 1_024;
 /// The treatment of a deleted document that the ledger lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deleted {
-    /// It becomes dormant, unless it has been since an earlier mark.
+    /// It becomes dormant, unless it has been since an earlier mark than these.
     Keep {
         mark: u64,
+        merged: Option<u64>,
     },
     /// It is dropped, unless it was created again on top of its deletion.
     DropUnused,
@@ -148,9 +149,8 @@ impl Rules {
             (DormantRecord::of(source.store, source.space, source.name)?, prefix.is_built_on());
         let mark = match self.deleted {
             // A document that was created afresh would show the values from before its deletion.
-            Deleted::Keep { mark } if is_revived || prefix.later.is_empty() => {
-                Some(mark).filter(|_| since.is_none_or(|since| since.mark == mark))
-            }
+            Deleted::Keep { mark, merged } if is_revived || prefix.later.is_empty() => Some(mark)
+                .filter(|_| since.is_none_or(|since| since.mark == mark || Some(since.mark) == merged)),
             Deleted::DropUnused if is_revived => since.map(|since| since.mark),
             Deleted::Keep { .. } | Deleted::DropUnused | Deleted::Drop => None,
         };

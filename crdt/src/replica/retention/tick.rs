@@ -218,6 +218,11 @@ impl Space {
             time: if mark.is_some() { now.wall } else { last.time },
             tips: self.charter.tips_for(own),
             context: retention.terms.context,
+            merged: rival
+                .map(|rival| rival.header.mark)
+                .filter(|theirs| *theirs != last.mark)
+                .or(last.merged)
+                .filter(|_| mark.is_none()),
             ..Header::default()
         };
         let is_unconfirmed =

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
+use super::super::Progress;
 use super::super::job::{JobResult, Output};
 use super::super::work::{Candidate, Cutting, Stage, Work};
-use super::super::{Progress, has_rows};
 use crate::exchange::Signed;
 use crate::id::{DocumentName, SpaceId, StatementId};
 use crate::replica::core::{Core, store_error};
@@ -62,7 +62,10 @@ impl Space {
                 retention.ignore(id);
             }
             // Only a node that the keeper waited for can be sure that the keeper still has the dormant documents.
-            let keeps = retention.state.dormant == Some(header.mark)
+            let keeps = retention
+                .state
+                .dormant
+                .is_some_and(|mark| mark == header.mark || header.merged == Some(mark))
                 || retention.receipts.has_confirmed(own, header.mark);
             retention.state.dormant = keeps.then_some(header.mark);
             retention.save(step, self.index);
@@ -73,22 +76,19 @@ impl Space {
             (retention.rivals, retention.refused) = (Vec::new(), None);
         }
         step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(self.index, &[]), Vec::new());
+        let merged = header.merged;
         (retention.installed, retention.ledger) = (Some(header), Some(baseline.ledger.clone()));
         (retention.progress, retention.schedule.has_damage) = (Progress::Unfinished, false);
-        let deleted = retention.state.dormant.map_or(Deleted::Drop, |mark| Deleted::Keep { mark });
+        let deleted = retention.state.dormant.map_or(Deleted::Drop, |mark| Deleted::Keep { mark, merged });
         Stage::Install(Arc::new(self.rules(step.now, own, Some(baseline), deleted))).into()
     }
 
     fn finish_install(&mut self, step: &mut Step<'_>, rules: &Rules) -> Result<Work, StoreError> {
         let retention = &mut self.retention;
-        if rules.deleted == Deleted::DropUnused
-            || !has_rows(&step.transaction, &Kind::Dormant.key(self.index, &[]))?
-        {
-            retention.state.dormant = None;
-            retention.save(step, self.index);
-        }
         retention.schedule.has_garbage = true;
         if rules.deleted == Deleted::DropUnused {
+            retention.state.dormant = None;
+            retention.save(step, self.index);
             return Ok(Work::default());
         }
         if retention.schedule.has_damage {
