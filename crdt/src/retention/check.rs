@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::prefix::Prefix;
 use super::{Baseline, Erasures, Ledger, Names, Page};
+use crate::document::Base;
 use crate::history::Source;
 use crate::id::{ChangeHash, DocumentName};
 use crate::planted::is_planted;
@@ -59,16 +60,17 @@ impl Check {
         let (listed, outline) = (self.baseline.manifest.get(name), source.outline());
         let is_same =
             outline.as_ref().is_ok_and(|outline| outline.as_ref().map(|base| &base.parts) == listed);
-        let mut contents = None;
+        let (mut contents, mut is_deleted) = (None, false);
         if let Some(parts) = listed.filter(|_| !is_same) {
             let base = source
                 .read_base(parts)?
                 .filter(|base| base.heads.iter().all(|id| ledger.contains(name, *id)));
-            contents = base.and_then(|base| base.validate());
+            contents = base.as_ref().and_then(Base::validate);
             if contents.is_none() {
                 checked.wrong = Some(name.clone());
                 return Ok(());
             }
+            is_deleted = base.is_some_and(|base| base.is_deleted());
         }
         let outline = outline?;
         let prefix = Prefix::select(source, outline.as_ref(), &source.frontier()?, |change, _| {
@@ -101,7 +103,8 @@ impl Check {
                 }
                 false
             }
-            Some(_) => true,
+            // A keeper lists a deletion again if a member built on it. This node may have dropped it already.
+            Some(_) => !(is_deleted && prefix.is_empty()),
             None => listed.is_some() || !prefix.is_deleted(),
         };
         let is_replaced = old.is_some_and(|old| !old.heads.iter().all(|id| ledger.contains(name, *id)));

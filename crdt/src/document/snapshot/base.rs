@@ -160,6 +160,12 @@ impl Base {
         is_valid.then(|| snapshot.contents())?
     }
 
+    /// Returns true if every head is a deletion.
+    pub(crate) fn is_deleted(&self) -> bool {
+        let heads = self.snapshot.floor().heads;
+        self.snapshot.changes.iter().all(|change| change.deletion || !heads.contains(&change.hash))
+    }
+
     /// The row that describes this base once it is stored in `parts`.
     pub(crate) fn outline(&self, parts: Vec<BlobId>) -> Outline {
         let snapshot = &self.snapshot;
