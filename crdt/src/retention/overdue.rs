@@ -46,6 +46,12 @@ pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Opti
     })
 }
 
+/// Records that a base from before an erasure had unseen edits. They cannot be told from the erased values, so the
+/// record has neither, and cannot be readmitted.
+pub(super) fn of_erased_base(base: &Base, since: WallTime, erasures: &Erasures) -> Option<OverdueRecord> {
+    Some(OverdueRecord { to: Some(String::new()), ..of_base(base, since, erasures)? })
+}
+
 /// Applies changes one by one, and records the difference that each makes.
 pub(super) struct Recorder {
     document: Document,

@@ -112,7 +112,8 @@ impl Rules {
         // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
         let is_void = outline.is_some_and(|base| base.erasure != self.erasures.last(name));
         let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
-        prune.overdue.extend(lost.and_then(|old| overdue::of_base(&old, self.time, &self.erasures)));
+        let save = if is_void { overdue::of_erased_base } else { overdue::of_base };
+        prune.overdue.extend(lost.and_then(|old| save(&old, self.time, &self.erasures)));
         Ok(Some(Plan::Prune(Box::new(prune))))
     }
 
@@ -122,7 +123,7 @@ impl Rules {
         let prefix = self.select(source, source.outline()?.as_ref(), &frontier)?;
         let mut prune = self.prune(source, (old.as_ref(), frontier), &prefix, Rest::Nothing)?;
         let unseen = old.filter(|old| self.escapes_erasure(old));
-        prune.overdue.extend(unseen.and_then(|old| overdue::of_base(&old, self.time, &self.erasures)));
+        prune.overdue.extend(unseen.and_then(|old| overdue::of_erased_base(&old, self.time, &self.erasures)));
         Ok(prune)
     }
 

@@ -155,7 +155,8 @@ pub(crate) struct OverdueRecord {
     /// Sorts a document's edits causally.
     #[n(5)]
     pub(crate) order: (u64, u64),
-    /// The places that the edit changed, as JSON before and after it. `to` is absent for a deletion.
+    /// The places that the edit changed, as JSON before and after it. `to` is absent for a deletion, and
+    /// empty if the values were erased.
     #[n(6)]
     pub(crate) from: String,
     #[n(7)]

@@ -357,6 +357,7 @@ fn overdue(edit: OverdueRecord) -> KeptOut {
         || "it deletes the document".to_owned(),
         |to| match to.char_indices().nth(VALUES_CHARS_MAX) {
             Some((end, _)) => format!("it wrote {} (truncated)", &to[..end]),
+            None if to.is_empty() => "its values were erased, so it can only be dismissed".to_owned(),
             None if to == "{}" => "it removed values".to_owned(),
             None => format!("it wrote {to}"),
         },

@@ -125,11 +125,14 @@ fn an_edit_that_a_rival_keeper_pruned_during_an_erasure_is_listed() {
     let (mut mesh, space) = fleet(3, 3, &[0, 2]);
     leak(&mut mesh, space);
     isolate(&mut mesh, 2);
-    mesh.set(2, space, "config", "/late", "1");
+    mesh.set(2, space, "config", "/late", r#""unseen secret""#);
     mesh.erase(0, space, "config");
     increment(&mut mesh, 0, space, "config", 1);
     wait(&mut mesh, GRACE + 5 * PERIOD);
     mesh.heal();
     wait(&mut mesh, 4 * PERIOD);
-    assert!(mesh.quarantined(2, space, "config").iter().any(|edit| edit.reason.contains("late")));
+    assert!(
+        mesh.quarantined(2, space, "config").iter().any(|edit| edit.reason.contains("only be dismissed"))
+    );
+    assert!(!holds(&mesh, 2, "unseen secret"), "a base cannot be divided into erased and unseen values");
 }
