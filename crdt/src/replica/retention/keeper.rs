@@ -57,6 +57,8 @@ pub(super) struct Keeper {
     pub(super) check_at: Moment,
     /// The moment since which only this keeper's rank has delayed a cut.
     ready_since: Option<Moment>,
+    /// The time for which this keeper leaves an expired document to the keepers before it.
+    expiry_delay: Duration,
     /// For each expiry rule, the last key of the change feed that was examined.
     cursors: BTreeMap<String, Vec<u8>>,
     /// Set if a deletion failed, so that the next scan starts over.
@@ -74,6 +76,7 @@ impl Keeper {
             read_at: now,
             check_at: now,
             ready_since: None,
+            expiry_delay: Duration::ZERO,
             cursors: BTreeMap::new(),
             has_failed: false,
         }
@@ -92,7 +95,7 @@ impl Keeper {
     }
 
     /// Advances the clock and schedules the next check. `commit` is the current one.
-    pub(super) fn advance(&mut self, now: Moment, commit: u64, policy: &RetentionPolicy) {
+    pub(super) fn advance(&mut self, now: Moment, commit: u64, policy: &RetentionPolicy, rank: u32) {
         let clock = self.clock(now);
         (self.record.clock, self.read_at) = (clock, now);
         let ages = || policy.expiry().map(|(_, age)| age);
@@ -104,7 +107,8 @@ impl Keeper {
         if samples.last().is_none_or(is_due) {
             samples.push((clock, commit));
         }
-        let old = samples.partition_point(|(at, _)| clock - at >= millis(longest));
+        self.expiry_delay = (2 * (longest / SAMPLES_MAX) + 8 * self.check_at.since(now)) * rank;
+        let old = samples.partition_point(|(at, _)| clock - at >= millis(longest + self.expiry_delay));
         samples.drain(..old.saturating_sub(usize::from(!longest.is_zero())));
     }
 
@@ -173,7 +177,7 @@ impl Keeper {
             prefixes.filter(|prefix| name.as_str().starts_with(prefix)).max_by_key(|prefix| prefix.len())
         };
         for (prefix, age) in policy.expiry().map(|(prefix, age)| (prefix.as_str(), age)) {
-            let is_old = |(at, _): &&(u64, u64)| self.record.clock - at >= millis(age);
+            let is_old = |(at, _): &&(u64, u64)| self.record.clock - at >= millis(age + self.expiry_delay);
             let Some((_, commit)) = self.record.samples.iter().rfind(is_old) else { continue };
             let (start, end) = (
                 self.cursors.entry(prefix.to_owned()).or_insert_with(|| space.all()),

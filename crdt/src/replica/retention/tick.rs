@@ -339,7 +339,7 @@ impl Core {
         if keeper.check_at > now {
             return Ok(None);
         }
-        keeper.advance(now, step.commit, policy);
+        keeper.advance(now, step.commit, policy, rank);
         let mark = keeper.mark().map_or_else(|| self.rng.next_u64(), |mark| mark.id);
         if keeper.mark().is_none() {
             keeper.set_mark(now, mark, self.arrival);
