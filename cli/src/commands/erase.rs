@@ -22,9 +22,10 @@ const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// Time for this node to apply an erasure, which may cover very many documents.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 
-const CONSEQUENCES: [&str; 3] = [
+const CONSEQUENCES: [&str; 4] = [
     "present values are kept: a secret that is still in one must be changed or removed first, and erased then",
     "ETags change, open conflicts are dropped, and edits that this node has not received become overdue",
+    "edits of these documents that are already overdue are erased too: readmit them first to keep them",
     "out of reach: old backups and exports, revoked hosts, hosts that are away until they return, and the disk \
      blocks of a replaced store file",
 ];

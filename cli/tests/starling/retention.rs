@@ -226,6 +226,7 @@ fn an_erased_secret_is_in_no_file_after_a_restart() {
     fits("erasure", &erased);
     assert_eq!(erased["progress"]["needs_restart"].as_array().map(Vec::len), Some(2), "{erased}");
     // The document existed at that time, so a revert must not delete it.
+    fleet.admin(&hub, "erase mistyped --yes").expect(3);
     assert!(ask(&hub, "revert --prefix config/ --to 1h").expect(3).stderr.contains("were erased"));
     until("the till has the value", TIMEOUT, || ask(&till, "get config/db /password").line() == "\"new\"");
     text(&hub, &format!("backup {}", fleet.path("before-restart.backup")));

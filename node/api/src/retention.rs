@@ -103,7 +103,8 @@ pub struct Erase {
     /// Proceed although this node has not synced since it joined or was restored.
     #[serde(default)]
     pub allow_stale: bool,
-    /// Opt in although members run a release before 0.3.0, or were never heard from.
+    /// Opt in although members run a release before 0.3.0, or were never heard from. Erase a document that is already
+    /// pruned.
     #[serde(default)]
     pub force: bool,
     /// Only report the effect.

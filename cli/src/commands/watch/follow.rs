@@ -219,4 +219,7 @@ fn is_of_another_store(error: &ClientError) -> bool {
 fn report_resend(error: &ClientError) {
     note(&format!("watch: {error}"));
     note("watch: cannot resume from that position; reporting every document again, including deleted ones");
+    note(
+        "watch: deletions that were pruned or erased are not reported, so drop the documents that are missing",
+    );
 }

@@ -19,7 +19,7 @@ use starling_crdt::{
     replica::{Command, RetentionStatus},
 };
 
-use super::{Signed, Signing, find_member, key, malformed};
+use super::{Signed, Signing, key, malformed};
 use crate::service::{
     Service, ServiceError, access::Part, backend::Backend, first_sync, read, report, roster::Roster,
 };
@@ -50,7 +50,9 @@ impl Service {
         let own = node.key();
         let planned = signing.run(node, space, move |planner, roster| {
             let charter = planner.charter();
-            let policy = requested_policy(charter, &request, own, |text| find_member(charter, roster, text))?;
+            let policy = requested_policy(charter, &request, own, |text| {
+                roster.resolve_unique(text, |key| !charter.is_member(key))
+            })?;
             let mut change = RetentionChange::default();
             change.policy = describe_policy(&policy, roster);
             let drafts = planner.retention(policy)?.drafts;
@@ -88,7 +90,11 @@ impl Service {
         let own = node.key();
         let planned = signing.run(node, space, move |planner, roster| {
             let (plan, mut erasure) = (planner.erase(&erased, own)?, Erasure::default());
-            erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
+            if plan.documents == 0 && !request.force {
+return Err(Problem::new(Code::UnknownDocument, "this node has no such document").with_hint(
+"check the name; if it was deleted and pruned, pass --force to erase its overdue edits and leftover bytes").into());
+}
+erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
             (erasure.documents, erasure.changes) = (plan.documents, plan.changes);
             erasure.names =
                 request.issuer.map(|_| plan.erased.iter().map(|name| name.as_str().to_owned()).collect());
