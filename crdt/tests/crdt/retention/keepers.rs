@@ -188,5 +188,6 @@ fn a_second_keeper_does_not_expire_what_the_first_does() {
     mesh.administer(0, space, |planner| planner.retention(policy)).unwrap();
     wait(&mut mesh, 3 * PERIOD);
     mesh.assert_shown(&[0, 1], space, "sales/1", None);
-    assert_eq!(rows(&mesh, 1, Table::Frontiers), 1, "only the first keeper has written");
+    let record = mesh.nodes[1].reader.document(space, &name("sales/1")).unwrap();
+    assert_eq!(record.heads.len(), 1, "only one keeper has deleted it");
 }
