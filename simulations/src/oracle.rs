@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 pub mod causal;
 pub mod chunk;
+pub(crate) mod contents;
 pub mod ledger;
 #[doc(alias = "anomaly")]
 pub mod wrong;

@@ -170,3 +170,25 @@ impl Archive {
         }
     }
 }
+
+#[cfg(test)]
+/// A creation (0), an edit of it (1), the deletion of both (2), and an edit concurrent with that (3).
+pub(crate) fn example() -> Archive {
+    use starling_crdt::document::{Commit, Edit, Json};
+    use starling_crdt::id::Actor;
+
+    let put = |text: &str| Edit::Put { value: Json::parse(text).unwrap(), base: None };
+    let steps = [
+        (None, put(r#"{"a":1}"#)),
+        (Some(0), put(r#"{"a":2}"#)),
+        (Some(1), Edit::Remove),
+        (Some(0), put(r#"{"a":1,"b":1}"#)),
+    ];
+    let mut archive = Archive::default();
+    for (actor, (below, edit)) in (0..).zip(steps) {
+        let commit = Commit { actor: Actor([actor; 16]), time_seconds: 0, message: None };
+        let edited = archive.twin(&archive.past(below)).edit(commit, &edit).unwrap();
+        archive.add(&edited.changes[0].bytes, 0, 0).unwrap();
+    }
+    archive
+}

@@ -1,8 +1,5 @@
 //! Properties 29 to 34: pruning and erasure remove what they should, and nothing else.
 
-use starling_crdt::document::{Conflict, Document, Json};
-use starling_crdt::id::ChangeHash;
-
 use crate::oracle::archive::{Archive, Changes};
 
 /// A deleted document returns only through a write.
@@ -20,35 +17,6 @@ pub(crate) const ERASURE: u32 = 34;
 
 /// The properties whose checks need stores that hold every change. A run that prunes lists them as not checked.
 pub(crate) const NOT_APPLICABLE: &[u32] = &[3, 4, 5, 6, 8, 15, 19, 21];
-
-/// Everything in a document that pruning must leave unchanged.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Contents {
-    pub(crate) value: Option<Json>,
-    conflicts: Option<Vec<Conflict>>,
-    heads: Vec<ChangeHash>,
-}
-
-impl Contents {
-    pub(crate) fn of(document: &Document) -> Self {
-        let exists = document.changes() > 0 && !document.is_deleted(None);
-        let value = document.read(None, None).ok().filter(|_| exists);
-        Self { value, conflicts: document.conflicts().ok(), heads: document.heads() }
-    }
-
-    pub(crate) fn text(&self) -> String {
-        self.value.as_ref().map_or("nothing".to_owned(), Json::to_text)
-    }
-
-    /// Describes the first difference from the twin.
-    pub(crate) fn difference(&self, twin: &Self) -> Option<String> {
-        if self.value != twin.value {
-            return Some(format!("shows {}, but the unpruned twin shows {}", self.text(), twin.text()));
-        }
-        let part = if self.heads == twin.heads { "conflicts" } else { "heads" };
-        (self != twin).then(|| format!("has other {part} than the unpruned twin"))
-    }
-}
 
 /// Returns true if a view has changes that a deletion removed, without the deletion or an edit concurrent with it.
 pub(crate) fn undoes(archive: &Archive, view: &Changes, deletion: usize) -> bool {
@@ -78,39 +46,20 @@ pub(crate) fn miscount(shown: Option<i64>, sure: i64, perhaps: i64) -> Option<St
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::document::{Commit, Edit};
-    use starling_crdt::id::Actor;
-
     use super::*;
-
-    /// A creation (0), an edit of it (1), the deletion of both (2), and an edit concurrent with that (3).
-    fn archive() -> Archive {
-        let put = |text: &str| Edit::Put { value: Json::parse(text).unwrap(), base: None };
-        let steps = [
-            (None, put(r#"{"a":1}"#)),
-            (Some(0), put(r#"{"a":2}"#)),
-            (Some(1), Edit::Remove),
-            (Some(0), put(r#"{"a":1,"b":1}"#)),
-        ];
-        let mut archive = Archive::default();
-        for (actor, (below, edit)) in (0..).zip(steps) {
-            let commit = Commit { actor: Actor([actor; 16]), time_seconds: 0, message: None };
-            let edited = archive.twin(&archive.past(below)).edit(commit, &edit).unwrap();
-            archive.add(&edited.changes[0].bytes, 0, 0).unwrap();
-        }
-        archive
-    }
+    use crate::oracle::archive::example;
+    use crate::oracle::contents::Contents;
 
     #[test]
     fn deleted_changes_without_a_concurrent_edit_are_a_resurrection() {
         for (view, is_undone) in [(&[][..], false), (&[0, 1, 2], false), (&[0, 3], false), (&[0], true)] {
-            assert_eq!(undoes(&archive(), &view.iter().copied().collect(), 2), is_undone, "{view:?}");
+            assert_eq!(undoes(&example(), &view.iter().copied().collect(), 2), is_undone, "{view:?}");
         }
     }
 
     #[test]
     fn a_write_that_is_not_shown_deleted_or_listed_is_lost() {
-        let (archive, all, none) = (archive(), Changes::from([0, 1, 2, 3]), Changes::new());
+        let (archive, all, none) = (example(), Changes::from([0, 1, 2, 3]), Changes::new());
         assert_eq!(lost(&archive, &all, &none, &none), [3].into());
         assert_eq!(lost(&archive, &all, &none, &[3].into()), none);
         assert_eq!(lost(&archive, &all, &[0, 3].into(), &[2].into()), [1].into());
@@ -118,7 +67,7 @@ mod tests {
 
     #[test]
     fn another_value_or_count_is_a_difference() {
-        let archive = archive();
+        let archive = example();
         let at = |head| Contents::of(&archive.twin(&archive.past([head])));
         assert_eq!(at(1).difference(&at(1)), None);
         assert!(at(1).difference(&at(0)).is_some());

@@ -6,9 +6,10 @@ use starling_crdt::replica::IncidentKind;
 use starling_crdt::verify::verify;
 
 use crate::oracle::archive::Change;
+use crate::oracle::contents::Contents;
 use crate::properties::Finding;
 use crate::properties::retention::{
-    self, Contents, ERASURE, EXACT_COUNTERS, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
+    self, ERASURE, EXACT_COUNTERS, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
 };
 use crate::report::figures;
 use crate::runner::run::Run;

@@ -1,0 +1,33 @@
+//! What a document shows, for comparison with its unpruned twin.
+
+use starling_crdt::document::{Conflict, Document, Json};
+use starling_crdt::id::ChangeHash;
+
+/// Everything in a document that pruning must leave unchanged.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Contents {
+    pub(crate) value: Option<Json>,
+    conflicts: Option<Vec<Conflict>>,
+    heads: Vec<ChangeHash>,
+}
+
+impl Contents {
+    pub(crate) fn of(document: &Document) -> Self {
+        let exists = document.changes() > 0 && !document.is_deleted(None);
+        let value = document.read(None, None).ok().filter(|_| exists);
+        Self { value, conflicts: document.conflicts().ok(), heads: document.heads() }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        self.value.as_ref().map_or("nothing".to_owned(), Json::to_text)
+    }
+
+    /// Describes the first difference from the twin.
+    pub(crate) fn difference(&self, twin: &Self) -> Option<String> {
+        if self.value != twin.value {
+            return Some(format!("shows {}, but the unpruned twin shows {}", self.text(), twin.text()));
+        }
+        let part = if self.heads == twin.heads { "conflicts" } else { "heads" };
+        (self != twin).then(|| format!("has other {part} than the unpruned twin"))
+    }
+}
