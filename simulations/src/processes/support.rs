@@ -7,7 +7,7 @@ use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 const NODES_MAX: usize = 100;
 
 /// The added scenario keys that real runs implement.
-const KEYS: [&str; 7] = [
+const KEYS: [&str; 8] = [
     "profile",
     "group.nat",
     "workload.confirm",
@@ -15,6 +15,7 @@ const KEYS: [&str; 7] = [
     "workload.confirm_timeout",
     "bootstrap",
     "random.actions",
+    "random.forgets",
 ];
 
 /// The names of everything that prevents a real run of `loaded` with `seed`.

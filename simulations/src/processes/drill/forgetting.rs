@@ -76,6 +76,21 @@ impl Past {
         agreement.amend(site, by, &command).await.map(drop)
     }
 
+    /// Waits until every member knows of the policy and the erasure so far, so that no lost disk can take them back.
+    pub(super) async fn wait(&self, site: &Site<'_>, agreement: &Agreement, since: Time) -> Result<(), Halt> {
+        for &node in agreement.roster.keys.keys() {
+            while !site.fleet.client(node).retention(SPACE).await.is_ok_and(|known| {
+                known.policy.is_some() == self.has_retention && known.erasure.is_some() == self.has_erased
+            }) {
+                if agreement.is_overdue(since) {
+                    return Err(Halt::stuck(node, "does not learn of the retention or the erasure"));
+                }
+                sleep(INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until every member has forgotten what it should, and checks the rest. `since` is the present time.
     pub(super) async fn check(
         &mut self,

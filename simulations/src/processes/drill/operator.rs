@@ -402,11 +402,13 @@ impl<'a> Operator<'a> {
     async fn forget(&mut self, kind: Kind, by: usize) -> Result<(), Halt> {
         // Opting in is refused until every member's version is known.
         self.settle().await?;
+        let now = self.now();
         let past = self.past.as_mut().expect("the past is written before the first step");
         match kind {
             Kind::Retain => past.retain(&self.site, &self.agreement, by).await,
             _ => past.erase(&self.site, &self.agreement, by).await,
-        }
+        }?;
+        past.wait(&self.site, &self.agreement, now).await
     }
 
     /// Lets every member write once more, for the intruders to read if they can.
