@@ -2,6 +2,7 @@
 //! In the end, no member may have that past, and each must have the present.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use starling_api::ClientError;
@@ -15,6 +16,9 @@ use super::traffic::INTERVAL;
 use crate::processes::SPACE;
 use crate::processes::fleet::Outage;
 use crate::world::queue::Time;
+
+/// The operator repeats an erasure that is pending for this long in a healthy fleet.
+const REPEAT_AFTER: Duration = Duration::from_secs(10);
 
 const PRUNED: &str = "past/pruned";
 const ERASED: &str = "past/erased";
@@ -112,7 +116,11 @@ impl Past {
                 sleep(INTERVAL).await;
             }
         }
-        for &node in agreement.roster.keys.keys().filter(|_| self.has_erased) {
+        if !self.has_erased {
+            return Ok(());
+        }
+        for &node in agreement.roster.keys.keys() {
+            self.finish_erasure(site, agreement, node, since).await?;
             site.stop(node, Outage::Kill).await?;
             site.start(node).await?;
             if holds(&site.directory(node), &secret(ERASED))? {
@@ -120,6 +128,28 @@ impl Past {
             }
         }
         Ok(())
+    }
+
+    /// Waits until a member has erased. An erasure stays pending if its node lost its disk, and must then be repeated.
+    async fn finish_erasure(
+        &mut self,
+        site: &Site<'_>,
+        agreement: &Agreement,
+        node: usize,
+        since: Time,
+    ) -> Result<(), Halt> {
+        let mut repeat_at = Some(Instant::now() + REPEAT_AFTER);
+        loop {
+            let progress = site.fleet.client(node).retention(SPACE).await?.erasure.unwrap_or_default();
+            if progress.pending.iter().all(|member| Some(&member.key) != agreement.roster.keys.get(&node)) {
+                return Ok(());
+            } else if agreement.is_overdue(since) {
+                return Err(Halt::stuck(node, "does not finish the erasure"));
+            } else if repeat_at.take_if(|at| *at <= Instant::now()).is_some() {
+                self.erase(site, agreement, node).await?;
+            }
+            sleep(INTERVAL).await;
+        }
     }
 
     /// Describes the first thing that a member shows wrongly.
