@@ -30,6 +30,8 @@ const REWRITES: u64 = 70;
 const CHURN: u64 = 15;
 /// A sync is over once neither node has work due for this long.
 const QUIET: Duration = Duration::from_secs(4);
+/// Time in which a node validates all documents in the background.
+const IDLE: Duration = Duration::from_secs(30);
 /// The environment variable that passes the store's path to the child process.
 const OPENED: &str = "STARLING_BENCH_OPEN";
 
@@ -87,7 +89,7 @@ fn run(documents: u64, days: [u64; 2], retention: Option<Duration>) -> Outcome<[
     }
     hub.write_all(space, (0..documents).map(|number| (name(number), put(number))))?;
 
-    let (mut written, mut figures) = (0, Vec::new());
+    let (mut written, mut figures, began) = (0, Vec::new(), Instant::now());
     for day in 1..=days[1] {
         for number in 1..=WRITERS {
             let mut writer = Node::open(shared.clone(), number, &clock)?;
@@ -95,6 +97,7 @@ fn run(documents: u64, days: [u64; 2], retention: Option<Duration>) -> Outcome<[
                 writer.ask(LocalRequest::Join { ticket: ticket.clone() })?;
             }
             sync(&mut hub, &mut writer, &clock)?;
+            idle(&mut writer, &clock)?;
             let rewrites = (written..written + REWRITES)
                 .map(|write| (name(write * 7 % documents), put(documents + write)));
             let jobs = (written..written + CHURN)
@@ -108,6 +111,9 @@ fn run(documents: u64, days: [u64; 2], retention: Option<Duration>) -> Outcome<[
         let joining = days.contains(&day).then(|| join(&mut hub, &ticket, documents, &clock)).transpose()?;
         let rows = row_bytes(hub.replica.store())?;
         drop(hub);
+        if day % 10 == 0 {
+            eprintln!("day {day}: {rows} bytes in rows after {:.0?}", began.elapsed());
+        }
         if let Some(joining) = joining {
             let memory = Command::new(std::env::current_exe()?).env(OPENED, &path).output()?.stdout;
             let memory = String::from_utf8(memory)?.trim().parse()?;
@@ -133,9 +139,11 @@ fn set_retention(hub: &mut Node<RedbStore>, space: SpaceId, period: Duration, cl
     Ok(())
 }
 
-/// Steps a node until it has no work due.
+/// Runs a node alone for [`IDLE`].
 fn idle(node: &mut Node<impl Store>, clock: &Clock) -> Outcome<()> {
-    while node.replica.next_wakeup() <= clock.now().monotonic {
+    let end = clock.now().monotonic + IDLE;
+    while node.replica.next_wakeup() <= end {
+        clock.skip(node.replica.next_wakeup().since(clock.now().monotonic));
         node.replica.advance(clock.now(), Vec::new())?;
     }
     Ok(())
@@ -197,7 +205,6 @@ fn join(hub: &mut Node<RedbStore>, ticket: &Ticket, documents: u64, clock: &Cloc
         let (mut node, began) = (open(&place.path().join("new.redb"), 1, clock)?, Instant::now());
         node.ask(LocalRequest::Join { ticket: Box::new(ticket.clone()) })?;
         sync(hub, &mut node, clock)?;
-        clock.skip(QUIET * 2);
         idle(&mut node, clock)?;
         best = best.min(began.elapsed());
         if node.replica.held().0 != documents {
