@@ -296,7 +296,9 @@ impl Verifier<'_, '_> {
         // Checking a document needs its authors, so repair statements and incarnations first.
         self.repair_and_report(check.take_wrong())?;
         let mut names = NextDocument::new(stored.index);
-        while let Some(name) = names.next(self.store, &mut check)? {
+        let mut bases = rows::bases_without_document(self.store, stored.index)?;
+        while let Some(name) = names.next(self.store, &mut check)?.or_else(|| bases.pop_first()) {
+            bases.remove(&name);
             self.report.documents += 1;
             match DocumentCheck::new(&check.authors, name.clone()).run(self.store, self.meta) {
                 Ok(done) => {

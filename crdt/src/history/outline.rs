@@ -59,6 +59,11 @@ impl Outline {
             .collect()
     }
 
+    /// Returns true if a frontier has all its actors. `verify --repair` of release 0.2.0 removes them.
+    pub(crate) fn is_in(&self, frontier: &Frontier) -> bool {
+        self.changes.iter().all(|change| frontier.contains_key(&change.actor))
+    }
+
     pub(crate) fn floor(&self) -> Floor {
         Floor { tips: self.tips(), heads: self.heads.clone(), held: self.held }
     }

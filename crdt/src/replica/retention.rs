@@ -19,6 +19,7 @@ mod tick;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
@@ -33,11 +34,12 @@ use crate::charter::{Charter, RetentionPolicy};
 use crate::codec::Signable;
 use crate::exchange::Signed;
 use crate::exchange::retention::BaselineId;
+use crate::history::Source;
 use crate::id::{AuthorKey, StatementId};
 use crate::retention::{Erasures, Header, Ledger};
-use crate::store::retention::Kind;
+use crate::store::retention::{Kind, name_in};
 use crate::store::tables::SpaceIndex;
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::time::Moment;
 
 /// The row of kind [`Kind::State`].
@@ -59,6 +61,9 @@ struct State {
     /// The last baseline that was replaced by one that does not include it, and its signer.
     #[n(4)]
     withdrawn: Option<(BaselineId, AuthorKey)>,
+    /// The members that were revoked on this node. It takes over their pending erasures.
+    #[n(5)]
+    revoked: Option<BTreeSet<AuthorKey>>,
 }
 
 /// The parts of the charter that retention depends on.
@@ -82,6 +87,8 @@ pub(crate) struct Retention {
     ledger: Option<Arc<Ledger>>,
     progress: Progress,
     work: Work,
+    /// Bytes of the blobs that were fetched since unused ones were last removed.
+    fetched: u64,
     rivals: Vec<Candidate>,
     /// Baselines that this node will not install, newest first.
     ignored: VecDeque<BaselineId>,
@@ -124,6 +131,7 @@ impl Retention {
             retention.ledger = header.read_ledger(store, index)?.map(Arc::new);
             if retention.ledger.is_none()
                 || store.value(Table::Meta, &Kind::Unfinished.key(index, &[]))?.is_some()
+                || has_lost_bases(store, index)?
             {
                 retention.progress = Progress::Unfinished;
             }
@@ -164,14 +172,12 @@ impl Retention {
         if !charter.has_retention_formats() {
             return false;
         }
-        let (was_enabled, context, erasures) =
-            (self.is_enabled(), self.terms.context, self.terms.erasures.clone());
+        let (context, erasures) = (self.terms.context, self.terms.erasures.clone());
         self.read_terms(charter);
         let is_erasure = !erasures.ids().eq(self.terms.erasures.ids());
         self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
-        if is_erasure || !was_enabled {
-            self.save(step, index);
-        }
+        self.take_over_erasures(charter);
+        self.save(step, index);
         // A baseline may have been ignored for lack of these statements.
         self.ignored.clear();
         if self.terms.context != context {
@@ -207,6 +213,20 @@ impl Retention {
         self.terms.keepers.contains(&header.author())
             || charter.accepts_baseline(header.digest(), header.author())
     }
+}
+
+/// Returns true if release 0.2.0 has repaired the store. That removes every pruned document, so one is enough to tell.
+fn has_lost_bases(store: &dyn StoreRead, space: SpaceIndex) -> Result<bool, StoreError> {
+    let start = Kind::Base.key(space, &[]);
+    let range = KeyRange { start: Bound::Included(&start), end: Bound::Unbounded };
+    let rows = store.rows(Table::Meta, range, 1)?;
+    let Some(name) = rows.first().and_then(|(key, _)| name_in(key.strip_prefix(start.as_slice())?)) else {
+        return Ok(false);
+    };
+    let source = Source { store, space, name: &name };
+    Ok(
+        matches!((source.outline(), source.frontier()), (Ok(Some(base)), Ok(frontier)) if !base.is_in(&frontier)),
+    )
 }
 
 /// Treats a corrupt row as a missing one.

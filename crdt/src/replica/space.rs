@@ -280,7 +280,7 @@ impl Space {
 
     /// Returns the bytes that count against the quota. Late changes in quarantine have a budget of their own.
     pub(super) fn quota_bytes(&self) -> u64 {
-        self.bytes.saturating_sub(self.review.findings.late_bytes())
+        self.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
     }
 
     /// Returns true if documents may be sent to the member `peer`. A member on 0.1.0 cannot read a revocation, and

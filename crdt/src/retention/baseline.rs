@@ -53,9 +53,12 @@ pub struct Header {
     pub(crate) ledger: Vec<BlobId>,
     #[cbor(n(6), decode_with = "decode_pages")]
     pub(crate) manifest: Vec<BlobId>,
-    /// The mark of the rival that was merged since the last periodic cut.
-    #[n(7)]
-    pub(crate) merged: Option<u64>,
+    /// The number of periodic cuts in its ancestry. Two keepers that cut at once make baselines of one generation.
+    #[cbor(n(7), default)]
+    pub(crate) generation: u64,
+    /// The height of the last merge in its ancestry; 0 if there is none.
+    #[cbor(n(8), default)]
+    pub(crate) last_merge: u64,
 }
 
 fn decode_pages<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<BlobId>, minicbor::decode::Error> {

@@ -21,10 +21,9 @@ const RECENT_MAX: usize = 1_024;
 /// The treatment of a deleted document that the ledger lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deleted {
-    /// It becomes dormant, unless it has been since an earlier mark than these.
+    /// It becomes dormant, unless it has been since an earlier generation of baselines.
     Keep {
-        mark: u64,
-        merged: Option<u64>,
+        generation: u64,
     },
     /// It is dropped, unless it was created again on top of its deletion.
     DropUnused,
@@ -38,6 +37,8 @@ pub(crate) struct Rules {
     pub(crate) erasures: Arc<Erasures>,
     /// The erasures that this node has not applied to every document.
     pub(crate) pending: BTreeSet<StatementId>,
+    /// A base below this height may be a rival's, so its height cannot be compared with another baseline's.
+    pub(crate) ordered_from: u64,
     pub(crate) deleted: Deleted,
     /// False if an operator has dismissed the changes that removals hide, so that they need not be saved.
     pub(crate) saves_revoked: bool,
@@ -73,7 +74,7 @@ pub(crate) struct Prune {
     recent: VecDeque<ChangeHash>,
 }
 
-/// What remains of a document after its prefix.
+/// The remainder of a document after its prefix.
 enum Rest {
     /// The changes that apply to this base, or to an empty document.
     On(Option<Box<Base>>),
@@ -88,8 +89,12 @@ impl Rules {
             // The erasure drops the document once its present value has arrived.
             return Ok(None);
         }
-        let (outline, frontier) = (source.outline()?, source.frontier()?);
-        let is_same = outline.as_ref().map(|base| &base.parts) == listed;
+        let (outline, mut frontier) = (source.outline()?, source.frontier()?);
+        let damaged = outline.as_ref().filter(|base| !base.is_in(&frontier));
+        for (actor, tip) in damaged.iter().flat_map(|base| base.tips()) {
+            frontier.entry(actor).or_insert(tip);
+        }
+        let is_same = damaged.is_none() && outline.as_ref().map(|base| &base.parts) == listed;
         let prefix = self.select(source, outline.as_ref(), &frontier)?;
         if is_same && prefix.changes == 0 {
             return Ok(None);
@@ -109,6 +114,7 @@ impl Rules {
             listed.map(|parts| source.read_base(parts)?.ok_or_else(|| source.damaged_base())).transpose()?;
         let mut prune =
             self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
+        prune.removed = prune.removed.filter(|_| damaged.is_none());
         // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
         let is_void = outline.is_some_and(|base| base.erasure != self.erasures.last(name));
         let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
@@ -130,7 +136,9 @@ impl Rules {
     /// Returns true if a keeper that had not seen the erasure pruned changes that the issuer had not seen.
     fn escapes_erasure(&self, base: &Base) -> bool {
         let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(&base.name, id.actor);
-        base.height > self.erasures.height(&base.name) && base.heads.iter().any(is_unlisted)
+        // The erasure omits the actors that the issuer's base had forgotten, which an older base still has.
+        let is_older = (self.ordered_from..=self.erasures.height(&base.name)).contains(&base.height);
+        !is_older && base.heads.iter().any(is_unlisted)
     }
 
     fn select(
@@ -148,15 +156,16 @@ impl Rules {
     fn dormant(&self, source: Source<'_>, prefix: &Prefix) -> Result<Option<Plan>, StoreError> {
         let (since, is_revived) =
             (DormantRecord::of(source.store, source.space, source.name)?, prefix.is_built_on());
-        let mark = match self.deleted {
+        let generation = match self.deleted {
             // A document that was created afresh would show the values from before its deletion.
-            Deleted::Keep { mark, merged } if is_revived || prefix.later.is_empty() => Some(mark)
-                .filter(|_| since.is_none_or(|since| since.mark == mark || Some(since.mark) == merged)),
-            Deleted::DropUnused if is_revived => since.map(|since| since.mark),
+            Deleted::Keep { generation } if is_revived || prefix.later.is_empty() => {
+                Some(generation).filter(|_| since.is_none_or(|since| since.generation >= generation))
+            }
+            Deleted::DropUnused if is_revived => since.map(|since| since.generation),
             Deleted::Keep { .. } | Deleted::DropUnused | Deleted::Drop => None,
         };
-        Ok(mark.map(|mark| Plan::Dormant {
-            record: DormantRecord { mark, tips: prefix.tips.clone() },
+        Ok(generation.map(|generation| Plan::Dormant {
+            record: DormantRecord { generation, tips: prefix.tips.clone() },
             is_revived,
         }))
     }

@@ -120,9 +120,9 @@ pub(crate) struct ChangeId {
 /// that does not know yet may create it again on top of the deletion.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct DormantRecord {
-    /// The mark at which it was pruned.
+    /// The generation of the baseline that pruned it.
     #[n(0)]
-    pub(crate) mark: u64,
+    pub(crate) generation: u64,
     /// Each actor's last pruned change.
     #[n(1)]
     pub(crate) tips: BTreeMap<Actor, FrontierRecord>,

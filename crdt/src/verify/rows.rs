@@ -8,6 +8,7 @@ use super::{Verifier, Wrong};
 use crate::connect::PeerRecord;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::presence::SightingRecord;
+use crate::store::retention::{self, Kind};
 use crate::store::tables::{
     DeltaRecord, DocumentRecord, MetaRecord, RequestRecord, SpaceIndex, delta_key, frontier_key, named_key,
     record, walk_prefix,
@@ -181,4 +182,21 @@ pub(super) fn check_independent_rows(verifier: &mut Verifier<'_, '_>) -> Result<
         Ok(())
     })?;
     verifier.repair_and_report(wrong)
+}
+
+/// The names that have a base but no document record.
+pub(super) fn bases_without_document(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+) -> Result<BTreeSet<DocumentName>, StoreError> {
+    let mut names = BTreeSet::new();
+    Kind::Base.each(store, index, |key, _| {
+        if let Some(name) = retention::name_in(key)
+            && store.value(Table::Documents, &index.document(name.as_str()))?.is_none()
+        {
+            names.insert(name);
+        }
+        Ok(())
+    })?;
+    Ok(names)
 }

@@ -163,9 +163,7 @@ impl Mesh {
     pub fn run(&mut self, time: Duration) {
         let end = self.now + u64::try_from(time.as_micros()).unwrap();
         loop {
-            let flight = self.flights.keys().next().map_or(u64::MAX, |(at, _)| *at);
-            let wakeup = self.nodes.iter().map(|node| node.replica.next_wakeup().0).min().unwrap_or(u64::MAX);
-            let next = flight.min(wakeup.max(self.now + 1));
+            let next = self.next_event();
             if next > end {
                 break;
             }
@@ -185,6 +183,17 @@ impl Mesh {
             }
         }
         self.now = end;
+    }
+
+    /// Runs until the next message arrives or a node is due.
+    pub fn run_to_next_step(&mut self) {
+        self.run(Duration::from_micros(self.next_event().saturating_sub(self.now)));
+    }
+
+    fn next_event(&self) -> u64 {
+        let flight = self.flights.keys().next().map_or(u64::MAX, |(at, _)| *at);
+        let wakeup = self.nodes.iter().map(|node| node.replica.next_wakeup().0).min().unwrap_or(u64::MAX);
+        flight.min(wakeup.max(self.now + 1))
     }
 
     pub fn step(&mut self, index: usize) {

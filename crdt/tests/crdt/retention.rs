@@ -379,6 +379,30 @@ fn a_damaged_base_is_fetched_again_after_a_repair() {
     mesh.assert_shown(&[0, 1], space, "config", Some(r#"{"a":1,"b":"marker"}"#));
 }
 
+#[test]
+fn pruned_documents_return_after_a_repair_by_an_older_release() {
+    let (mut mesh, space) = fleet(2, 2, &[0]);
+    (0..4).for_each(|number| increment(&mut mesh, 0, space, ["a", "b"][number % 2], 1));
+    wait(&mut mesh, 3 * PERIOD);
+    increment(&mut mesh, 0, space, "b", 1);
+    wait(&mut mesh, 1);
+    let backup = mesh.nodes[1].backup();
+    let is_removed =
+        |table| [Table::Frontiers, Table::Documents, Table::Changed, Table::Deltas].contains(&table);
+    for (table, key, _) in backup.iter().filter(|(table, ..)| is_removed(*table)) {
+        let mut removal = starling_crdt::store::WriteBatch::default();
+        removal.remove(table, key.to_vec());
+        mesh.nodes[1].commit(&removal);
+    }
+    assert!(!starling_crdt::verify::verify(mesh.nodes[1].store(), None).unwrap().is_sound());
+    mesh.restart(1);
+    wait(&mut mesh, 1);
+    mesh.assert_shown(&[1], space, "a", Some(r#"{"n":{"$counter":2}}"#));
+    mesh.connect_all();
+    wait(&mut mesh, 3);
+    assert_settled(&mut mesh, &[0, 1], space);
+}
+
 /// Later releases must read these formats. `STARLING_TEST_RECORD=1` writes the fixture, for a new format only.
 #[test]
 fn a_store_with_a_baseline_an_erasure_and_an_overdue_edit_opens_and_serves_a_newcomer() {

@@ -1,4 +1,4 @@
-//! What a document shows, for comparison with its unpruned twin.
+//! The visible state of a document, for comparison with its unpruned twin.
 
 use starling_crdt::document::{Conflict, Document, Json};
 use starling_crdt::id::ChangeHash;

@@ -71,8 +71,13 @@ impl Space {
         let Some(height) = first.and_then(|first| Serial::of(first.message.as_deref())?.baseline) else {
             return false;
         };
+        let erasure = retention.terms.erasures.last(&delta.delta().document);
+        // The sender's baseline may be a rival, which decides whether erasing this node's base loses an edit.
+        let may_be_rival =
+            erasure.is_some_and(|id| !retention.state.applied.contains(&id)) && !retention.agrees_with(from);
         // Beyond the next baseline, only until a sync shows that the claim is false.
-        retention.progress == Progress::Unfinished
+        may_be_rival
+            || retention.progress == Progress::Unfinished
             || height
                 .checked_sub(retention.height())
                 .is_some_and(|ahead| ahead == 1 || (ahead > 1 && !retention.agrees_with(from)))

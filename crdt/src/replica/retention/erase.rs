@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::Retention;
 use super::apply::IfEmpty;
-use crate::charter::{Charter, StatementKind, VerifiedStatement};
+use crate::charter::{Charter, Role, StatementKind, VerifiedStatement, covers};
 use crate::document::{Annotation, Edit, Json};
 use crate::history::Source;
 use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
@@ -29,9 +29,29 @@ impl Retention {
     /// Records that a statement is being submitted on this node. If it is an erasure that this node planned, the node
     /// also takes over the pending ones, because its receipt will vouch for them.
     pub(crate) fn on_submit(&mut self, own: AuthorKey, statement: &VerifiedStatement) {
-        if matches!(statement.kind(), StatementKind::Erasure(erasure) if erasure.writer == own) {
+        match statement.kind() {
+            StatementKind::Erasure(erasure) if erasure.writer == own => {
+                let pending = Vec::from_iter(self.pending_erasures());
+                self.state.own.extend(pending.into_iter().chain([statement.id()]));
+            }
+            StatementKind::Revoke(revoke) if revoke.scope.is_none() => {
+                self.state.revoked.get_or_insert_default().insert(revoke.member);
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes over the pending erasures if the writer of one was revoked on this node: the revocation hides every new
+    /// value that this node lacks.
+    pub(super) fn take_over_erasures(&mut self, charter: &Charter) {
+        let Some(revoked) = &self.state.revoked else { return };
+        if charter.erasures().any(|(id, erasure, _)| {
+            !self.state.applied.contains(&id)
+                && revoked.contains(&erasure.writer)
+                && !charter.is_member(erasure.writer)
+        }) {
             let pending = Vec::from_iter(self.pending_erasures());
-            self.state.own.extend(pending.into_iter().chain([statement.id()]));
+            self.state.own.extend(pending);
         }
     }
 
@@ -39,7 +59,12 @@ impl Retention {
     pub(super) fn released_erasures(&self, charter: &Charter) -> BTreeSet<StatementId> {
         let mut released = BTreeSet::from_iter(self.pending_erasures());
         if !released.is_empty() {
-            let erased = self.receipts.all().flat_map(|receipt| receipt.erased.iter().copied());
+            // A false receipt would make documents vanish until their new values arrive.
+            let writers = BTreeSet::from_iter(charter.erasures().map(|(_, erasure, _)| erasure.writer));
+            let may_vouch =
+                |key| writers.contains(&key) || covers(&charter.rights_of(key), Role::Writer, None);
+            let receipts = self.receipts.all().filter(|receipt| may_vouch(receipt.author()));
+            let erased = receipts.flat_map(|receipt| receipt.erased.iter().copied());
             let erased = Vec::from_iter(BTreeSet::from_iter(erased.filter(|id| charter.stands(*id))));
             let is_vouched = charter.past_of(&erased);
             released.retain(|id| {
@@ -178,7 +203,6 @@ impl Core {
         let written = self.load(step, id, name).and_then(|()| self.apply_edit(step, &write, &annotation));
         if let Err(error) = written.map_err(WriteError::into_refusal) {
             // Committing now would lose the value.
-
             step.abort = Some(error);
         }
         Ok(())

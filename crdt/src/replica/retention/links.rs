@@ -197,7 +197,9 @@ impl Core {
             }
             (Task::Blobs { space: id }, Screened::Blobs(blobs)) => {
                 let Some(space) = self.spaces.get_mut(id) else { return true };
-                if space.retention.on_blobs(step, space.index, peer, blobs) {
+                if space.retention.on_blobs(step, space.index, peer, blobs)
+                    && !space.retention.is_over(self.options.space_bytes_max)
+                {
                     self.sessions().push_task(peer, Task::Blobs { space: *id });
                 }
             }
@@ -232,15 +234,18 @@ impl Core {
         if must_reconcile {
             link.retry_at.get_or_insert(step.now.monotonic + RETRY.0 * 4);
         }
-        headers.into_iter().for_each(|header| retention.on_header(&space.charter, peer, header));
-        let (agrees, mut sessions) = (retention.agrees_with(peer), self.sessions());
+        let quota = self.options.space_bytes_max;
+        headers.into_iter().for_each(|header| retention.on_header(&space.charter, peer, header, quota));
+        let (agrees, is_over, mut sessions) =
+            (retention.agrees_with(peer), retention.is_over(quota), self.sessions());
         if must_reconcile && agrees {
             sessions.ensure_reconcile(peer, id);
         }
-        sessions.push_task(
-            peer,
-            if has_more { Task::Retention { space: id } } else { Task::Blobs { space: id } },
-        );
+        if has_more {
+            sessions.push_task(peer, Task::Retention { space: id });
+        } else if !is_over {
+            sessions.push_task(peer, Task::Blobs { space: id });
+        }
         if !agrees {
             self.anti_entropy.leave_incomplete(peer, id);
         }

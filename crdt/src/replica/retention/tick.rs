@@ -212,17 +212,17 @@ impl Space {
         let mut ledger = (*installed).clone();
         rival.inspect(|rival| ledger.merge(&rival.baseline.ledger));
         let last = retention.installed.as_deref().cloned().unwrap_or_default();
+        let height = last.height.max(rival.map_or(0, |rival| rival.header.height)).saturating_add(1);
         let header = Header {
-            height: last.height.max(rival.map_or(0, |rival| rival.header.height)).saturating_add(1),
+            height,
             mark: mark.map_or(last.mark, |mark| mark.id),
             time: if mark.is_some() { now.wall } else { last.time },
             tips: self.charter.tips_for(own),
             context: retention.terms.context,
-            merged: rival
-                .map(|rival| rival.header.mark)
-                .filter(|theirs| *theirs != last.mark)
-                .or(last.merged)
-                .filter(|_| mark.is_none()),
+            generation: rival
+                .map_or(last.generation, |rival| rival.header.generation.max(last.generation))
+                .saturating_add(u64::from(mark.is_some())),
+            last_merge: rival.map_or(last.last_merge, |_| height),
             ..Header::default()
         };
         let is_unconfirmed =
@@ -259,6 +259,10 @@ impl Space {
             baseline: baseline.unwrap_or_else(ledger_only),
             erasures: retention.terms.erasures.clone(),
             pending: retention.pending_erasures().collect(),
+            ordered_from: match retention.rivals.is_empty() {
+                true => retention.installed.as_ref().map_or(0, |header| header.last_merge),
+                false => u64::MAX,
+            },
             deleted,
             time: now.wall,
         }

@@ -101,7 +101,13 @@ impl Retention {
     }
 
     /// Starts on a baseline that a peer offers, unless this node is busy. It is offered again in the next session.
-    pub(super) fn on_header(&mut self, charter: &Charter, peer: AuthorKey, header: Signed<Header>) {
+    pub(super) fn on_header(
+        &mut self,
+        charter: &Charter,
+        peer: AuthorKey,
+        header: Signed<Header>,
+        quota: Option<u64>,
+    ) {
         let id = header.id();
         if self.is_installed(&header) || self.summary().processed.contains(&id) {
             return;
@@ -123,7 +129,10 @@ impl Retention {
             Stage::Cut(cutting) => cutting.header.height <= header.height && cutting.cut.rival.is_none(),
             _ => false,
         };
-        if may_interrupt {
+        if may_interrupt && self.is_over(quota) {
+            // The new baseline may fit once the blobs of the old one are removed.
+            (self.work, self.schedule.missed_header) = (Stage::Collect(BTreeSet::new(), None).into(), true);
+        } else if may_interrupt {
             self.work = Stage::Open(header).into();
         } else {
             self.schedule.missed_header = true;
@@ -147,6 +156,7 @@ impl Retention {
         }
         let before = missing.len();
         for (id, bytes) in blobs.into_iter().filter(|(id, _)| missing.remove(id)) {
+            self.fetched += bytes.len() as u64;
             step.transaction.put_bytes(Table::Meta, id.key(index), bytes);
         }
         let has_more = (1..before).contains(&missing.len());
@@ -154,6 +164,17 @@ impl Retention {
             self.work = Stage::Open(header.clone()).into();
         }
         has_more
+    }
+
+    /// The share of the quota that a download of a baseline uses. It counts at half, and apart from the documents that
+    /// it replaces, so that a full space can still be pruned.
+    pub(crate) fn quota_bytes(&self) -> u64 {
+        if matches!(self.work.stage, Stage::Fetch(..)) { self.fetched / 2 } else { 0 }
+    }
+
+    /// Returns true if the download must stop.
+    pub(super) fn is_over(&self, quota: Option<u64>) -> bool {
+        quota.is_some_and(|quota| self.quota_bytes() >= quota)
     }
 
     pub(crate) fn on_job(&mut self, result: JobResult) {

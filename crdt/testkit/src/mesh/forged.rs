@@ -13,7 +13,7 @@ use starling_crdt::store::{Table, WriteBatch};
 use super::Mesh;
 
 /// The keys of the first space's baseline header and blobs.
-const HEADER: &[u8] = b"retention/\0\0\0\0\0";
+pub const HEADER: &[u8] = b"retention/\0\0\0\0\0";
 const BLOBS: &[u8] = b"retention/\0\0\0\0\x05";
 
 #[derive(Encode, Decode)]

@@ -1,5 +1,8 @@
 //! Erasure, alone and together with pruning, absence and restore.
 
+use starling_crdt::admin::{Erased, Planner};
+use starling_crdt::replica::Command;
+
 use super::*;
 
 fn leak(mesh: &mut Mesh, space: SpaceId) {
@@ -94,7 +97,7 @@ fn an_erasure_survives_a_kill_before_the_value_is_written_again() {
         .for_each(|number| _ = mesh.put(1, space, &format!("people/{number}"), r#"{"phone":"555-0100"}"#));
     (0..100).for_each(|number| _ = mesh.put(1, space, &format!("people/{number}"), "{}"));
     wait(&mut mesh, 1);
-    let (erased, key) = (starling_crdt::admin::Erased::Prefix("people/".into()), mesh.nodes[0].key);
+    let (erased, key) = (Erased::Prefix("people/".into()), mesh.nodes[0].key);
     mesh.administer(0, space, |planner| planner.erase(&erased, key)).unwrap();
     assert!(holds(&mesh, 0, "555-0100"));
     mesh.restart(0);
@@ -107,8 +110,6 @@ fn an_erasure_survives_a_kill_before_the_value_is_written_again() {
 
 #[test]
 fn a_signer_can_tell_that_an_erasure_covers_more_than_it_asked_for() {
-    use starling_crdt::admin::Erased;
-
     let (mut mesh, space) = fleet(1, 1, &[]);
     ["a/1", "a/2"].into_iter().for_each(|name| _ = mesh.put(0, space, name, "{}"));
     let (identity, prefix) = (mesh.nodes[0].identity(), Erased::Prefix("a/".to_owned()));
@@ -135,4 +136,53 @@ fn an_edit_that_a_rival_keeper_pruned_during_an_erasure_is_listed() {
         mesh.quarantined(2, space, "config").iter().any(|edit| edit.reason.contains("only be dismissed"))
     );
     assert!(!holds(&mesh, 2, "unseen secret"), "a base cannot be divided into erased and unseen values");
+}
+
+#[test]
+fn an_edit_is_listed_although_the_erasing_side_pruned_more_often() {
+    let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    leak(&mut mesh, space);
+    isolate(&mut mesh, 2);
+    mesh.set(2, space, "config", "/late", "1");
+    wait(&mut mesh, GRACE + 3 * PERIOD);
+    for _ in 0..3 {
+        increment(&mut mesh, 0, space, "config", 1);
+        wait(&mut mesh, 3 * PERIOD);
+    }
+    mesh.erase(0, space, "config");
+    mesh.heal();
+    wait(&mut mesh, 4 * PERIOD);
+    assert!(
+        mesh.quarantined(2, space, "config").iter().any(|edit| edit.reason.contains("only be dismissed"))
+    );
+}
+
+#[test]
+fn the_node_that_revokes_the_erasing_one_writes_the_value_instead() {
+    // The revoking node learns of the erasure from a third member, before or after the revocation.
+    for revokes_first in [false, true] {
+        let (mut mesh, space) = fleet(3, 3, &[]);
+        leak(&mut mesh, space);
+        mesh.put(1, space, "config", CLEAN);
+        wait(&mut mesh, 1);
+        (0..3).for_each(|index| isolate(&mut mesh, index));
+        let (record, erased) = (mesh.nodes[1].reader.space(space).unwrap(), Erased::Document(name("config")));
+        // Node 0's key stands for an offline admin key.
+        let admin = mesh.nodes[0].identity();
+        let planner = Planner::new(mesh.nodes[1].store(), &record, admin.key(), mesh.clock().wall).unwrap();
+        let drafts = planner.erase(&erased, mesh.nodes[1].key).unwrap().drafts;
+        let signed = Vec::from_iter(drafts.into_iter().map(|draft| draft.sign(&admin).unwrap()));
+        mesh.command(1, space, Command::Submit(signed.clone())).unwrap();
+        mesh.command(2, space, Command::Submit(signed.clone())).unwrap();
+        if !revokes_first {
+            mesh.command(0, space, Command::Submit(signed)).unwrap();
+        }
+        wait(&mut mesh, 1);
+        mesh.revoke(0, space, 1).unwrap();
+        mesh.heal();
+        wait(&mut mesh, 10);
+        mesh.assert_shown(&[0, 2], space, "config", Some(CLEAN));
+        assert!(!holds(&mesh, 0, "hunter2") && !holds(&mesh, 2, "hunter2"));
+        assert_eq!(mesh.retention(2, space).erasure.unwrap().pending, []);
+    }
 }

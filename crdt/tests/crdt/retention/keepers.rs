@@ -1,6 +1,7 @@
 //! Several keepers, and keepers that are revoked, restored or replaced.
 
-use starling_testkit::mesh::forged::Forged;
+use starling_crdt::replica::Refusal;
+use starling_testkit::mesh::forged::{Forged, HEADER};
 use starling_testkit::mesh::rogue::{Rogue, altered, put};
 
 use super::*;
@@ -190,4 +191,74 @@ fn a_second_keeper_does_not_expire_what_the_first_does() {
     mesh.assert_shown(&[0, 1], space, "sales/1", None);
     let record = mesh.nodes[1].reader.document(space, &name("sales/1")).unwrap();
     assert_eq!(record.heads.len(), 1, "only one keeper has deleted it");
+}
+
+/// Runs until a node has stored its first baseline, and no step further.
+fn until_first_baseline(mesh: &mut Mesh, index: usize) {
+    let has_header = |mesh: &Mesh| mesh.nodes[index].store().value(Table::Meta, HEADER).unwrap().is_some();
+    while !has_header(mesh) {
+        mesh.run_to_next_step();
+    }
+}
+
+#[test]
+fn a_keeper_that_is_killed_as_it_publishes_does_not_cut_at_that_mark_again() {
+    let (mut mesh, space) = fleet(3, 2, &[]);
+    (0..2).for_each(|_| increment(&mut mesh, 0, space, "stock", 1));
+    mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+    wait(&mut mesh, PERIOD / 2);
+    isolate(&mut mesh, 1);
+    until_first_baseline(&mut mesh, 0);
+    mesh.restart(0);
+    wait(&mut mesh, 2 * PERIOD);
+    assert_eq!(mesh.retention(0, space).last_prune.unwrap().height, 1);
+}
+
+#[test]
+fn a_deleted_name_can_be_reused_while_two_keepers_cut_at_once() {
+    let (mut mesh, space) = fleet(3, 3, &[]);
+    mesh.put(2, space, "reused", r#"{"old":1}"#);
+    remove(&mut mesh, 2, space, "reused");
+    wait(&mut mesh, 1);
+    mesh.set_retention(space, [PERIOD, GRACE], &[0, 1]);
+    wait(&mut mesh, PERIOD / 2);
+    (0..3).for_each(|index| isolate(&mut mesh, index));
+    mesh.put(2, space, "reused", r#"{"new":1}"#);
+    wait(&mut mesh, 2 * PERIOD);
+    // Both baselines have the same ledger, so one replaces the other without a merge.
+    assert!(
+        (0..2).all(|index| mesh.retention(index, space).last_prune.unwrap().keeper == mesh.nodes[index].key)
+    );
+    mesh.cut.remove(&(0, 1));
+    mesh.connect(0, 1);
+    wait(&mut mesh, 2);
+    assert!((0..2).all(|index| holds(&mesh, index, "old")), "the third member may build on the deletion");
+    mesh.heal();
+    wait(&mut mesh, PERIOD);
+    mesh.assert_shown(&[0, 1, 2], space, "reused", Some(r#"{"new":1}"#));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn the_download_of_a_baseline_stops_at_the_quota() {
+    const QUOTA: u64 = 200_000;
+    let (mut mesh, space) = fleet(2, 1, &[0]);
+    for number in 0..60 {
+        let name = format!("large/{number}");
+        mesh.put(0, space, &name, &format!(r#"{{"a":"{}"}}"#, "x".repeat(60_000)));
+        increment(&mut mesh, 0, space, &name, 1);
+    }
+    wait(&mut mesh, 3 * PERIOD);
+    mesh.restart_with_quota(1, Some(QUOTA));
+    join(&mut mesh, space, 1, 0);
+    wait(&mut mesh, PERIOD);
+    let stored: usize = mesh.nodes[1].backup().iter().map(|(_, _, row)| row.map_or(0, <[u8]>::len)).sum();
+    assert!(stored < 1_800_000, "{stored} of 3,600,000 bytes");
+    let refusal = mesh.write(1, space, "small", Edit::Put { value: Json::parse("{}").unwrap(), base: None });
+    assert!(matches!(refusal, Err(Refusal::SpaceFull { most: QUOTA, .. })), "{refusal:?}");
+
+    mesh.restart_with_quota(1, Some(100 * QUOTA));
+    mesh.connect_all();
+    wait(&mut mesh, PERIOD);
+    assert_eq!(mesh.contents(1, space).len(), 60);
 }

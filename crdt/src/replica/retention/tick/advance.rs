@@ -62,24 +62,27 @@ impl Space {
                 retention.ignore(id);
             }
             // Only a node that the keeper waited for can be sure that the keeper still has the dormant documents.
-            let keeps = retention
-                .state
-                .dormant
-                .is_some_and(|mark| mark == header.mark || header.merged == Some(mark))
+            let is_sibling =
+                retention.installed.as_ref().is_some_and(|old| old.generation == header.generation);
+            let keeps = (is_sibling && retention.state.dormant.is_some())
                 || retention.receipts.has_confirmed(own, header.mark);
             retention.state.dormant = keeps.then_some(header.mark);
             retention.save(step, self.index);
-            if retention.installed.as_ref().is_none_or(|old| old.mark != header.mark) {
-                retention.keeper.iter_mut().for_each(|keeper| keeper.clear_mark(step.now.monotonic));
+            if retention.installed.as_ref().is_none_or(|old| old.mark != header.mark)
+                && let Some(keeper) = &mut retention.keeper
+            {
+                // After a kill, a stored mark would be cut again and again.
+                keeper.clear_mark(step.now.monotonic);
+                step.transaction.put(Table::Meta, Kind::Keeper.key(self.index, &[]), keeper.record());
             }
             step.transaction.put(Table::Meta, Kind::Header.key(self.index, &[]), header.envelope());
             (retention.rivals, retention.refused) = (Vec::new(), None);
         }
         step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(self.index, &[]), Vec::new());
-        let merged = header.merged;
+        let generation = header.generation;
         (retention.installed, retention.ledger) = (Some(header), Some(baseline.ledger.clone()));
         (retention.progress, retention.schedule.has_damage) = (Progress::Unfinished, false);
-        let deleted = retention.state.dormant.map_or(Deleted::Drop, |mark| Deleted::Keep { mark, merged });
+        let deleted = retention.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });
         Stage::Install(Arc::new(self.rules(step.now, own, Some(baseline), deleted))).into()
     }
 
@@ -140,7 +143,7 @@ impl Space {
             return Stage::Collect(erasures, Some(garbage)).into();
         }
         let retention = &mut self.retention;
-        retention.schedule.has_garbage = false;
+        (retention.schedule.has_garbage, retention.fetched) = (false, 0);
         if !erasures.is_empty() {
             retention.state.own.retain(|id| !erasures.contains(id));
             retention.state.applied.extend(erasures);
@@ -321,10 +324,11 @@ impl Space {
         let (retention, header) = (&mut self.retention, &candidate.header);
         retention.ledger.iter().for_each(|ledger| checked.held.merge(ledger));
         // A merge can change documents, and so can any baseline for a node that lacks some of the pruned changes.
-        let is_periodic = retention
-            .installed
-            .as_ref()
-            .is_none_or(|old| old.mark != header.mark && old.height + 1 == header.height);
+        let is_periodic = retention.installed.as_ref().is_none_or(|old| {
+            old.generation < header.generation
+                && old.height + 1 == header.height
+                && header.last_merge < header.height
+        });
         let changed =
             checked.changed.filter(|_| is_periodic && checked.held.includes(&candidate.baseline.ledger));
         let is_accepted =
