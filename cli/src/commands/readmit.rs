@@ -23,7 +23,7 @@ const ERRORS_MAX: usize = 10;
 /// change contains.
 ///
 /// A change is overdue if the history that it needs was pruned or erased. Only a member that holds it can restore it;
-/// `starling status` names them.
+/// `starling status` names them, and `starling quarantine` there shows its values.
 ///
 /// Piped columns with --all, --author or --prefix: document, author, author's key, cause, changes.
 #[derive(Debug, Args)]

@@ -66,7 +66,9 @@ fn period(text: &str) -> Result<u64, String> {
 }
 
 fn expiry_rule(text: &str) -> Result<ExpiryRule, String> {
-    let (prefix, age) = text.rsplit_once('=').ok_or("expected PREFIX=AGE, such as sales/=400d")?;
+    let parts = text.rsplit_once('=').filter(|(prefix, _)| !prefix.is_empty());
+    let (prefix, age) =
+        parts.ok_or("expected PREFIX=AGE with a prefix that is not empty, such as sales/=400d")?;
     let mut rule = ExpiryRule::default();
     (rule.prefix, rule.age_s) =
         (prefix.to_owned(), duration(age).map_err(|error| error.to_string())?.as_secs());
@@ -216,7 +218,18 @@ fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
         ("last erasure", status.erasure.as_ref().map(|erasure| out.id(&erasure.statement))),
     ]);
     fields.extend(status.erasure.iter().flat_map(progress_fields));
-    out.fields(fields)
+    out.fields(fields)?;
+    if status
+        .erasure
+        .as_ref()
+        .is_some_and(|erasure| erasure.erased.is_empty() && erasure.needs_restart.is_empty())
+    {
+        out.flush()?;
+        hint(
+            "no member has erased yet, so pruning waits; if the node that ran `erase` is lost, run it again here",
+        );
+    }
+    Ok(())
 }
 
 pub(super) fn progress_fields(progress: &ErasureProgress) -> [(&'static str, Option<String>); 3] {

@@ -288,3 +288,44 @@ fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
             && warning(&hub, "hidden-changes").is_none()
     });
 }
+
+#[test]
+fn of_two_holders_of_an_overdue_edit_only_one_readmits_it() {
+    let (fleet, hub, till) = Fleet::new();
+    let other = fleet.start("other");
+    connect(&other, &hub);
+    connect(&other, &till);
+    text(&hub, "inc stock /n 1");
+    text(&hub, "wait --nodes 3 --timeout 60s");
+    until("the hub knows its version", TIMEOUT, || {
+        fleet.admin(&hub, "erase stock --dry-run").stdout.lines().all(|line| !line.contains("too old"))
+    });
+    for name in ["till", "other"] {
+        text(&hub, &format!("peers block {name}"));
+    }
+    until("the hub is alone", TIMEOUT, || json(&hub, "status")["peers"] == 0);
+    text(&till, "inc stock /n 10 --confirm 1 --timeout 60s");
+    fleet.admin(&hub, "erase stock --yes --timeout 0s").expect(0);
+    for name in ["till", "other"] {
+        text(&hub, &format!("peers unblock {name}"));
+    }
+    connect(&hub, &till);
+    until("both hold the edit", TIMEOUT, || {
+        [&hub, &other].iter().all(|node| {
+            warning(node, "hidden-changes")
+                .is_some_and(|text| text.contains("other") && text.contains("till"))
+        })
+    });
+    let change = json(&till, "quarantine stock")["change"].as_str().expect("a hash").to_owned();
+    assert!(
+        ask(&hub, &format!("readmit stock {change}")).expect(3).stderr.contains("a member that holds it")
+    );
+    for line in ["readmit --all", &format!("readmit stock {change}")] {
+        assert!(ask(&other, line).stderr.contains("readmit on till first"));
+    }
+    text(&till, "readmit --all");
+    until("the warning clears", TIMEOUT, || warning(&other, "hidden-changes").is_none());
+    text(&other, "readmit --all");
+    assert_eq!(text(&other, "get stock /n"), text(&till, "get stock /n"));
+    assert!(text(&other, "get stock /n").contains("11"));
+}

@@ -28,6 +28,14 @@ impl Roster {
         Self(reports.into_iter().map(|report| (report.member.key, report)).collect())
     }
 
+    pub(super) fn get(&self, key: AuthorKey) -> Option<&MemberReport> {
+        self.0.get(&key)
+    }
+
+    pub(super) fn this_node(&self) -> Option<&MemberReport> {
+        self.0.values().find(|report| report.this_node)
+    }
+
     pub(super) fn holder(&self, key: AuthorKey) -> Holder {
         report::holder(key, self.0.get(&key).map_or(&[], std::slice::from_ref))
     }
@@ -124,7 +132,7 @@ pub(super) fn live_member<'a>(
     named.next().filter(|_| named.next().is_none()).map(|report| report.member.key)
 }
 
-fn is_live(report: &MemberReport) -> bool {
+pub(super) fn is_live(report: &MemberReport) -> bool {
     report.this_node || matches!(report.state, Some(State::Alive | State::Suspect))
 }
 

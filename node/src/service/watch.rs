@@ -213,13 +213,13 @@ fn check_feed(reader: &Reader, space: SpaceId, since: u64) -> Result<(), Service
     if since >= reader.feed_start(space)? {
         return Ok(());
     }
-    let detail =
-        "the position is too old: documents were deleted after it, and have since been pruned or erased";
-    Err(Problem::new(Code::PositionOfAnotherStore, detail)
-        .with_hint(
-            "start a new watch with the current state (`--initial`), and drop the documents that it omits",
-        )
-        .into())
+    let detail = "documents were deleted after the position, and have since been pruned or erased";
+    // Clients know this code, and recover in the same way.
+    let mut problem = Problem::new(Code::PositionOfAnotherStore, detail).with_hint(
+        "start a new watch with the current state (`--initial`), and drop the documents that it omits",
+    );
+    "position too old".clone_into(&mut problem.title);
+    Err(problem.into())
 }
 
 fn log_end(error: &ServiceError) {

@@ -162,7 +162,7 @@ impl RecoverySnapshot {
             format!("{changes} change{} to {documents} document{}", plural(changes), plural(documents))
         });
         Some(format!(
-            "{} whose history was pruned or erased (held by {}; `readmit` works only there, on one at a time)",
+            "{} whose history was pruned or erased (held by {}; `readmit` works only there)",
             changes.replacen(" change", " overdue change", 1),
             join_names(holders.iter().map(|key| self.name(*key)))?
         ))

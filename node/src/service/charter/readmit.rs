@@ -1,5 +1,7 @@
 //! Readmission of the valid changes that a removal, a fork, a prune or an erasure hides.
 
+mod holders;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
@@ -17,6 +19,7 @@ use starling_crdt::{
     view::{HiddenChange, Reader},
 };
 
+use self::holders::Holders;
 use crate::service::{
     Service, ServiceError,
     access::Part,
@@ -33,11 +36,14 @@ impl Service {
     pub async fn readmit(&self, space: &str, mut request: Readmit) -> Result<Readmit, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Admin, space, &request.doc)?;
         let (document, text) = (name.clone(), request.change.clone());
-        let change =
-            node.run_blocking(move |reader| find_quarantined(reader, space, &document, &text)).await??;
-        let selection = Selection { node, space, name: &name, authors: None };
+        let holders = Holders::load(node, space).await?;
+        let found = node.run_blocking(move |reader| find_quarantined(reader, space, &document, &text));
+        let change = found.await?.map_err(|error| holders.add_hint(error))?;
+        let selection = Selection { node, space, name: &name, authors: None, holders: &holders };
         let mut hidden = selection.hidden().await?;
         selection.refuse_if_stale(&hidden).await?;
+        let mut asked = hidden.iter().filter(|hidden| hidden.change == change);
+        asked.try_for_each(|hidden| holders.check_turn(&name, hidden))?;
         loop {
             node.command(space, Command::Readmit { document: name.clone(), change }).await?;
             let before = std::mem::replace(&mut hidden, selection.hidden().await?).len();
@@ -54,9 +60,9 @@ impl Service {
     /// Restores the selected hidden changes in one page of documents. Repeating it changes nothing more.
     pub async fn readmit_all(&self, space: &str, request: ReadmitAll) -> Result<ReadmitPage, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::of(request.prefix.as_deref()))?;
-        let roster = Roster::load(node, space).await?;
+        let holders = &Holders::load(node, space).await?;
         let authors = match &request.author {
-            Some(text) => Some(find_authors(node, space, &roster, text).await?),
+            Some(text) => Some(find_authors(node, space, &holders.roster, text).await?),
             None => None,
         };
         let authors = authors.as_ref();
@@ -73,10 +79,9 @@ impl Service {
             Ok(names)
         });
         let (names, mut page) = (names.await??, ReadmitPage::default());
-        let selections = Vec::from_iter(names.iter().map(|name| Selection { node, space, name, authors }));
-        for items in
-            join_all(selections.iter().map(|selection| selection.report(&roster, request.dry_run))).await
-        {
+        let selections =
+            Vec::from_iter(names.iter().map(|name| Selection { node, space, name, authors, holders }));
+        for items in join_all(selections.iter().map(|selection| selection.report(request.dry_run))).await {
             page.items.extend(items);
         }
         page.next = names.last().filter(|_| names.len() == PAGE_DOCUMENTS).map(ToString::to_string);
@@ -111,6 +116,7 @@ struct Selection<'a> {
     space: SpaceId,
     name: &'a DocumentName,
     authors: Option<&'a BTreeSet<AuthorKey>>,
+    holders: &'a Holders,
 }
 
 impl Selection<'_> {
@@ -123,8 +129,13 @@ impl Selection<'_> {
     }
 
     async fn refuse_if_stale(&self, hidden: &[HiddenChange]) -> Result<(), ServiceError> {
-        if hidden.iter().any(|hidden| hidden.is_cut) && self.node.is_stale(self.space).await {
-            return Err(first_sync::stale("it could write cut edits a second time", "dismiss that warning"));
+        if hidden.iter().any(|hidden| hidden.is_cut || hidden.is_overdue)
+            && self.node.is_stale(self.space).await
+        {
+            return Err(first_sync::stale(
+                "it could write cut or overdue edits a second time",
+                "dismiss that warning",
+            ));
         }
         Ok(())
     }
@@ -133,11 +144,14 @@ impl Selection<'_> {
     async fn restore(&self, hidden: &mut Vec<HiddenChange>) -> Result<(), ServiceError> {
         self.refuse_if_stale(hidden).await?;
         while !hidden.is_empty() {
-            let changes = hidden.iter().map(|hidden| hidden.change).collect();
+            let turn = |hidden: &HiddenChange| self.holders.check_turn(self.name, hidden);
+            let changes =
+                hidden.iter().filter(|hidden| turn(hidden).is_ok()).map(|hidden| hidden.change).collect();
             self.node
                 .command(self.space, Command::ReadmitAll { document: self.name.clone(), changes })
                 .await?;
             if std::mem::replace(hidden, self.hidden().await?).len() <= hidden.len() {
+                hidden.iter().try_for_each(turn)?;
                 return Err(not_restorable());
             }
         }
@@ -145,7 +159,7 @@ impl Selection<'_> {
     }
 
     /// Restores the changes unless this is a dry run, and describes the result by author and cause.
-    async fn report(&self, roster: &Roster, dry_run: bool) -> Vec<Readmitted> {
+    async fn report(&self, dry_run: bool) -> Vec<Readmitted> {
         let mut blank = Readmitted::default();
         blank.doc = self.name.to_string();
         let before = match self.hidden().await {
@@ -159,7 +173,7 @@ impl Selection<'_> {
         let error = self.restore(&mut remaining).await.err().map(ServiceError::into_problem);
         let remaining = count(&remaining);
         let item = |(group @ (author, cause), changes): ((AuthorKey, &'static str), u64)| {
-            let (mut item, author) = (blank.clone(), roster.holder(author));
+            let (mut item, author) = (blank.clone(), self.holders.roster.holder(author));
             (item.author, item.author_name) = (author.key, author.name);
             item.cause = cause.to_owned();
             item.remaining = remaining.get(&group).copied().unwrap_or(0);
