@@ -114,6 +114,22 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: []
+  - name: NotForgetting
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="erase-pending"}'
+        values: 1+0x69 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 59m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 61m
+        exp_samples:
+          - {labels: '{alertname="StarlingNotForgetting"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 71m
+        exp_samples: []
   - name: NotSynced
     interval: 1m
     input_series:

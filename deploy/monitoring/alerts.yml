@@ -64,12 +64,19 @@ groups:
           summary: "{{ $labels.instance }} is not a member of its space"
           runbook: docs/monitoring.md#starlingnotjoined
       - alert: StarlingRecoveryNeeded
-        expr: starling_warnings{code=~"hidden-changes|late-changes|struck"} > 0
+        expr: starling_warnings{code=~"hidden-changes|late-changes|struck|prune-refused|prune-withdrawn"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} reports {{ $labels.code }} after a removal or a fork"
+          summary: "{{ $labels.instance }} reports {{ $labels.code }} after a removal, a fork or a prune"
           runbook: docs/monitoring.md#starlingrecoveryneeded
+      - alert: StarlingNotForgetting
+        expr: starling_warnings{code=~"no-keeper|erase-pending"} > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps data that should be gone ({{ $labels.code }})"
+          runbook: docs/monitoring.md#starlingnotforgetting
       - alert: StarlingNotSynced
         expr: starling_warnings{code="not-synced"} > 0
         for: 10m
