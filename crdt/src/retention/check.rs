@@ -88,7 +88,9 @@ impl Check {
         // The keeper has dropped a deletion that is still dormant here, and the document was created afresh.
         let has_older_life =
             contents.as_ref().is_some_and(|contents| contents.2 != heads) && heads.iter().any(is_dormant);
-        heads.retain(|head| !has_older_life || !is_dormant(head));
+        let is_in_base =
+            |head: &ChangeHash| contents.as_ref().is_some_and(|contents| contents.2.contains(head));
+        heads.retain(|head| !has_older_life || !is_dormant(head) || is_in_base(head));
         let is_changed = match &contents {
             Some(contents) if contents.2 == heads && has_older_life => false,
             Some(contents) if contents.2 == heads => {

@@ -112,13 +112,19 @@ impl Cut {
         // A single change has no history. A document that was deleted after the mark is dropped by the next cut.
         let is_worthwhile = prefix.changes > u64::from(outline.is_none())
             && source.record()?.is_some_and(|record| !record.deleted);
-        let base = if is_required || is_worthwhile {
+        let mut base = if is_required || is_worthwhile {
             self.fold(source, &prefix, &frontier, is_required)?
         } else {
             None
         };
+        // The old base would undo the valid changes that the ledger lists.
+        let needs_new_base = is_required && theirs.is_none();
+        if base.is_none() && needs_new_base {
+            base = self.fold(source, &valid_part(source, outline, &prefix)?, &frontier, true)?;
+        }
         Ok(match base {
             Some(base) => Outcome::Folded(prefix.ledger, base),
+            None if needs_new_base && prefix.is_deleted() => Outcome::Dropped(prefix.ledger),
             None if is_required => {
                 if theirs.is_some_and(|theirs| own_parts.as_ref() != Some(theirs)) {
                     let lost = source.base()?.filter(|own| !self.rival_includes(own));
@@ -234,6 +240,18 @@ impl Cut {
         let record = overdue::of_base(base, self.time, &self.erasures)?;
         (!is_planted("merge-rivals-silently")).then(|| (base.name.clone(), record))
     }
+}
+
+/// A prefix without the changes that do not apply to the document's base.
+fn valid_part(source: Source<'_>, outline: Option<&Outline>, prefix: &Prefix) -> Result<Prefix, StoreError> {
+    let old = source.base()?;
+    let replayed =
+        source.replay_on(old.as_ref().map(|old| &old.snapshot), [&source.pruned()?, &prefix.tips], &[])?;
+    let invalid = BTreeSet::from_iter(replayed.poison.iter().map(|poison| poison.hash));
+    let mut valid =
+        Prefix::select(source, outline, &prefix.tips, |change, _| !invalid.contains(&change.chunk.hash))?;
+    valid.later.clone_from(&prefix.later);
+    Ok(valid)
 }
 
 /// The heads of a prefix, each of which is a stored change or a head of the old base.

@@ -43,3 +43,32 @@ fn a_creation_that_a_base_kept_out_applies_once_that_base_is_dropped() {
     // A node that has never had the base shows the change, so all must.
     mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"b":1}"#));
 }
+
+#[test]
+fn a_pruned_deletion_is_not_undone_by_a_change_that_does_not_apply() {
+    for delay in [4, 8, 12, 16] {
+        let (mut mesh, space) = fleet(3, 3, &[0]);
+        isolate(&mut mesh, 2);
+        mesh.put(1, space, "config", r#"{"old":0}"#);
+        mesh.set(1, space, "config", "/old", "1");
+        return_after_grace(&mut mesh);
+        remove(&mut mesh, 1, space, "config");
+        mesh.put(2, space, "config", "{}");
+        remove(&mut mesh, 2, space, "config");
+        // A busy keeper does not validate these changes before it prunes them.
+        let work = |mesh: &mut Mesh, seconds| {
+            for _ in 0..seconds {
+                increment(mesh, 2, space, "busy", 1);
+                wait(mesh, 1);
+            }
+        };
+        work(&mut mesh, delay);
+        isolate(&mut mesh, 1);
+        mesh.put(1, space, "config", r#"{"new":1}"#);
+        work(&mut mesh, 2 * PERIOD);
+        mesh.heal();
+        work(&mut mesh, 3 * PERIOD);
+        wait(&mut mesh, PERIOD);
+        mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"new":1}"#));
+    }
+}
