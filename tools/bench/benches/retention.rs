@@ -2,7 +2,7 @@
 //!
 //! Run with `cargo bench --bench retention`. The space has 10,000 live documents and 30 writers. Each day every writer
 //! starts, syncs with the hub, writes and stops, and the hub restarts. The writers have their own keys but share one
-//! store in memory, so that the run takes minutes. Exits with an error unless each figure with a retention is, after 100
+//! store in memory, so that the run takes half an hour. Exits with an error unless each figure with a retention is, after 100
 //! days, at most 1.5 times its value after 10.
 
 use std::path::Path;
@@ -35,23 +35,27 @@ const IDLE: Duration = Duration::from_secs(30);
 /// The environment variable that passes the store's path to the child process.
 const OPENED: &str = "STARLING_BENCH_OPEN";
 
-/// Disk bytes, bytes in rows, resident KiB and seconds to join.
+/// Disk bytes, bytes in rows, resident KiB and CPU seconds to join.
 type Figures = [f64; 4];
 
 fn main() -> Outcome<()> {
     if let Some(path) = std::env::var_os(OPENED) {
         return print_memory(Path::new(&path));
     }
-    let (documents, days) = if is_smoke_test() { (100, [1, 2]) } else { (10_000, [10, 100]) };
+    // Without a retention each day takes longer than the last, so that run ends sooner.
+    let (documents, days, baseline_days) =
+        if is_smoke_test() { (100, [1, 2], [1, 2]) } else { (10_000, [10, 100], [10, 30]) };
     let mut bounds = Bounds::default();
-    for (label, retention) in [("retention of one day", Some(DAY)), ("no retention", None)] {
+    for (label, retention, days) in
+        [("no retention", None, baseline_days), ("retention of one day", Some(DAY), days)]
+    {
         let [early, late] = run(documents, days, retention)?;
         println!("{label}: after {} days, after {}", days[0], days[1]);
         let units = [
             ("store file, MiB", 1_048_576.0),
             ("rows, MiB", 1_048_576.0),
             ("memory, MiB", 1_024.0),
-            ("joining, s", 1.0),
+            ("joining, CPU s", 1.0),
         ];
         for ((what, unit), (early, late)) in units.into_iter().zip(early.into_iter().zip(late)) {
             let verdict = if retention.is_some() { bounds.check(late <= 1.5 * early) } else { "" };
@@ -196,22 +200,31 @@ fn sync(hub: &mut Node<impl Store>, leaf: &mut Node<impl Store>, clock: &Clock) 
     leaf.step(vec![Input::PeerDown { peer: hub.key }]).map(drop)
 }
 
-/// The shortest of three times in which an empty node gets and validates every document.
+/// The shortest of three CPU times, of both nodes, in which an empty node gets and validates every document.
 fn join(hub: &mut Node<RedbStore>, ticket: &Ticket, documents: u64, clock: &Clock) -> Outcome<Duration> {
     let mut best = Duration::MAX;
     for _ in 0..3 {
         let place = tempfile::tempdir_in(directory()?)?;
         // A new key would hold up the next prune, so this replaces a writer's host.
-        let (mut node, began) = (open(&place.path().join("new.redb"), 1, clock)?, Instant::now());
+        let (mut node, began) = (open(&place.path().join("new.redb"), 1, clock)?, cpu_time()?);
         node.ask(LocalRequest::Join { ticket: Box::new(ticket.clone()) })?;
         sync(hub, &mut node, clock)?;
         idle(&mut node, clock)?;
-        best = best.min(began.elapsed());
+        best = best.min(cpu_time()? - began);
         if node.replica.held().0 != documents {
             return Err(format!("the new node has {} documents", node.replica.held().0).into());
         }
     }
     Ok(best)
+}
+
+/// The CPU time of this process.
+fn cpu_time() -> Outcome<Duration> {
+    let stat = std::fs::read_to_string("/proc/self/stat")?;
+    let fields = stat.rsplit_once(") ").ok_or("malformed /proc/self/stat")?.1.split(' ');
+    // User and system time, in hundredths of a second.
+    let ticks: u64 = fields.skip(11).take(2).map(str::parse::<u64>).sum::<Result<_, _>>()?;
+    Ok(Duration::from_millis(10 * ticks))
 }
 
 fn row_bytes(store: &RedbStore) -> Outcome<usize> {
