@@ -1,6 +1,6 @@
 //! The reading for one page of retention work, which the shell runs beside the replica.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::id::{DocumentName, SpaceId};
@@ -32,6 +32,10 @@ pub(crate) struct Job {
     pub(super) id: u64,
     pub(super) read: Arc<Read>,
 }
+
+// A job only reads. The released type `Load` contains one, and must keep these traits.
+impl UnwindSafe for Job {}
+impl RefUnwindSafe for Job {}
 
 pub(crate) struct JobResult {
     pub(super) space: SpaceId,
