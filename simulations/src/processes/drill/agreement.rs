@@ -82,7 +82,7 @@ impl Agreement {
         ledger.clock.now() > since.max(ledger.healed) + timeout
     }
 
-    /// Runs a command that changes the membership. While it refuses its node as stale, the operator waits for a sync.
+    /// Runs a command that changes the membership. The operator waits while its node lacks a sync or a heartbeat.
     pub(super) async fn amend(
         &self,
         site: &Site<'_>,
@@ -92,7 +92,7 @@ impl Agreement {
         let since = self.ledger.borrow().clock.now();
         loop {
             let output = site.attempt(node, arguments).await?;
-            if !output.is_refused_as_stale() || self.is_overdue(since) {
+            if !(output.is_refused_as_stale() || output.awaits_heartbeat()) || self.is_overdue(since) {
                 return output.succeeded(node, arguments);
             }
             sleep(INTERVAL).await;

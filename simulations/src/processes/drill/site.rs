@@ -209,6 +209,11 @@ impl Output {
         !self.is_success && self.stderr.contains("--allow-stale")
     }
 
+    /// Returns true if the node does not know yet that every member has been upgraded.
+    pub(super) fn awaits_heartbeat(&self) -> bool {
+        !self.is_success && self.stderr.contains("were never heard from")
+    }
+
     pub(super) fn succeeded(self, node: usize, arguments: &[&str]) -> Result<Self, Halt> {
         if self.is_success {
             return Ok(self);
