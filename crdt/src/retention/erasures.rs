@@ -3,10 +3,10 @@
 //! After an erasure, a document accepts only actors whose incarnation cites it. The changes that it lists are dropped.
 //! Any others from before it are overdue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::charter::Charter;
-use crate::history::ItemKey;
+use crate::history::{Frontier, ItemKey};
 use crate::id::{Actor, DocumentName, StatementId};
 
 #[derive(Clone, Debug, Default)]
@@ -15,7 +15,8 @@ pub(crate) struct Erasures {
     all: Vec<(StatementId, u64)>,
     /// The position of each document's last erasure, by [`ItemKey::document`].
     documents: BTreeMap<[u8; 8], usize>,
-    items: BTreeMap<ItemKey, u64>,
+    /// The last change of each item that each erasure lists, by the position of the erasure.
+    items: BTreeMap<(ItemKey, usize), u64>,
 }
 
 impl Erasures {
@@ -24,7 +25,7 @@ impl Erasures {
         for (id, erasure, entries) in charter.erasures() {
             for entry in entries {
                 index.documents.insert(entry.item.document(), index.all.len());
-                let last = index.items.entry(entry.item).or_default();
+                let last = index.items.entry((entry.item, index.all.len())).or_default();
                 *last = entry.seq.max(*last);
             }
             index.all.push((id, erasure.height));
@@ -55,6 +56,45 @@ impl Erasures {
 
     /// The last of an actor's changes to a document that an erasure lists; 0 if there is none.
     pub(crate) fn listed(&self, name: &DocumentName, actor: Actor) -> u64 {
-        if self.all.is_empty() { 0 } else { self.items.get(&ItemKey::of(name, actor)).copied().unwrap_or(0) }
+        if self.all.is_empty() {
+            return 0;
+        }
+        let item = ItemKey::of(name, actor);
+        self.items.range((item, 0)..=(item, usize::MAX)).map(|(_, seq)| *seq).max().unwrap_or(0)
     }
+
+    /// Compares a document's history, under a baseline of this height, with the changes that its erasures list.
+    pub(crate) fn coverage(&self, name: &DocumentName, frontier: &Frontier, height: u64) -> Coverage {
+        let held =
+            BTreeMap::from_iter(frontier.iter().map(|(actor, tip)| (ItemKey::of(name, *actor), tip.seq)));
+        let start = ItemKey::range_of(name).0;
+        let entries =
+            self.items.range((start, 0)..).take_while(|((item, _), _)| item.document() == start.document());
+        let (mut related, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+        for (&(item, at), &seq) in entries {
+            related.extend(held.contains_key(&item).then_some(at));
+            // A later baseline than the issuer's may have forgotten the actor.
+            if held.get(&item).map_or(height <= self.all[at].1, |last| *last < seq) {
+                incomplete.insert(at);
+            }
+        }
+        let last = self.documents.get(&start.document());
+        if !related.is_disjoint(&incomplete) {
+            Coverage::Partial
+        } else if last.is_some_and(|last| related.contains(last) && height <= self.all[*last].1) {
+            Coverage::Whole
+        } else {
+            Coverage::Unknown
+        }
+    }
+}
+
+/// How many of the changes that a document's erasures list are in its history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    /// All that the last erasure lists, and nothing was pruned since.
+    Whole,
+    /// Only some of those that an erasure lists.
+    Partial,
+    Unknown,
 }

@@ -8,7 +8,7 @@ use crate::document::{Base, Document, Json};
 use crate::history::Source;
 use crate::id::{Actor, AuthorKey, StatementId};
 use crate::incarnation::Incarnation;
-use crate::store::retention::OverdueRecord;
+use crate::store::retention::{ChangeId, OverdueRecord};
 use crate::store::tables::record;
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
@@ -43,6 +43,7 @@ pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Opti
         before: None,
         erasure: erasures.last(&base.name),
         is_replaced_base: true,
+        is_missed: None,
     })
 }
 
@@ -50,6 +51,31 @@ pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Opti
 /// record has neither, and cannot be readmitted.
 pub(super) fn of_erased_base(base: &Base, since: WallTime, erasures: &Erasures) -> Option<OverdueRecord> {
     Some(OverdueRecord { to: Some(String::new()), ..of_base(base, since, erasures)? })
+}
+
+/// Reports a document that an erasure left with an older value, or with none. `value` is the lost one, if it is known.
+pub(crate) fn of_missed(
+    source: Source<'_>,
+    value: Option<&Json>,
+    since: WallTime,
+    erasure: StatementId,
+) -> Result<Option<OverdueRecord>, StoreError> {
+    let Some((actor, tip)) = source.frontier()?.pop_last() else { return Ok(None) };
+    Ok(Some(OverdueRecord {
+        change: tip.hash,
+        id: ChangeId { actor, seq: tip.seq, serial: None },
+        author: author(source, source.base()?.as_ref(), actor)?,
+        time_seconds: since.0.div_euclid(1_000),
+        since,
+        order: (0, 0),
+        from: "{}".to_owned(),
+        to: Some(value.map(Json::to_text).unwrap_or_default()),
+        intent: "~set".to_owned(),
+        before: None,
+        erasure: Some(erasure),
+        is_replaced_base: true,
+        is_missed: Some(true),
+    }))
 }
 
 /// Applies changes one by one, and records the difference that each makes.
@@ -110,6 +136,7 @@ impl Recorder {
                 .map(Json::to_text),
             erasure: self.erasure,
             is_replaced_base: false,
+            is_missed: None,
         })
     }
 }

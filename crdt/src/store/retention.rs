@@ -173,6 +173,9 @@ pub(crate) struct OverdueRecord {
     /// True if it stands for a base that was replaced. A ledger lists its change, although no document shows it.
     #[n(11)]
     pub(crate) is_replaced_base: bool,
+    /// Present if it reports that the node which finished an erasure lacked changes that the erasure lists.
+    #[n(12)]
+    pub(crate) is_missed: Option<bool>,
 }
 
 impl OverdueRecord {

@@ -363,6 +363,9 @@ fn overdue(edit: OverdueRecord) -> KeptOut {
         },
     );
     let cause = match edit.is_replaced_base {
+        true if edit.is_missed.is_some() => {
+            "the node that finished an erasure lacked the latest version, so check the present value"
+        }
         true => "another keeper's version of the document replaced this one",
         false => "the history that it needs was pruned or erased",
     };

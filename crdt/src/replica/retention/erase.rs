@@ -18,8 +18,10 @@ use crate::replica::effect::Refusal;
 use crate::replica::input::{Condition, Write};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
-use crate::retention::{Deleted, Manifest, Names, Page};
-use crate::store::{StoreError, StoreRead};
+use crate::retention::{Coverage, Deleted, Manifest, Names, Page, of_missed};
+use crate::store::retention::OverdueRecord;
+use crate::store::{StoreError, StoreRead, Table};
+use crate::time::WallTime;
 use crate::view::BuiltView;
 
 /// The cost of erasing a document, in row writes.
@@ -107,6 +109,24 @@ impl Space {
         Ok(None)
     }
 
+    /// The record for a document that an erasure leaves without a value, unless it was deleted anyway.
+    fn lost_value(
+        &self,
+        source: Source<'_>,
+        now: WallTime,
+        erasure: StatementId,
+    ) -> Result<Option<OverdueRecord>, Refusal> {
+        if source.has_rows(Table::Quarantine)? {
+            // The visible value may be one that the erasure was meant to drop, so only the loss is reported.
+            let mut erasures = self.charter.erasures();
+            let is_taken_over =
+                erasures.any(|(id, erased, _)| id == erasure && !self.charter.is_member(erased.writer));
+            return Ok(if is_taken_over { of_missed(source, None, now, erasure)? } else { None });
+        }
+        let Some(value) = self.erased_value(source.store, source.name)? else { return Ok(None) };
+        Ok(of_missed(source, Some(&value), now, erasure)?)
+    }
+
     /// A document's value at the changes that its erasure lists; `None` if it is deleted.
     fn erased_value(&self, store: &dyn StoreRead, name: &DocumentName) -> Result<Option<Json>, Refusal> {
         let (source, erasures) = (Source { store, space: self.index, name }, &self.retention.terms.erasures);
@@ -172,16 +192,20 @@ impl Core {
         self.flush_document(step, id, name)?;
         let (space, store) = (self.space(id)?, &step.transaction);
         let Some(erasure) = space.unapplied_erasure(store, name)? else { return Ok(()) };
-        let value = if space.retention.state.own.contains(&erasure) {
-            space.erased_value(store, name)?
-        } else {
-            None
-        };
-        let prune = space.rules(step.now, self.identity.key(), None, Deleted::Drop).erase(Source {
-            store,
-            space: space.index,
-            name,
-        })?;
+        let (source, is_own) =
+            (Source { store, space: space.index, name }, space.retention.state.own.contains(&erasure));
+        let value = if is_own { space.erased_value(store, name)? } else { None };
+        let mut prune = space.rules(step.now, self.identity.key(), None, Deleted::Drop).erase(source)?;
+        match space.retention.terms.erasures.coverage(name, &source.frontier()?, space.retention.height()) {
+            Coverage::Partial if is_own => {
+                prune.overdue.extend(of_missed(source, None, step.now.wall, erasure)?)
+            }
+            // No new value has come, so its writer lacked the document.
+            Coverage::Whole if !is_own && if_empty == IfEmpty::Report => {
+                prune.overdue.extend(space.lost_value(source, step.now.wall, erasure)?);
+            }
+            _ => {}
+        }
         if value.is_some() {
             self.check_write_permission(id, name)?;
         }

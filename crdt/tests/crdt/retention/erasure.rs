@@ -186,3 +186,43 @@ fn the_node_that_revokes_the_erasing_one_writes_the_value_instead() {
         assert_eq!(mesh.retention(2, space).erasure.unwrap().pending, []);
     }
 }
+
+#[test]
+fn finishing_an_erasure_without_its_latest_changes_is_reported() {
+    for revokes in [false, true] {
+        let (mut mesh, space) = fleet(3, 3, &[]);
+        leak(&mut mesh, space);
+        mesh.put(1, space, "config/same", "{}");
+        wait(&mut mesh, 1);
+        isolate(&mut mesh, 0);
+        mesh.put(1, space, "config", CLEAN);
+        mesh.put(2, space, "config/new", r#"{"n":7}"#);
+        mesh.put(1, space, "config/own", "{}");
+        wait(&mut mesh, 1);
+        (0..3).for_each(|index| isolate(&mut mesh, index));
+        let (record, erased) = (mesh.nodes[1].reader.space(space).unwrap(), Erased::Prefix("config".into()));
+        let admin = mesh.nodes[0].identity();
+        let planner = Planner::new(mesh.nodes[1].store(), &record, admin.key(), mesh.clock().wall).unwrap();
+        let drafts = planner.erase(&erased, mesh.nodes[1].key).unwrap().drafts;
+        let signed = Vec::from_iter(drafts.into_iter().map(|draft| draft.sign(&admin).unwrap()));
+        (0..3).for_each(|index| _ = mesh.command(index, space, Command::Submit(signed.clone())).unwrap());
+        if revokes {
+            mesh.revoke(0, space, 1).unwrap();
+        } else {
+            mesh.administer(0, space, |planner| planner.erase(&erased, admin.key())).unwrap();
+        }
+        mesh.heal();
+        isolate(&mut mesh, 1);
+        wait(&mut mesh, 10);
+        let reasons = |mesh: &mut Mesh, index, name| {
+            Vec::from_iter(mesh.quarantined(index, space, name).into_iter().map(|edit| edit.reason))
+        };
+        assert!(reasons(&mut mesh, 0, "config")[0].contains("check the present value"), "{revokes}");
+        assert!(reasons(&mut mesh, 2, "config/new")[0].ends_with(r#"it wrote {"n":7}"#), "{revokes}");
+        assert!([0, 2].into_iter().all(|index| reasons(&mut mesh, index, "config/same").is_empty()));
+        assert_eq!(reasons(&mut mesh, 2, "config/own").len(), 1, "{revokes}");
+        mesh.readmit_all(2, space);
+        wait(&mut mesh, 5);
+        mesh.assert_shown(&[0, 2], space, "config/new", Some(r#"{"n":7}"#));
+    }
+}

@@ -61,6 +61,8 @@ impl Holders {
         let Some(holder) = self.others.first().map(|key| self.roster.holder(*key).name) else { return error };
         let hint =
             format!("an overdue change can be readmitted only on a member that holds it, such as {holder}");
-        error.into_problem().with_hint(hint).into()
+        let problem = error.into_problem();
+        let is_absent = problem.status == 404 || problem.code == Code::UnknownHeads;
+        (if is_absent { problem.with_hint(hint) } else { problem }).into()
     }
 }
