@@ -239,6 +239,7 @@ pub const COMPARISONS_MAX: usize = 64;
 /// Differing items that one comparison reports, and item names resolved in one request. Beyond it the comparison ends
 /// and reports that there are more.
 pub const COMPARED_ITEMS_MAX: usize = 1_024;
-/// Spaces that one node holds. Beyond it creating and joining are rejected. Each has a gossip topic, and the network
-/// layer subscribes to at most 100.
-pub const SPACES_MAX: usize = 96;
+/// Spaces that one node holds. Beyond it creating and joining are rejected.
+pub const SPACES_MAX: usize = 2_048;
+/// Spaces that a release before 0.3.0 holds. The limits for one peer are sized for this many, and grow if it shares more.
+pub(crate) const SPACES_PER_PEER_BASE: usize = 96;

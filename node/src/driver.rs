@@ -63,6 +63,8 @@ struct Driver<S: Store> {
 
 impl<S: Store> Driver<S> {
     fn run(mut self) {
+        // The first step names the members. No topic may be announced for lack of them.
+        self.outlet.network.set_topic_members(Vec::new());
         self.outlet.release(self.replica.standing_effects());
         let (documents, changes) = self.replica.held();
         self.metrics.held(documents, changes);

@@ -8,7 +8,8 @@
 //!   anti-entropy recovers them. *Essential* events, such as connection changes and the results of commands, are queued
 //!   in order instead. If too many are queued, the swarm pauses.
 //! - Gossip is forwarded only after the driver's [`Verdict`].
-//! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer or batching.
+//! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer. `network/topics.rs`
+//!   says which spaces use gossipsub, and which are pushed to their members.
 //!
 //! The core decides which peers to dial, keep or drop, and interprets messages.
 //!
@@ -47,6 +48,7 @@ mod outbox;
 mod peer;
 mod pending_gossip;
 mod places;
+mod push;
 mod quic;
 mod relays;
 mod requests;
@@ -54,6 +56,7 @@ mod sweep;
 mod task;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod traffic;
 mod transport;
 

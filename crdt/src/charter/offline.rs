@@ -13,7 +13,7 @@ use crate::id::{AuthorKey, StatementId};
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
 pub const OFFLINE_KEY_NAME: &str = "(offline key)";
 
-/// Maximum number of statements that precede a join in an introduction. Each secret takes two.
+/// Maximum number of statements that precede a join in an introduction. Each secret takes two, or three if it has a prefix.
 const INTRODUCTION_STATEMENTS_MAX: usize = 16;
 
 pub(super) fn marked_by(statement: &VerifiedStatement) -> Option<AuthorKey> {
@@ -21,6 +21,11 @@ pub(super) fn marked_by(statement: &VerifiedStatement) -> Option<AuthorKey> {
         return None;
     };
     (name.as_str() == OFFLINE_KEY_NAME).then_some(*member)
+}
+
+/// Returns true for a mark, and for the grant of a prefix to a bootstrap secret's key.
+fn has_offline_name(statement: &VerifiedStatement) -> bool {
+    matches!(statement.kind(), StatementKind::Grant(Grant { name: Some(name), .. }) if name.as_str() == OFFLINE_KEY_NAME)
 }
 
 impl Charter {
@@ -31,11 +36,11 @@ impl Charter {
         marks.any(|(_, grant)| self.stands(*grant))
     }
 
-    /// Returns true if a title comes from a grant that marks its key as offline and does not make it an admin.
+    /// Returns true if a title comes from a grant to an offline key and does not make it an admin.
     pub(super) fn is_bootstrap_title(&self, title: TitleId) -> bool {
         let title = self.authority.title(title);
         title.right.role < Role::Admin
-            && title.links().any(|link| marked_by(self.graph.statement(link)).is_some())
+            && title.links().any(|link| has_offline_name(self.graph.statement(link)))
     }
 
     /// Returns true if the key of any invite is itself a member.
@@ -56,7 +61,7 @@ impl Charter {
         let issues_secret = |at: &usize| {
             let statement = self.graph.statement(*at);
             let is_secrets_invite = matches!(statement.kind(), StatementKind::Invite(invite) if self.is_offline_key(invite.invite_key));
-            past.contains(*at) && (is_secrets_invite || marked_by(statement).is_some())
+            past.contains(*at) && (is_secrets_invite || has_offline_name(statement))
         };
         let secrets = Vec::from_iter((0..join).rev().filter(issues_secret).take(INTRODUCTION_STATEMENTS_MAX));
         secrets.into_iter().rev().chain([join]).map(|at| self.graph.statement(at).id()).collect()

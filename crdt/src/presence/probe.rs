@@ -17,10 +17,17 @@ impl Presence {
     /// Records the progress that a member has reported.
     pub(crate) fn on_progress(&mut self, now: Moment, author: AuthorKey, progress: Progress) {
         let Some(sighting) = self.members.get_mut(&author) else { return };
-        sighting.confirmed = Some((progress, now));
+        (sighting.confirmed, sighting.delivered) = (Some((progress, now)), 0);
         // The member was only slow. Cancel the prompt, which would make it send a heartbeat to the whole fleet.
         if sighting.unanswered_since.take().is_some() && self.schedule.lost.get(&author) == Some(&0) {
             self.schedule.cancel_report(author);
+        }
+    }
+
+    /// Records that this node has admitted changes which their author and their sender therefore hold too.
+    pub(crate) fn on_delivered(&mut self, author: AuthorKey, sender: AuthorKey, changes: u64) {
+        for holder in [Some(author), (sender != author).then_some(sender)].into_iter().flatten() {
+            self.members.entry(holder).and_modify(|sighting| sighting.delivered += changes);
         }
     }
 

@@ -168,6 +168,8 @@ pub struct Sighting {
     pub(super) heartbeats: Bucket,
     /// The progress that the member has confirmed since its last heartbeat, and the time of that confirmation.
     pub(crate) confirmed: Option<(Progress, Moment)>,
+    /// Number of changes that the member has written or sent to this node since it last reported its progress.
+    pub(crate) delivered: u64,
     /// Time since which confirmation requests have gone unanswered.
     pub(super) unanswered_since: Option<Moment>,
     /// Set if a neighbour relayed the last heartbeat after comparing membership views. If that heartbeat also arrives
@@ -195,6 +197,7 @@ impl Sighting {
             modified: false,
             last_correction: None,
             confirmed: None,
+            delivered: 0,
             unanswered_since: None,
             second_hand: false,
             former_neighbour: false,
@@ -221,6 +224,10 @@ impl Sighting {
             progress.changes > beacon.facts.change_count
                 && heard.at.since(*at) < heard.before + BEACON_PERIOD_MIN
         });
+        if self.confirmed.is_none() && self.beacon.as_ref().is_none_or(|last| last.counter != beacon.counter)
+        {
+            self.delivered = 0;
+        }
         (self.beacon, self.heard) = (Some(beacon), Some(heard));
         (self.modified, self.second_hand, self.unanswered_since) = (true, false, None);
         self.loss_reports = 0;

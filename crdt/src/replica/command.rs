@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::AwaitedSync;
-use crate::charter::{Draft, VerifiedStatement};
+use crate::charter::{Draft, Ticket, VerifiedStatement};
 use crate::entry::Put;
 use crate::id::{ChangeHash, DocumentName};
 
@@ -42,4 +42,13 @@ pub enum Command {
     PutEntry(Put),
     /// Emits [`Action::Retention`](super::Action::Retention) before the reply.
     Retention,
+    /// Joins the ticket's space with statements that admit this node. It takes one step, so no peer is asked to approve.
+    Bootstrap {
+        /// The ticket of a bootstrap secret.
+        ticket: Box<Ticket>,
+        /// As for [`Command::Submit`].
+        statements: Vec<VerifiedStatement>,
+        /// As for [`Command::AwaitSync`].
+        awaited: Option<AwaitedSync>,
+    },
 }

@@ -158,9 +158,10 @@ impl Core {
                 space.views.reload();
                 (space.join_refused, space.first_sync) = (old.join_refused, old.first_sync);
                 space.members_changed(now.monotonic);
-            } else {
-                // The space survived a failed attempt to leave it. Restore its connected peers from the sync state.
-                for (peer, _) in self.anti_entropy.peers().iter().filter(|(_, peer)| peer.has_sent) {
+            }
+            // The space may have survived a failed attempt to leave it, or have regained a member.
+            for (peer, _) in self.anti_entropy.peers().iter().filter(|(_, peer)| peer.has_sent) {
+                if !space.presence.is_connected(*peer) && space.charter.is_member(*peer) {
                     space.presence.on_peer_up(now.monotonic, *peer);
                 }
             }

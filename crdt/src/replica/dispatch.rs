@@ -167,6 +167,16 @@ impl Core {
     fn command(&mut self, step: &mut Step<'_>, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
         match command {
             Command::Submit(statements) => self.submit(step, space, statements)?,
+            Command::Bootstrap { ticket, statements, awaited } => {
+                if ticket.genesis.space_id() != space {
+                    return Err(Refusal::UnknownSpace(space));
+                }
+                self.join(step, ticket)?;
+                if let Some(awaited) = awaited {
+                    self.spaces.require_mut(space)?.first_sync.begin_wait(awaited);
+                }
+                self.submit(step, space, statements)?;
+            }
             Command::Issue(drafts) => {
                 let signed: Result<_, _> =
                     drafts.into_iter().map(|draft| draft.sign(&self.identity)).collect();
@@ -204,7 +214,13 @@ impl Core {
         self.server.on_peer_up(now, peer);
         self.peers.on_route(now, &mut self.rng, peer, &address, inbound);
         self.anti_entropy.connect(now, peer, address, inbound);
-        self.sessions().update_membership();
+        self.set_memberships(peer, self.spaces.of_member(peer).count());
+    }
+
+    /// Records the number of spaces of which a connected peer is a member.
+    pub(super) fn set_memberships(&mut self, peer: AuthorKey, count: usize) {
+        self.sessions().set_memberships(peer, count);
+        self.notices.set_spaces(peer, count);
     }
 
     fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {

@@ -12,7 +12,7 @@ use crate::exchange::MessageError;
 use crate::exchange::retention::RetentionAnswer;
 use crate::gossip::ScreenedAnswer;
 use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
-use crate::id::{AuthorKey, DocumentName, SpaceId};
+use crate::id::{AuthorKey, DocumentName, SpaceId, Topic};
 
 /// An input to a step.
 #[derive(Debug)]
@@ -144,6 +144,8 @@ pub enum Action {
     Effect(Effect),
     /// These are now the other members of this node's spaces. Forward all gossip to them, and relay for them.
     Members(Vec<AuthorKey>),
+    /// The other members of each space, by its topic. A shell can send them its gossip without announcing the topic.
+    TopicMembers(Vec<(Topic, Vec<AuthorKey>)>),
     /// An expiring entry was put, refreshed or removed, or has expired.
     Entry {
         /// Its space.

@@ -120,12 +120,16 @@ impl Reporter<'_> {
             _ => (sighting.state, sighting.reason, sighting.since.age(now)),
         });
         MemberReport {
-            name: self.name_of(member.key).or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
+            name: sighting
+                .and_then(|sighting| Some(sighting.beacon.as_ref()?.facts.name.as_str().to_owned()))
+                .or_else(|| self.name_of(member.key))
+                .or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
             this_node: member.key == self.own,
             state: standing.map(|(state, ..)| state),
             since: standing.map(|(.., since)| since),
             reason: standing.map(|(_, reason, _)| reason),
-            last_word: sighting.and_then(|sighting| last_word(space, now, sighting)),
+            last_word: sighting
+                .and_then(|sighting| last_word(space, now, sighting).map(|word| credited(word, sighting))),
             connected: self.connected.contains_key(&member.key),
             round_trip: self.connected.get(&member.key).and_then(|peer| peer.round_trip),
             clock_offset_ms: sighting.and_then(|sighting| sighting.clock_offset_ms),
@@ -176,6 +180,18 @@ impl Reporter<'_> {
             announced.or_else(named)
         })
     }
+}
+
+/// Adds the changes that a member has written or sent since its report, so that it is not shown as lacking them.
+fn credited(word: LastWord, sighting: &Sighting) -> LastWord {
+    if sighting.delivered == 0 {
+        return word;
+    }
+    let changes = word.changes.saturating_add(sighting.delivered).min(word.own_changes).max(word.changes);
+    // Each missing document takes a missing change.
+    let documents =
+        word.documents.max(word.own_documents.saturating_sub(word.own_changes.saturating_sub(changes)));
+    LastWord { changes, documents, ..word }
 }
 
 fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::effect::Refusal;
 use super::space::Space;
-use crate::exchange::greeting_tag;
+
 use crate::id::{AuthorKey, SpaceId};
 use crate::store::tables::SpaceIndex;
 
@@ -35,10 +35,9 @@ impl Spaces {
         self.values().find(|space| space.index == index)
     }
 
-    /// Maps the tags under which `sender` greets `receiver` to spaces. It takes one hash per space, however many tags
-    /// a greeting has.
-    pub(super) fn by_tag(&self, sender: AuthorKey, receiver: AuthorKey) -> BTreeMap<[u8; 16], SpaceId> {
-        self.keys().map(|space| (greeting_tag(*space, sender, receiver), *space)).collect()
+    /// The spaces of which `key` is a member.
+    pub(super) fn of_member(&self, key: AuthorKey) -> impl Iterator<Item = &Space> {
+        self.values().filter(move |space| space.charter.is_member(key))
     }
 
     /// Returns the index for a new space, or `None` if all are used up.

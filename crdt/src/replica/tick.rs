@@ -16,15 +16,21 @@ impl Core {
         self.rekey_tick(step);
         step.attempt(|step| self.forks_tick(step));
         self.membership().tick(step);
-        if self.peers.update_members(step, &self.spaces) {
-            self.sessions().update_membership();
+        if let Some(memberships) = self.peers.update_members(step, &self.spaces) {
+            for peer in Vec::from_iter(self.anti_entropy.peers().keys().copied()) {
+                self.set_memberships(peer, memberships.get(&peer).copied().unwrap_or(0));
+            }
         }
         self.peers.tick(step, &mut self.rng);
         self.server.tick(step, &self.spaces, &mut self.peers);
-        if first_sync::tick(step, self.identity.key(), &mut self.spaces, &mut self.anti_entropy, &self.peers)
-        {
-            self.sessions().sync_all_soon();
-        }
+        let changed = first_sync::tick(
+            step,
+            self.identity.key(),
+            &mut self.spaces,
+            &mut self.anti_entropy,
+            &self.peers,
+        );
+        self.sessions().sync_holders_soon(changed);
         self.retention_tick(step);
         self.sessions().reset_idle_backoff(now);
         step.attempt(|step| self.sessions().start_due(step));

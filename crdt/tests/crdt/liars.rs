@@ -13,7 +13,7 @@ use starling_crdt::exchange::{
 };
 use starling_crdt::history::ItemKey;
 use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-use starling_crdt::limits::SPACES_MAX;
+
 use starling_crdt::replica::{Input, LocalRequest, Reply};
 use starling_crdt::store::tables::{FrontierRecord, SpaceIndex, frontier_key, record, walk_prefix};
 use starling_crdt::store::{KeyRange, Table};
@@ -344,15 +344,16 @@ fn fastest(mut work: impl FnMut()) -> Duration {
 
 #[test]
 fn a_greeting_in_many_unknown_spaces_costs_one_hash_for_each_that_is_held() {
+    const SPACES: usize = 96;
     let mut mesh = Mesh::new(1, 20);
-    for _ in 0..SPACES_MAX {
+    for _ in 0..SPACES {
         mesh.now += 1_000;
         mesh.create_space(0);
     }
     let (own, stranger) = (mesh.nodes[0].key, AuthorKey([7; 32]));
     let mut asked = |request: Request| fastest(|| drop(mesh.ask_node(0, stranger, 1, request.clone())));
     let greeting = |number: usize| Greeting { tag: [number as u8; 16], statements: [0; 8], items: 0 };
-    let hello = asked(Request::Hello((0..SPACES_MAX).map(greeting).collect()));
+    let hello = asked(Request::Hello((0..SPACES).map(greeting).collect()));
     let other = asked(Request::Offer { space: SpaceId([8; 32]), items: vec![] });
     // Hashing every pair of greeting and space would take 9,216 hashes.
     let hashes = fastest(|| {

@@ -72,6 +72,7 @@ impl Outlet {
         for action in actions {
             match action {
                 Action::Members(members) => self.network.set_members(&members),
+                Action::TopicMembers(members) => self.network.set_topic_members(members),
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
                 Action::Synced(space) => self.handle.recovery().set_synced(space),
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),

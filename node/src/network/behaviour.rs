@@ -15,6 +15,7 @@ use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIMEOUT};
 use super::members::Members;
 use super::nat::Nat;
 use super::places::ConnectionLimiter;
+use super::push::PUSH_PROTOCOL;
 use super::{NetworkConfig, NetworkError};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
@@ -26,6 +27,7 @@ pub(super) struct Protocols {
     pub(super) blocked: allow_block_list::Behaviour<BlockedPeers>,
     pub(super) places: ConnectionLimiter,
     pub(super) gossip: DirectOnly<Gossip>,
+    pub(super) push: DirectOnly<request_response::Behaviour<FrameCodec>>,
     pub(super) exchange: request_response::Behaviour<FrameCodec>,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: ping::Behaviour,
@@ -56,6 +58,10 @@ impl Protocols {
             blocked: allow_block_list::Behaviour::default(),
             places: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
             gossip: DirectOnly::new(gossip(subscribed, config.patience)?),
+            push: DirectOnly::new(request_response::Behaviour::new(
+                [(PUSH_PROTOCOL, ProtocolSupport::Full)],
+                exchange.clone(),
+            )),
             nat,
             exchange: request_response::Behaviour::new(
                 [(EXCHANGE_PROTOCOL, ProtocolSupport::Full)],

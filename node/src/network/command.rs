@@ -1,5 +1,7 @@
 //! Commands from the driver to the network.
 
+use std::sync::Arc;
+
 use starling_crdt::id::{AuthorKey, Topic};
 
 /// The core's validation result for a gossip message.
@@ -19,20 +21,23 @@ pub struct MessageToken {
     pub(super) from: AuthorKey,
     pub(super) topic: Topic,
     pub(super) id: Vec<u8>,
+    /// Kept for forwarding.
+    pub(super) payload: Arc<[u8]>,
+    pub(super) is_pushed: bool,
 }
 
 #[cfg(test)]
 impl MessageToken {
     /// A dummy token, for tests of code that only passes tokens on.
     pub(crate) fn of(from: AuthorKey, id: Vec<u8>) -> Self {
-        Self { from, topic: Topic([0; 32]), id }
+        Self { from, topic: Topic([0; 32]), id, payload: Arc::default(), is_pushed: false }
     }
 }
 
 /// A command for the network task.
 #[derive(Debug)]
 pub enum Command {
-    /// Subscribes to a topic. Beyond 100 topics, the command is logged and ignored.
+    /// Subscribes to a topic. gossipsub carries at most 100.
     Subscribe {
         /// The topic.
         topic: Topic,

@@ -32,7 +32,7 @@ const TRANSMIT_BYTES_MAX: usize = GOSSIP_BYTES_MAX + 16 * 1024;
 const IDONTWANT_BYTES_MIN: usize = 128;
 /// Lifetime of the duplicate cache, which stops a message from being delivered or sent twice. It is ten times the
 /// period for which a message is advertised (three gossipsub heartbeats). A longer time only costs memory.
-const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(30);
+pub(super) const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(30);
 
 /// gossipsub with the filters below.
 pub(super) type Gossip = Behaviour<SubscribedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
@@ -44,11 +44,15 @@ pub(super) fn topic_hash(topic: &Topic) -> TopicHash {
 
 /// SHA-256 of the topic and payload. The ID must not come from a field that the sender chooses, or one message could
 /// displace another in every cache.
-fn message_id(message: &Message) -> MessageId {
+pub(super) fn id_of(topic: &TopicHash, payload: &[u8]) -> MessageId {
     let mut hash = Sha256::new();
-    hash.update(message.topic.as_str());
-    hash.update(&message.data);
+    hash.update(topic.as_str());
+    hash.update(payload);
     MessageId::new(hash.finalize().as_slice())
+}
+
+fn message_id(message: &Message) -> MessageId {
+    id_of(&message.topic, &message.data)
 }
 
 /// The subscribed topics, shared with the inbound filter.
@@ -56,14 +60,8 @@ fn message_id(message: &Message) -> MessageId {
 pub(super) struct SubscribedTopics(Arc<RwLock<BTreeSet<TopicHash>>>);
 
 impl SubscribedTopics {
-    /// Adds `topic`. Returns false if the topic limit is reached.
-    pub(super) fn insert(&self, topic: TopicHash) -> bool {
-        let mut topics = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if topics.len() >= TOPICS_MAX && !topics.contains(&topic) {
-            return false;
-        }
-        topics.insert(topic);
-        true
+    pub(super) fn insert(&self, topic: TopicHash) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(topic);
     }
 
     pub(super) fn remove(&self, topic: &TopicHash) {
@@ -193,20 +191,10 @@ mod tests {
             validated: false,
         };
         assert!(gate.inbound_transform(raw(1)).is_err());
-        assert!(subscribed.insert(topic.clone()));
+        subscribed.insert(topic.clone());
         assert!(gate.inbound_transform(raw(GOSSIP_BYTES_MAX)).is_ok());
         assert!(gate.inbound_transform(raw(GOSSIP_BYTES_MAX + 1)).is_err());
         subscribed.remove(&topic);
         assert!(gate.inbound_transform(raw(1)).is_err());
-    }
-
-    #[test]
-    fn topics_are_bounded() {
-        let subscribed = SubscribedTopics::default();
-        for n in 0..TOPICS_MAX {
-            assert!(subscribed.insert(topic_hash(&Topic([n as u8; 32]))));
-        }
-        assert!(subscribed.insert(topic_hash(&Topic([0; 32]))), "followed already");
-        assert!(!subscribed.insert(topic_hash(&Topic([255; 32]))));
     }
 }

@@ -14,6 +14,7 @@ use super::command::Command;
 use super::counters::{NetworkCounts, SharedCounters};
 use super::limits::{CONTROL_COMMANDS_MAX, DATA_COMMANDS_BYTES_MAX, DATA_COMMANDS_MAX, STOP_TIMEOUT};
 use super::members::Members;
+use super::topics::TopicMembers;
 
 /// Error from queueing a command. The command had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -127,6 +128,11 @@ impl NetworkHandle {
         self.members.replace(members);
     }
 
+    /// Sets the members of each space. From the first call on, a topic is announced only where that reveals nothing.
+    pub(crate) fn set_topic_members(&self, members: TopicMembers) {
+        self.members.replace_by_topic(members);
+    }
+
     /// Tries to connect to a member, directly or through a relay. Success shows as [`super::Event::PeerUp`].
     ///
     /// # Errors
@@ -151,7 +157,7 @@ impl NetworkHandle {
         let _ = stopped.wait_for(|stopped| *stopped).await;
     }
 
-    /// Closes all listeners and connections within one second. Queued commands are dropped. Repeated calls wait for the
+    /// Closes all listeners and connections within one second. Queued commands other than publishes are dropped. Repeated calls wait for the
     /// same shutdown.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);

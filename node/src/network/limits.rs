@@ -44,8 +44,16 @@ pub(super) const GOSSIP_CONTROL_BYTES_MAX: usize = 16 * 1024;
 // An ID takes 32 bytes plus 2 of framing. The topic and frame take less than 256.
 const _: () = assert!(GOSSIP_CONTROL_IDS_MAX * 34 + 256 <= GOSSIP_CONTROL_BYTES_MAX);
 // The initial subscription list must fit too, at 64 hex digits plus framing per topic.
-const _: () = assert!(starling_crdt::limits::SPACES_MAX <= TOPICS_MAX);
+
 const _: () = assert!(TOPICS_MAX * 80 <= GOSSIP_CONTROL_BYTES_MAX);
+
+/// Maximum bytes of pushed gossip queued for one peer: the heartbeats of all spaces, twice. Beyond it messages are
+/// dropped and the peer is reported as slow.
+pub(super) const PUSH_QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Size at which a push takes no further message. A link of 50 kbit/s sends it within [`REQUEST_TIMEOUT`].
+pub(super) const PUSH_BATCH_BYTES: usize = 64 * 1024;
+/// Maximum IDs in the duplicate cache of pushes. Beyond it the oldest are dropped.
+pub(super) const PUSH_SEEN_MAX: usize = 32_768;
 
 /// Maximum outbound requests in flight to one peer. Further requests fail as busy.
 pub(super) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize = 16;

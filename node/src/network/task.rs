@@ -4,13 +4,14 @@
 //! inbox, and a periodic tick for liveness, the directory and relays.
 
 mod events;
+mod gossiping;
 mod reachability;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::StreamExt;
 use libp2p::core::upgrade::Version;
-use libp2p::gossipsub::{IdentTopic, MessageAcceptance, MessageId, PublishError};
+
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, ConnectionId, Swarm};
 use libp2p::{Multiaddr, PeerId};
@@ -21,11 +22,11 @@ use zeroize::Zeroizing;
 
 use super::behaviour::Protocols;
 use super::canary::{self, Canaries};
-use super::command::{Command, MessageToken, Verdict};
+use super::command::Command;
 use super::counters::{SharedCounters, register_counters};
 use super::dials::Dials;
 use super::directory::{Agenda, DirectoryTask, record_key};
-use super::gossip::{SubscribedTopics, accept, topic_hash};
+use super::gossip::{SubscribedTopics, topic_hash};
 use super::handle::{CommandQueue, Instruction, NetworkHandle};
 use super::instances::Instances;
 use super::introductions::IdentifyLimiter;
@@ -38,8 +39,10 @@ use super::liveness::{CHECK_PERIOD, Liveness};
 use super::nat::Nat;
 use super::outbox::{Deliver, Outbox};
 use super::pending_gossip::PendingGossip;
+use super::push::Pushes;
 use super::relays::Relays;
 use super::requests::Requests;
+use super::topics::Topics;
 use super::transport::transport;
 use super::{NetworkConfig, NetworkError, peer};
 use crate::metrics::Registry;
@@ -52,6 +55,8 @@ pub(super) struct SwarmTask {
     dials: Dials,
     requests: Requests,
     subscribed: SubscribedTopics,
+    topics: Topics,
+    pushes: Pushes,
     agenda: Agenda,
     /// The connections to each peer that has been reported as up, oldest first.
     connections_by_peer: BTreeMap<AuthorKey, Vec<PeerConnection>>,
@@ -144,6 +149,8 @@ impl SwarmTask {
             dials: Dials::default(),
             requests: Requests::new(counters.clone()),
             subscribed,
+            topics: Topics::default(),
+            pushes: Pushes::default(),
             agenda: Agenda::default(),
             connections_by_peer: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
@@ -167,6 +174,9 @@ impl SwarmTask {
             if self.outbox.has_backlog() {
                 self.outbox.retry();
             }
+            if !self.topics.has_many() {
+                self.choose_topics();
+            }
             let paused = self.outbox.is_full();
             tokio::select! {
                 _ = self.queue.stop.changed() => break,
@@ -177,8 +187,7 @@ impl SwarmTask {
                 },
                 event = self.swarm.select_next_some(), if !paused => self.handle_event(event),
                 _ = ticks.tick(), if !paused => {
-                    self.close_silent();
-                    self.run_directory_tasks();
+                    self.close_silent(); self.take_topic_members(); self.choose_topics(); self.run_directory_tasks();
                     self.maintain_reachability();
                 }
                 () = sleep(BACKLOG_RETRY), if self.outbox.has_backlog() => {}
@@ -190,6 +199,17 @@ impl SwarmTask {
     /// Closes connections gracefully. Any that miss the deadline are dropped with the swarm.
     async fn stop(mut self) {
         let deadline = Instant::now() + STOP_TIMEOUT;
+        // The last heartbeats announce the departure.
+        while let Ok(queued) = self.queue.commands.try_recv() {
+            if let Instruction::Command(command @ Command::Publish { .. }) = queued.instruction {
+                self.execute(command);
+            }
+        }
+        while !self.pushes.is_idle()
+            && let Ok(event) = timeout_at(deadline - STOP_TIMEOUT / 2, self.swarm.select_next_some()).await
+        {
+            self.handle_event(event);
+        }
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
         for peer in peers {
             // An error means that the peer is already disconnected.
@@ -243,10 +263,11 @@ impl SwarmTask {
     }
 
     fn execute(&mut self, command: Command) {
+        self.take_topic_members();
         match command {
-            Command::Subscribe { topic } => self.subscribe(&topic),
-            Command::Unsubscribe { topic } => self.unsubscribe(&topic),
-            Command::Publish { topic, payload } => self.publish(&topic, payload),
+            Command::Subscribe { topic } => self.topics.hold(topic),
+            Command::Unsubscribe { topic } => self.topics.release(&topic),
+            Command::Publish { topic, payload } => self.publish(topic, payload),
             Command::Verdict { message, verdict } => self.apply_verdict(&message, verdict),
             Command::Request { peer, id, body } => {
                 let exchange = &mut self.swarm.behaviour_mut().exchange;
@@ -271,61 +292,6 @@ impl SwarmTask {
             Command::Unblock { peer } => {
                 self.swarm.behaviour_mut().blocked.unblock_peer(peer::peer_id(&peer));
             }
-        }
-    }
-
-    fn subscribe(&mut self, topic: &Topic) {
-        if !self.subscribed.insert(topic_hash(topic)) {
-            tracing::warn!(event = "too_many_topics", %topic, "too many gossip topics; this space syncs by anti-entropy only");
-            return;
-        }
-        let gossip = &mut self.swarm.behaviour_mut().gossip.inner;
-        if let Err(error) = gossip.subscribe(&IdentTopic::new(topic.to_string())) {
-            tracing::warn!(event = "subscribe_failed", %topic, ?error, "cannot subscribe to a gossip topic");
-        }
-        self.agenda.add_topic(*topic, Instant::now());
-    }
-
-    fn unsubscribe(&mut self, topic: &Topic) {
-        self.subscribed.remove(&topic_hash(topic));
-        self.agenda.remove_topic(topic);
-        let protocols = self.swarm.behaviour_mut();
-        protocols.gossip.inner.unsubscribe(&IdentTopic::new(topic.to_string()));
-        protocols.directory.0.stop_providing(&record_key(topic));
-    }
-
-    fn publish(&mut self, topic: &Topic, payload: Vec<u8>) {
-        let counters = &self.counters;
-        match self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(topic), payload) {
-            Ok(_) => counters.published.increment(),
-            // Missing subscribers and duplicates are normal in a small fleet.
-            Err(PublishError::NoPeersSubscribedToTopic) => counters.published_to_nobody.increment(),
-            Err(PublishError::Duplicate) => counters.published_again.increment(),
-            // Also reported as `SlowPeer`. Anti-entropy delivers the change.
-            Err(PublishError::AllQueuesFull(_)) => counters.publish_no_room.increment(),
-            Err(error) => {
-                tracing::error!(event = "publish_failed", %error, "gossipsub refused a payload within its limits")
-            }
-        }
-    }
-
-    fn apply_verdict(&mut self, message: &MessageToken, verdict: Verdict) {
-        self.pending_gossip.release(&message.from, &message.topic);
-        let acceptance = match verdict {
-            Verdict::Accept => MessageAcceptance::Accept,
-            Verdict::Ignore => MessageAcceptance::Ignore,
-            Verdict::Reject => MessageAcceptance::Reject,
-        };
-        if !self.report_validation(&MessageId::new(&message.id), &peer::peer_id(&message.from), acceptance) {
-            self.counters.verdicts_late.increment();
-        }
-    }
-
-    fn report_validation(&mut self, id: &MessageId, from: &PeerId, acceptance: MessageAcceptance) -> bool {
-        let gossip = &mut self.swarm.behaviour_mut().gossip.inner;
-        match acceptance {
-            MessageAcceptance::Accept => accept(gossip, &self.queue.members, id, from),
-            refusal => gossip.report_message_validation_result(id, from, refusal),
         }
     }
 

@@ -60,15 +60,21 @@ impl Core {
         step.effects.push(Effect::Subscribe(space.topic));
         self.spaces.insert(id, space);
         self.peers.members_changed();
-        for (peer, has_sent) in
-            self.anti_entropy.peers().iter().map(|(key, peer)| (*key, peer.has_sent)).collect::<Vec<_>>()
-        {
-            if has_sent {
-                self.membership().presence_up(step, id, peer);
-            }
-            self.sessions().sync_now(step.now.monotonic, peer);
+        let connected =
+            self.anti_entropy.peers().iter().filter(|(_, peer)| peer.has_sent).map(|(key, _)| *key);
+        for founder in Vec::from_iter(connected.filter(|key| self.spaces.shared_with(*key, id).is_some())) {
+            self.membership().presence_up(step, id, founder);
         }
+        self.sync_with_holders(step, id);
         Ok(())
+    }
+
+    fn sync_with_holders(&mut self, step: &Step<'_>, space: SpaceId) {
+        let mut sessions = self.sessions();
+        sessions
+            .possible_holders(space)
+            .into_iter()
+            .for_each(|peer| sessions.sync_now(step.now.monotonic, peer));
     }
 
     /// Starts a join: adds the ticket's space, dials its addresses and asks peers to witness the join.
@@ -90,9 +96,7 @@ impl Core {
                 step.transaction.put(Table::Spaces, space.0.to_vec(), &record);
             }
         }
-        for peer in self.anti_entropy.peers().keys().copied().collect::<Vec<_>>() {
-            self.sessions().sync_now(step.now.monotonic, peer);
-        }
+        self.sync_with_holders(step, space);
         let joined = self.spaces.get(&space).is_some_and(|space| space.ticket.is_none());
         Ok(Reply::Joining { space, joined })
     }

@@ -174,13 +174,20 @@ impl Core {
         }
         // Add members individually: a full recomputation per statement would take minutes for thousands of joins.
         let admitted: Vec<_> = effective.iter().filter_map(|id| space.charter.admitted_by(*id)).collect();
+        let removes = space.charter.revision() != revision;
+        // The failure detector knows only the connections of members. A removal can also restore one.
+        for (key, peer) in self.anti_entropy.peers() {
+            let is_new = (removes || admitted.contains(key)) && space.presence.member(*key).is_none();
+            if is_new && peer.has_sent && space.charter.is_member(*key) {
+                space.presence.on_peer_up(step.now.monotonic, *key);
+            }
+        }
         for member in admitted.iter().filter(|key| space.charter.is_member(**key)) {
             space.presence.add_member(step.now.monotonic, *member);
         }
         if admitted.iter().any(|key| space.charter.is_offline_key(*key)) {
             space.members_changed(step.now.monotonic);
         }
-        let removes = space.charter.revision() != revision;
         if removes {
             space.members_changed(step.now.monotonic);
             space.refresh_key(&mut self.rng, &self.screener);

@@ -183,7 +183,7 @@ impl Membership<'_> {
     /// Handles the first message on a connection. A connection alone does not mark the member alive: one that the peer
     /// rejects is also open briefly, and would make the member flap.
     pub(crate) fn on_first_message(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
-        for space in self.spaces.keys().copied().collect::<Vec<_>>() {
+        for space in Vec::from_iter(self.spaces.of_member(peer).map(|space| space.id)) {
             self.presence_up(step, space, peer);
         }
     }

@@ -5,7 +5,7 @@
 mod persist;
 mod seeds;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -20,9 +20,15 @@ use crate::limits::ADDRESSES_MAX;
 use crate::presence::{Reason, Sighting, State};
 use crate::replica::effect::{Counted, Effect, Refusal, Reply, Verdict};
 use crate::replica::event::Action;
+use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::time::{Moment, Now};
+
+/// A state restored from the store is unconfirmed, so it counts as away.
+fn is_away(sighting: &Sighting) -> bool {
+    sighting.state == State::Away || sighting.reason == Reason::Remembered
+}
 
 /// Connection policy and rate limits for all peers, across spaces.
 pub(crate) struct Peers {
@@ -132,18 +138,30 @@ impl Peers {
         self.members_changed = true;
     }
 
-    /// Passes membership changes to the connection policy and the shell. Returns true if there were any.
-    pub(crate) fn update_members(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> bool {
+    /// Passes membership changes to the connection policy and the shell. If there were any, returns the number of spaces
+    /// of each member.
+    pub(crate) fn update_members(
+        &mut self,
+        step: &mut Step<'_>,
+        spaces: &Spaces,
+    ) -> Option<BTreeMap<AuthorKey, usize>> {
         if !std::mem::take(&mut self.members_changed) {
-            return false;
+            return None;
         }
-        let members = spaces.values().flat_map(|space| space.presence.members());
-        let known = members.map(|(member, _)| member).chain(self.connect.wanted());
-        for member in known.collect::<BTreeSet<AuthorKey>>() {
-            self.want(step.now.monotonic, spaces, member);
+        let (now, mut counts, mut present) = (step.now.monotonic, BTreeMap::new(), BTreeSet::new());
+        for (member, sighting) in spaces.values().flat_map(|space| space.presence.members()) {
+            *counts.entry(member).or_default() += 1;
+            present.extend((!is_away(sighting)).then_some(member));
         }
+        for member in Vec::from_iter(self.connect.wanted().filter(|member| !counts.contains_key(member))) {
+            self.connect.unwant(now, member);
+        }
+        counts.keys().for_each(|member| self.connect.want(now, *member, !present.contains(member)));
         step.actions.push(Action::Members(self.connect.wanted().collect()));
-        true
+        let members = |space: &Space| space.presence.members().map(|(member, _)| member).collect();
+        step.actions
+            .push(Action::TopicMembers(spaces.values().map(|space| (space.topic, members(space))).collect()));
+        Some(counts)
     }
 
     /// Updates one member in the connection policy. A member that is away in every shared space may be behind a
@@ -153,10 +171,7 @@ impl Peers {
         if sighting.peek().is_none() {
             self.connect.unwant(now, member);
         } else {
-            // A state restored from the store is unconfirmed, so it counts as away.
-            let away =
-                |sighting: &Sighting| sighting.state == State::Away || sighting.reason == Reason::Remembered;
-            let away = sighting.all(away);
+            let away = sighting.all(is_away);
             self.connect.want(now, member, away);
         }
     }

@@ -82,6 +82,16 @@ impl Retention {
             .all(|id| own.processed.contains(id) && theirs.processed.contains(id))
     }
 
+    /// Returns true if the last exchange with a peer left nothing to do, and this node has not changed since. A peer that
+    /// has changed sends its summary itself.
+    pub(crate) fn is_settled_with(&self, peer: AuthorKey) -> bool {
+        self.links
+            .get(&peer)
+            .is_some_and(|link| link.held_back.is_empty() && link.summary == Some(self.summary()))
+            && !self.schedule.missed_header
+            && self.work.missing().is_none()
+    }
+
     pub(crate) fn status_request(&self, peer: AuthorKey) -> RetentionRequest {
         RetentionRequest::Status(self.summary(), self.links.get(&peer).map_or(0, |link| link.cursor))
     }

@@ -14,13 +14,14 @@ use std::collections::BTreeSet;
 use crate::charter::Charter;
 use crate::codec::Signable;
 use crate::exchange::Greeting;
-use crate::id::AuthorKey;
+use crate::id::{AuthorKey, SpaceId};
 use crate::replica::event::Action;
 use crate::replica::members::peers::Peers;
 use crate::replica::recovery::AwaitedSync;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
+use crate::replica::sync::sessions::discovery::Tagged;
 
 /// The freshness of a peer's copy, according to its `Hello`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,9 +34,8 @@ pub(crate) enum Freshness {
 
 impl Freshness {
     /// Reads the freshness that `greetings` declare for the space with this greeting `tag`.
-    pub(crate) fn of(greetings: &[Greeting], tag: [u8; 16]) -> Self {
-        let tag = awaiting_tag(tag);
-        match greetings.iter().find(|greeting| greeting.tag == tag) {
+    pub(crate) fn of(greetings: &Tagged, tag: [u8; 16]) -> Self {
+        match greetings.get(&awaiting_tag(tag)) {
             None => Self::Current,
             Some(greeting) if greeting.items == 1 => Self::Starting,
             Some(_) => Self::Stale,
@@ -129,14 +129,14 @@ impl FirstSync {
     }
 }
 
-/// Applies the completed sessions and reports the first syncs. Returns true if every peer must be greeted again.
+/// Applies the completed sessions and reports the first syncs. Returns the spaces in which the peers must be greeted again.
 pub(crate) fn tick(
     step: &mut Step<'_>,
     own: AuthorKey,
     spaces: &mut Spaces,
     anti_entropy: &mut AntiEntropy,
     peers: &Peers,
-) -> bool {
+) -> Vec<SpaceId> {
     let reached_seeds = || peers.policy().seeds().filter_map(|(_, peer)| peer);
     for (id, peer, theirs) in anti_entropy.take_completed() {
         if let Some(space) = spaces.get_mut(&id).filter(|space| space.charter.is_member(peer)) {
@@ -146,7 +146,7 @@ pub(crate) fn tick(
             space.retention.on_session(step, space.index, peer);
         }
     }
-    let mut must_greet = false;
+    let mut must_greet = Vec::new();
     for space in spaces.values_mut() {
         let state = &mut space.first_sync;
         if state.is_awaited() && !state.has_reached_seed && reached_seeds().next().is_some() {
@@ -155,7 +155,7 @@ pub(crate) fn tick(
         if state.is_done && !std::mem::replace(&mut state.is_reported, true) {
             step.actions.push(Action::Synced(space.id));
         }
-        must_greet |= std::mem::take(&mut state.must_greet);
+        must_greet.extend(std::mem::take(&mut state.must_greet).then_some(space.id));
     }
     must_greet
 }

@@ -14,12 +14,14 @@ use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::exchange::{RefusalCode, Response};
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
-use crate::limits::SPACES_MAX;
+use crate::limits::SPACES_PER_PEER_BASE;
 use crate::replica::step::Step;
 
-/// Maximum number of queued notices per peer, enough for a membership view and some heartbeats in every space. Further
-/// notices are dropped.
-const QUEUED_MAX: usize = 2 * SPACES_MAX;
+/// Maximum number of queued notices for each space that a peer shares: a membership view, heartbeats and a gossip key.
+/// Further notices are dropped.
+const QUEUED_PER_SPACE_MAX: usize = 3;
+/// The limit for a peer that shares few spaces.
+const QUEUED_MAX: usize = 2 * SPACES_PER_PEER_BASE;
 
 /// Maximum attempts to notify a peer that this node's "well connected" status changed.
 const WELL_CONNECTED_SENDS_MAX: u8 = 4;
@@ -31,6 +33,8 @@ pub(crate) struct Outbox(BTreeMap<AuthorKey, Queue>);
 #[derive(Default)]
 struct Queue {
     notices: VecDeque<Notice>,
+    /// Number of spaces that the peer shares.
+    spaces: usize,
     in_flight: bool,
     /// The "well connected" status last sent to the peer.
     well_connected: bool,
@@ -43,12 +47,19 @@ impl Outbox {
         self.0.insert(peer, Queue::default());
     }
 
+    /// Sets the number of spaces that a peer shares, which bounds its queue.
+    pub(crate) fn set_spaces(&mut self, peer: AuthorKey, spaces: usize) {
+        self.0.entry(peer).and_modify(|queue| queue.spaces = spaces);
+    }
+
     pub(crate) fn close(&mut self, peer: AuthorKey) {
         self.0.remove(&peer);
     }
 
     pub(crate) fn push(&mut self, peer: AuthorKey, notice: Notice) {
-        if let Some(queue) = self.0.get_mut(&peer).filter(|queue| queue.notices.len() < QUEUED_MAX) {
+        let has_room =
+            |queue: &&mut Queue| queue.notices.len() < QUEUED_MAX.max(queue.spaces * QUEUED_PER_SPACE_MAX);
+        if let Some(queue) = self.0.get_mut(&peer).filter(has_room) {
             queue.notices.push_back(notice);
         }
     }

@@ -2,13 +2,12 @@
 //!
 //! The responder keeps no session state. `server` builds the responses that read a space.
 
-use std::collections::BTreeSet;
-
 use minicbor::bytes::ByteVec;
 
 use super::first_sync::Freshness;
 use super::server::queue::Fetch;
 use super::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused};
+use super::sessions::discovery::tagged;
 use super::sessions::greetings::greetings_for;
 use crate::budget::{Offence, Usage};
 use crate::charter::JoinRequest;
@@ -16,7 +15,7 @@ use crate::codec;
 use crate::exchange::{Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message};
 use crate::gossip::{ScreenedNotice, ScreenedRequest};
 use crate::id::{AuthorKey, SpaceId};
-use crate::limits::SPACES_MAX;
+
 use crate::replica::authority::admission::WitnessFault;
 use crate::replica::cause::JOIN_OF_REVOKED_KEY;
 use crate::replica::core::Core;
@@ -40,7 +39,7 @@ impl Core {
             Ok(ScreenedRequest::Plain(Request::Confirm { documents, .. })) => {
                 Usage::Confirm(documents.len() as u64)
             }
-            _ => Usage::Request,
+            _ => self.request_usage(peer),
         };
         let response = match self.peers.charge_request(step, peer, usage) {
             Err(over) => busy(over),
@@ -78,7 +77,7 @@ impl Core {
         let usage = match &notice {
             ScreenedNotice::Acks(_, acks) => Usage::Confirm(acks.len() as u64),
             ScreenedNotice::Heartbeats(_, relayed) => Usage::Confirm(relayed.len() as u64),
-            _ => Usage::Request,
+            _ => self.request_usage(peer),
         };
         let response = if let Err(over) = self.peers.charge_request(step, peer, usage) {
             busy(over)
@@ -119,6 +118,12 @@ impl Core {
             Response::Done
         };
         step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
+    }
+
+    /// A session with a hub takes several requests for each of its spaces, so they count against the higher limit.
+    fn request_usage(&self, peer: AuthorKey) -> Usage {
+        let is_hub = self.anti_entropy.peers().get(&peer).is_some_and(|peer| peer.discovery.is_hub());
+        if is_hub { Usage::Confirm(1) } else { Usage::Request }
     }
 
     fn unreadable(&mut self, step: &mut Step<'_>, peer: AuthorKey, error: MessageError) -> Response {
@@ -188,26 +193,22 @@ impl Core {
     }
 
     fn greet(&mut self, step: &mut Step<'_>, peer: AuthorKey, greetings: &[Greeting]) -> Response {
-        let tags = self.spaces.by_tag(peer, self.identity.key());
-        let common: BTreeSet<SpaceId> = greetings
-            .iter()
-            .take(SPACES_MAX)
-            .filter_map(|greeting| tags.get(&greeting.tag).copied())
-            .filter(|space| self.spaces.shared_with(peer, *space).is_some())
-            .collect();
-        common.iter().for_each(|space| self.record_greeting(step, *space, peer));
-        let ends_wait = |greeting: &Greeting| {
-            let space = tags.get(&greeting.tag).and_then(|id| self.spaces.shared_with(peer, *id));
-            space.is_some_and(|space| space.first_sync.is_awaited())
-                && Freshness::of(greetings, greeting.tag) == Freshness::Current
+        let (tagged, mut sessions) = (tagged(greetings), self.sessions());
+        let mut common = sessions.recognise(peer, &tagged);
+        sessions.on_hello(peer, &tagged, &common);
+        common.retain(|space, _| self.spaces.shared_with(peer, *space).is_some());
+        common.keys().for_each(|space| self.record_greeting(step, *space, peer));
+        let ends_wait = |(space, greeting): (&SpaceId, &Greeting)| {
+            self.spaces.get(space).is_some_and(|space| space.first_sync.is_awaited())
+                && Freshness::of(&tagged, greeting.tag) == Freshness::Current
         };
-        if greetings.iter().take(SPACES_MAX).any(ends_wait) {
+        if common.iter().any(ends_wait) {
             self.sessions().sync_soon(step.now.monotonic, peer);
         }
         Response::Hello(greetings_for(
             self.identity.key(),
             peer,
-            common.iter().filter_map(|space| self.spaces.get(space)),
+            common.keys().filter_map(|space| self.spaces.get(space)),
         ))
     }
 

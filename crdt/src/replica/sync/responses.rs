@@ -2,10 +2,11 @@
 //!
 //! Responses to confirmation requests, comparisons and notices are passed to those components.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::requests::UNSUPPORTED;
+use super::sessions::discovery::tagged;
 use super::sessions::rounds::Round;
 use super::sessions::{Goal, Goals, InFlight, Pull, Task};
 use crate::budget::Offence;
@@ -86,6 +87,7 @@ impl Core {
             }
             Ok(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
                 let retry = Duration::from_millis(retry_after_ms.into());
+                self.anti_entropy.introduce_again(key);
                 self.sessions().session_failed(step.now.monotonic, key, Some(retry));
                 if let InFlight::Task(task @ Task::Reconcile { .. }) = in_flight {
                     // Resume in the next session. A large reconciliation might never finish if it restarted.
@@ -262,12 +264,8 @@ impl Core {
     }
 
     fn receive_greetings(&mut self, step: &mut Step<'_>, key: AuthorKey, greetings: &[Greeting]) {
-        let tags = self.spaces.by_tag(key, self.identity.key());
-        let theirs: BTreeMap<SpaceId, Greeting> = greetings
-            .iter()
-            .take(self.spaces.len())
-            .filter_map(|greeting| Some((*tags.get(&greeting.tag)?, *greeting)))
-            .collect();
+        let greetings = &tagged(greetings);
+        let theirs = self.sessions().recognise(key, greetings);
         for (space, greeting) in &theirs {
             self.record_greeting(step, *space, key);
             if let Some(space_state) = self.spaces.get_mut(space) {

@@ -10,6 +10,7 @@
 //! that is not a member of any space on this node. The parent module defines *item*.
 
 mod backoff;
+pub(crate) mod discovery;
 mod fetch;
 mod follow_up;
 pub(crate) mod greetings;
@@ -20,7 +21,7 @@ pub(crate) mod rounds;
 mod stall;
 mod triggers;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -239,6 +240,7 @@ impl AntiEntropy {
     pub(crate) fn introduce_again(&mut self, key: AuthorKey) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.introduced.clear();
+            peer.discovery.probed.clear();
         }
     }
 
@@ -286,7 +288,7 @@ impl AntiEntropy {
     fn may_start(&self, spaces: &Spaces) -> impl Fn(&Peer) -> bool + use<> {
         let running = self.peers.values().filter(|peer| peer.running).count();
         let strangers = self.peers.values().filter(|peer| peer.running && !peer.member).count();
-        let joining = is_joining(spaces);
+        let joining = strangers > 0 && is_joining(spaces);
         let free = running < EXCHANGES_MAX;
         move |peer| free && !peer.running && (peer.member || joining || strangers == 0)
     }
@@ -339,10 +341,10 @@ impl<'a> Sessions<'a> {
         self.sync_by(peer, at);
     }
 
-    pub(crate) fn sync_all_soon(&mut self) {
-        for peer in Vec::from_iter(self.state.peers.keys().copied()) {
-            self.sync_soon(self.context.now, peer);
-        }
+    /// Schedules a sync with the peers that may hold one of these spaces.
+    pub(crate) fn sync_holders_soon(&mut self, spaces: Vec<SpaceId>) {
+        let holders = BTreeSet::from_iter(spaces.into_iter().flat_map(|space| self.possible_holders(space)));
+        holders.into_iter().for_each(|peer| self.sync_soon(self.context.now, peer));
     }
 
     pub(crate) fn sync_later(&mut self, now: Moment, peer: AuthorKey) {
@@ -398,16 +400,18 @@ impl<'a> Sessions<'a> {
         }
     }
 
-    /// Recomputes which peers are members of at least one space.
-    pub(crate) fn update_membership(&mut self) {
-        for (key, peer) in &mut self.state.peers {
-            peer.member = self.context.spaces.values().any(|space| space.charter.is_member(*key));
+    /// Sets the number of spaces of which a peer is a member.
+    pub(crate) fn set_memberships(&mut self, key: AuthorKey, count: usize) {
+        if let Some(peer) = self.state.peers.get_mut(&key) {
+            (peer.member, peer.discovery.memberships) = (count > 0, count);
         }
     }
 
     /// Starts the sessions that are due, longest overdue first.
     pub(crate) fn start_due(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        if self.context.spaces.is_empty() || self.state.backoff.after(step.now.monotonic) > step.now.monotonic
+        if self.context.spaces.is_empty()
+            || self.state.backoff.after(step.now.monotonic) > step.now.monotonic
+            || self.state.peers.values().all(|peer| peer.due > step.now.monotonic)
         {
             return Ok(());
         }
@@ -429,7 +433,7 @@ impl<'a> Sessions<'a> {
             !stranger || joining || strangers == 1
         });
         for (_, _, key) in due.into_iter().take(EXCHANGES_MAX.saturating_sub(running)) {
-            let mut tasks: VecDeque<Task> = self.join_tasks().into();
+            let mut tasks: VecDeque<Task> = self.join_tasks(key).into();
             tasks.push_back(Task::Hello);
             if let Some(peer) = self.state.peers.get_mut(&key) {
                 peer.running = true;
@@ -447,8 +451,8 @@ impl<'a> Sessions<'a> {
     fn should_yield(&self, now: Moment, key: AuthorKey) -> bool {
         let slice_expired =
             self.state.peers.get(&key).is_some_and(|peer| now.since(peer.session_started_at) >= TIME_SLICE);
-        let joining = is_joining(self.context.spaces);
-        let waits = |peer: &Peer| !peer.running && peer.due < now && (peer.member || joining);
+        let waits =
+            |peer: &Peer| !peer.running && peer.due < now && (peer.member || is_joining(self.context.spaces));
         slice_expired
             && self.state.peers.values().filter(|peer| peer.running).count() >= EXCHANGES_MAX
             && self.state.peers.values().any(waits)
@@ -461,6 +465,7 @@ impl<'a> Sessions<'a> {
             // Requeue behind the waiting peers. The next session reconciles again.
             peer.tasks.clear();
             peer.first_syncs.clear();
+            peer.introduced.clear();
             peer.due = step.now.monotonic;
         }
         while let Some(task) = self.state.peers.get_mut(&key).and_then(Peer::take_task) {

@@ -13,10 +13,10 @@ use std::collections::btree_map::Values;
 use std::iter::{Empty, Map, empty};
 use std::time::{Duration, Instant};
 
+use crate::network::limits::TOPICS_MAX;
 use libp2p::PeerId;
 use libp2p::kad::store::{Error, RecordStore, Result};
 use libp2p::kad::{ProviderRecord, Record, RecordKey};
-use starling_crdt::limits::SPACES_MAX;
 
 use super::truncate_to_fit;
 use crate::network::limits::{REGISTRATION_KEY_BYTES, REGISTRATIONS_MAX};
@@ -46,7 +46,7 @@ impl Registrations {
     }
 
     fn is_under_quota(&self, peer: &PeerId) -> bool {
-        self.held.get(peer).is_none_or(|held| *held < SPACES_MAX)
+        self.held.get(peer).is_none_or(|held| *held < TOPICS_MAX)
     }
 
     /// Returns true if no other peer has more registrations.
@@ -187,7 +187,7 @@ mod tests {
     fn one_peer_registers_for_as_many_spaces_as_a_node_can_have() {
         let mut held = Registrations::new(PeerId::random());
         let (one, two) = (PeerId::random(), PeerId::random());
-        for record_key in 0..SPACES_MAX as u16 {
+        for record_key in 0..TOPICS_MAX as u16 {
             held.add_provider(record(record_key, one, true)).expect("room");
         }
         held.add_provider(record(0, one, true)).expect("a renewal needs no room");
@@ -217,9 +217,9 @@ mod tests {
         let mut held = Registrations::new(PeerId::random());
         let (early, late) = (PeerId::random(), PeerId::random());
         held.add_provider(record(0, early, true)).expect("room");
-        for _ in 0..=REGISTRATIONS_MAX / SPACES_MAX {
+        for _ in 0..=REGISTRATIONS_MAX / TOPICS_MAX {
             let flooding = PeerId::random();
-            for record_key in 1..=SPACES_MAX as u16 {
+            for record_key in 1..=TOPICS_MAX as u16 {
                 held.add_provider(record(record_key, flooding, true)).expect("others make room");
             }
         }

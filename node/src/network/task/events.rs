@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use libp2p::connection_limits::Exceeded;
 use libp2p::core::ConnectedPoint;
-use libp2p::gossipsub::{self, MessageAcceptance, MessageId, TopicHash};
+
 use libp2p::swarm::{ConnectionId, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, mdns, ping, relay};
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::id::AuthorKey;
 use tokio::time::Instant;
 
 use super::{PeerConnection, SwarmTask};
 use crate::network::behaviour::{PROTOCOL, ProtocolsEvent};
-use crate::network::command::MessageToken;
 use crate::network::directory::{DIRECTORY_PROTOCOL, FoundPeers};
 use crate::network::event::{DialFailure, Discovery, Event, Offence};
 use crate::network::introductions::IdentifyKind;
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
 use crate::network::listen::root_cause;
+use crate::network::push::PUSH_PROTOCOL;
 use crate::network::{address, peer};
 
 /// The side that closed a connection.
@@ -126,6 +126,9 @@ impl SwarmTask {
         if requested_addresses.is_some() {
             self.relays.on_dialled(*peer, address.clone());
         }
+        if !relayed {
+            self.topics.connected(author);
+        }
         let connections = self.connections_by_peer.entry(author).or_default();
         connections.push(PeerConnection { id: connection, relayed });
         if connections.len() == 1 {
@@ -187,6 +190,10 @@ impl SwarmTask {
         let was_reset = self.canaries.is_some() && by == ClosedBy::Peer && !never_answered_ping;
         let must_close_others = direct_index.is_some_and(|direct_index| direct_index == 0 || was_reset);
         connections.retain(|link| link.id != connection);
+        if connections.iter().all(|link| link.relayed) {
+            self.topics.disconnected(&peer);
+            self.pushes.forget(&peer);
+        }
         if connections.is_empty() {
             self.connections_by_peer.remove(&peer);
             self.relays.on_disconnected(peer_id);
@@ -210,6 +217,7 @@ impl SwarmTask {
     fn handle_protocol_event(&mut self, event: ProtocolsEvent) {
         match event {
             ProtocolsEvent::Gossip(event) => self.handle_gossip_event(event),
+            ProtocolsEvent::Push(event) => self.handle_push_event(event),
             ProtocolsEvent::Exchange(event) => self.requests.handle_event(event, &mut self.outbox),
             ProtocolsEvent::Identify(identify::Event::Received { connection_id, peer_id, info }) => {
                 self.identified(&peer_id, connection_id, info);
@@ -238,62 +246,6 @@ impl SwarmTask {
         }
     }
 
-    fn handle_gossip_event(&mut self, event: gossipsub::Event) {
-        match event {
-            gossipsub::Event::Message { propagation_source, message_id, message } => {
-                self.received(&propagation_source, message_id, message);
-            }
-            gossipsub::Event::Subscribed { peer_id, topic } => {
-                let event = |peer, topic| Event::Follows { peer, topic };
-                self.subscription_changed(&peer_id, &topic, event);
-            }
-            gossipsub::Event::Unsubscribed { peer_id, topic } => {
-                let event = |peer, topic| Event::Unfollows { peer, topic };
-                self.subscription_changed(&peer_id, &topic, event);
-            }
-            gossipsub::Event::SlowPeer { peer_id, failed_messages } => {
-                self.counters.slow_peers.increment();
-                if let Some(peer) = peer::author_key(&peer_id) {
-                    let messages = failed_messages.priority + failed_messages.non_priority;
-                    self.outbox.send_best_effort(Event::SlowPeer { peer, messages });
-                }
-            }
-            gossipsub::Event::GossipsubNotSupported { peer_id } => {
-                tracing::debug!(event = "no_gossipsub", peer = %peer_id, "a peer does not speak gossipsub");
-            }
-        }
-    }
-
-    fn subscription_changed(
-        &mut self,
-        peer: &PeerId,
-        topic: &TopicHash,
-        event: impl FnOnce(AuthorKey, Topic) -> Event,
-    ) {
-        if let (Some(peer), Ok(topic)) = (peer::author_key(peer), topic.as_str().parse()) {
-            self.outbox.send_best_effort(event(peer, topic));
-        }
-    }
-
-    /// Delivers a gossip message to the driver, or ignores it if the driver's queue or the peer's share is full.
-    fn received(&mut self, from: &PeerId, id: MessageId, message: gossipsub::Message) {
-        let author = peer::author_key(from);
-        let topic: Option<Topic> = message.topic.as_str().parse().ok();
-        let (Some(author), Some(topic)) = (author, topic) else {
-            self.report_validation(&id, from, MessageAcceptance::Reject);
-            return;
-        };
-        let token = MessageToken { from: author, topic, id: id.0.clone() };
-        let event = Event::Gossip { topic, from: author, message: token, payload: message.data };
-        if self.pending_gossip.has_capacity(&author, &topic) && self.outbox.offer(event) {
-            self.pending_gossip.add(author, topic);
-            self.counters.gossip_delivered.increment();
-        } else {
-            self.counters.gossip_no_room.increment();
-            self.report_validation(&id, from, MessageAcceptance::Ignore);
-        }
-    }
-
     fn identified(&mut self, peer_id: &PeerId, connection: ConnectionId, info: identify::Info) {
         let Some(peer) = peer::author_key(peer_id) else {
             return;
@@ -310,6 +262,10 @@ impl SwarmTask {
             // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
             return;
+        }
+        let mut links = self.connections_by_peer.get(&peer).into_iter().flatten();
+        if links.any(|link| link.id == connection && !link.relayed) {
+            self.topics.set_takes_pushes(peer, info.protocols.contains(&PUSH_PROTOCOL));
         }
         if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {
             self.relays.on_offer(peer_id, Instant::now());

@@ -117,6 +117,9 @@ impl Core {
             step.source_peers.insert(from);
             self.store_admitted(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
             step.count(Counted::Admitted, admitted.len() as u64);
+            self.spaces
+                .entry(space)
+                .and_modify(|space| space.presence.on_delivered(delta.author(), from, admitted.len() as u64));
             woken.extend(admitted.iter().map(|(_, hash)| *hash));
             self.note_reissues(step, &delta)?;
         }

@@ -1,10 +1,11 @@
 //! The start of a sync session: builds greetings, and plans statement transfers and reconciliations from the peer's
 //! greetings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand_chacha::rand_core::Rng;
 
+use super::discovery::Tagged;
 use super::stall::Fingerprints;
 use super::{Pull, SYNC_LATER, Sessions, Task};
 use crate::charter::VerifiedStatement;
@@ -20,6 +21,7 @@ impl Sessions<'_> {
     pub(crate) fn plan_statements(&mut self, key: AuthorKey, theirs: &BTreeMap<SpaceId, Greeting>) {
         let own = self.context.identity.key();
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
+        let mut must_greet = false;
         for space in self.context.spaces.values() {
             // A removed node cannot sync, so the proof of its removal is pushed instead: to the peer if the peer was
             // removed, or to a member if this node was.
@@ -41,21 +43,34 @@ impl Sessions<'_> {
                 {
                     let ids = space.charter.statements().map(VerifiedStatement::id).collect();
                     peer.tasks.push_back(Task::Push { space: space.id, ids });
-                    peer.tasks.push_back(Task::Hello);
+                    must_greet = true;
                 }
                 // Nodes that approved their own joins do not know each other. A stranger is sent only an introduction.
-                None if !space.charter.is_member(key) && !peer.introduced.contains(&space.id) => {
+                None if peer.may_learn_of(self.context.spaces, space.id)
+                    && !space.charter.is_member(key)
+                    && !peer.introduced.contains(&space.id) =>
+                {
                     let ids = space.charter.introduction(own);
                     if !ids.is_empty() {
                         peer.introduced.insert(space.id);
                         peer.tasks.push_back(Task::Push { space: space.id, ids: ids.into() });
-                        peer.tasks.push_back(Task::Hello);
+                        must_greet = true;
                     }
                 }
                 Some(_) | None => {}
             }
-            peer.tasks.extend(theirs.contains_key(&space.id).then_some(Task::Retention { space: space.id }));
+            // A round trip for each of a hub's spaces would take too long, so the unchanged ones are left out.
+            let is_settled = |greeting: &Greeting| {
+                peer.discovery.is_hub()
+                    && (greeting.statements, greeting.items)
+                        == (space.charter.fingerprint(), space.items.fingerprint())
+                    && space.retention.is_settled_with(key)
+            };
+            if theirs.get(&space.id).is_some_and(|greeting| !is_settled(greeting)) {
+                peer.tasks.push_back(Task::Retention { space: space.id });
+            }
         }
+        peer.tasks.extend(must_greet.then_some(Task::Hello));
     }
 
     /// Schedules a sync with the peers whose membership may have changed, and allows another push of statements to
@@ -74,7 +89,7 @@ impl Sessions<'_> {
         &mut self,
         key: AuthorKey,
         theirs: &BTreeMap<SpaceId, Greeting>,
-        greetings: &[Greeting],
+        greetings: &Tagged,
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for (id, greeting) in theirs {
@@ -109,7 +124,7 @@ impl Sessions<'_> {
         key: AuthorKey,
         theirs: &BTreeMap<SpaceId, Greeting>,
     ) {
-        let (mut tasks, mut equal) = (Vec::new(), Vec::new());
+        let (mut tasks, mut equal) = (Vec::new(), BTreeSet::new());
         let mut common: Vec<(&SpaceId, &Greeting)> = theirs.iter().collect();
         if let Some(peer) = self.state.peers.get(&key) {
             common.sort_by_key(|(space, _)| peer.pace.loss_rank(**space));
@@ -118,7 +133,7 @@ impl Sessions<'_> {
             let Some(space) = self.context.spaces.get(id) else { continue };
             let fingerprints = Fingerprints { mine: space.items.fingerprint(), theirs: greeting.items };
             if fingerprints.mine == fingerprints.theirs {
-                equal.push(*id);
+                equal.insert(*id);
             } else if !self.is_stalled(now, key, *id, greeting.items) {
                 let reconciliation = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
                 tasks.push(Task::Reconcile { space: *id, fingerprints, reconciliation });

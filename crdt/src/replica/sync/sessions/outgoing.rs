@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use minicbor::bytes::ByteVec;
 
 use super::fetch::OFFERED_ITEMS_MAX;
-use super::greetings::greetings_for;
+
 use super::{InFlight, Sessions, Task};
 use crate::charter::JoinRequest;
 use crate::codec;
@@ -18,9 +18,15 @@ use crate::replica::step::Step;
 use crate::time::Moment;
 
 impl Sessions<'_> {
-    /// Returns a join task for each space whose join is not approved yet.
-    pub(super) fn join_tasks(&self) -> Vec<Task> {
-        let pending = self.context.spaces.values().filter_map(|space| space.ticket.as_deref());
+    /// Returns a join task for each space whose join is not approved yet, and that the peer may hold.
+    pub(super) fn join_tasks(&self, key: AuthorKey) -> Vec<Task> {
+        let (spaces, peer) = (self.context.spaces, self.state.peers.get(&key));
+        let pending = spaces.values().filter_map(|space| {
+            space
+                .ticket
+                .as_deref()
+                .filter(|_| peer.is_some_and(|peer| !peer.inbound || peer.may_hold(key, spaces, space)))
+        });
         pending
             .map(|ticket| {
                 let request =
@@ -93,9 +99,7 @@ impl Sessions<'_> {
                 if let Some(peer) = self.state.peers.get_mut(&peer) {
                     peer.due = Moment(u64::MAX);
                 }
-                let greetings =
-                    greetings_for(self.context.identity.key(), peer, self.context.spaces.values());
-                Some((InFlight::Task(Task::Hello), Request::Hello(greetings)))
+                Some((InFlight::Task(Task::Hello), Request::Hello(self.hello(peer))))
             }
             Task::Join { space, request } => {
                 let body = Request::Join(ByteVec::from(request.clone()));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::discovery::Discovery;
 use super::pace::Pace;
 use super::stall::Stall;
 use super::{FETCHES_MAX, Goals, InFlight, Task};
@@ -36,6 +37,7 @@ pub(crate) struct Peer {
     pub(crate) has_sent: bool,
     /// True if the peer is a member of at least one space.
     pub(crate) member: bool,
+    pub(crate) discovery: Discovery,
     pub(crate) in_flight: BTreeMap<u64, InFlight>,
     /// Earliest time for the next confirmation request, after a "busy" response.
     pub(crate) confirm_not_before: Moment,
@@ -78,6 +80,7 @@ impl Peer {
             round_trip: None,
             has_sent: false,
             member: false,
+            discovery: Discovery::default(),
             in_flight: BTreeMap::new(),
             confirm_not_before: now,
             tasks: VecDeque::new(),
@@ -173,6 +176,7 @@ impl Peer {
     pub(crate) fn forget_space(&mut self, space: SpaceId) {
         self.pushed.remove(&space);
         self.introduced.remove(&space);
+        self.discovery.probed.remove(&space);
         self.stalls.remove(&space);
         self.first_syncs.remove(&space);
         self.refused.retain(|(space_id, _), _| *space_id != space);

@@ -1,0 +1,145 @@
+//! Finds the spaces that a peer shares with this node, without naming the others to it.
+//!
+//! A node greets a peer in the spaces of which it knows the peer to be a member. Hosts that approved their own joins do
+//! not know that of each other, so a node also *probes*: it greets in other spaces, under tags that only a holder of the
+//! space recognises. A node with few spaces always probes. One with many probes only peers that also have many, once
+//! for each connection. A node that recognises a probe introduces itself in that space.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Sessions;
+use super::greetings::greetings_for;
+use super::peer::Peer;
+use crate::exchange::{Greeting, greeting_tag};
+use crate::id::{AuthorKey, SpaceId};
+use crate::limits::{SPACES_MAX, SPACES_PER_PEER_BASE};
+use crate::replica::space::Space;
+use crate::replica::spaces::Spaces;
+
+/// Most spaces of a node that probes every peer in every session.
+const FEW_SPACES_MAX: usize = 8;
+
+/// Ends the `Hello` of a node with more spaces than that.
+const HAS_MANY: Greeting = Greeting { tag: *b"many-spaces\0\0\0\0\0", statements: [0; 8], items: 0 };
+
+/// What one connection has shown about the peer's spaces.
+#[derive(Default)]
+pub(crate) struct Discovery {
+    /// Number of spaces of which the peer is a member.
+    pub(super) memberships: usize,
+    /// The spaces that the peer has probed for.
+    named: BTreeSet<SpaceId>,
+    /// Tags in its last `Hello` that no space had. One may be added later.
+    unknown_tags: Vec<[u8; 16]>,
+    has_many: bool,
+    /// The spaces that this node has probed for, if both have many.
+    pub(super) probed: BTreeSet<SpaceId>,
+}
+
+impl Discovery {
+    /// An estimate of the number of spaces that the peer shares.
+    pub(crate) fn shared(&self) -> usize {
+        self.memberships.max(self.named.len())
+    }
+
+    /// Returns true if the peer shares more spaces than the limits for one peer allow for.
+    pub(crate) fn is_hub(&self) -> bool {
+        self.shared() > SPACES_PER_PEER_BASE
+    }
+}
+
+impl Peer {
+    /// Returns true if this node may name a space to the peer, although the peer is not a known member of it.
+    pub(super) fn may_learn_of(&self, spaces: &Spaces, space: SpaceId) -> bool {
+        // A peer that was dialled without being a member is a seed, or was found through one.
+        let is_seed = spaces.len() <= FEW_SPACES_MAX && !self.member && !self.inbound;
+        spaces.len() == 1 || is_seed || self.discovery.named.contains(&space)
+    }
+
+    /// Returns true unless the peer is known to have only other spaces.
+    pub(super) fn may_hold(&self, key: AuthorKey, spaces: &Spaces, space: &Space) -> bool {
+        spaces.len() <= FEW_SPACES_MAX
+            || !self.member
+            || self.discovery.has_many
+            || self.discovery.named.contains(&space.id)
+            || space.charter.is_member(key)
+    }
+}
+
+/// The greetings of a received `Hello`, by tag.
+pub(crate) type Tagged = BTreeMap<[u8; 16], Greeting>;
+
+/// Indexes a `Hello`. It has up to two greetings for each space.
+pub(crate) fn tagged(greetings: &[Greeting]) -> Tagged {
+    greetings.iter().take(2 * SPACES_MAX + 1).map(|greeting| (greeting.tag, *greeting)).collect()
+}
+
+impl Sessions<'_> {
+    /// Finds the spaces in a peer's `Hello`. It takes at most one hash for each space that this node holds.
+    pub(crate) fn recognise(&self, key: AuthorKey, tagged: &Tagged) -> BTreeMap<SpaceId, Greeting> {
+        let (own, mut found) = (self.own_key(), BTreeMap::new());
+        let expected = tagged.len() - usize::from(tagged.contains_key(&HAS_MANY.tag));
+        // Most greetings are for spaces of which the peer is a known member.
+        for is_member in [true, false] {
+            if found.len() < expected {
+                let spaces = self.spaces().values().filter(|space| space.charter.is_member(key) == is_member);
+                found.extend(
+                    spaces.filter_map(|space| {
+                        Some((space.id, *tagged.get(&greeting_tag(space.id, key, own))?))
+                    }),
+                );
+            }
+        }
+        found
+    }
+
+    /// Records the probes in a peer's request, and schedules a session if they call for an introduction.
+    pub(crate) fn on_hello(&mut self, key: AuthorKey, tagged: &Tagged, found: &BTreeMap<SpaceId, Greeting>) {
+        let spaces = self.spaces();
+        let Some(Peer { discovery, .. }) = self.state.peers.get_mut(&key) else { return };
+        let before = discovery.named.len();
+        discovery.named.extend(found.keys().filter(|space| spaces.shared_with(key, **space).is_none()));
+        let known = BTreeSet::from_iter(found.values().map(|greeting| greeting.tag).chain([HAS_MANY.tag]));
+        discovery.unknown_tags =
+            tagged.keys().filter(|tag| !known.contains(*tag)).take(SPACES_PER_PEER_BASE).copied().collect();
+        let has_many = tagged.contains_key(&HAS_MANY.tag);
+        let must_probe = !std::mem::replace(&mut discovery.has_many, has_many) && has_many;
+        if (must_probe && spaces.len() > FEW_SPACES_MAX)
+            || (discovery.named.len() > before && spaces.len() > 1)
+        {
+            self.sync_soon(self.context.now, key);
+        }
+    }
+
+    /// Returns the peers that may hold a space. It matches the space against their earlier probes, since it may be new.
+    pub(crate) fn possible_holders(&mut self, id: SpaceId) -> Vec<AuthorKey> {
+        let (spaces, own) = (self.spaces(), self.own_key());
+        let Some(space) = spaces.get(&id) else { return Vec::new() };
+        let holders = self.state.peers.iter_mut().filter_map(|(key, peer)| {
+            let Discovery { unknown_tags, named, .. } = &mut peer.discovery;
+            if !unknown_tags.is_empty() && unknown_tags.contains(&greeting_tag(id, *key, own)) {
+                named.insert(id);
+            }
+            peer.may_hold(*key, spaces, space).then_some(*key)
+        });
+        holders.collect()
+    }
+
+    /// Builds the greetings that open a session.
+    pub(super) fn hello(&mut self, key: AuthorKey) -> Vec<Greeting> {
+        let (spaces, own) = (self.spaces(), self.own_key());
+        let Some(Peer { discovery, .. }) =
+            self.state.peers.get_mut(&key).filter(|_| spaces.len() > FEW_SPACES_MAX)
+        else {
+            return greetings_for(own, key, spaces.values());
+        };
+        let greeted = spaces.values().filter(|space| {
+            space.charter.is_member(key)
+                || discovery.named.contains(&space.id)
+                || (discovery.has_many && space.charter.is_member(own) && discovery.probed.insert(space.id))
+        });
+        let mut greetings = greetings_for(own, key, greeted);
+        greetings.push(HAS_MANY);
+        greetings
+    }
+}

@@ -1,0 +1,231 @@
+//! Publishes, receives and forwards gossip, by gossipsub and by push.
+
+use std::sync::Arc;
+
+use libp2p::PeerId;
+use libp2p::gossipsub::{self, IdentTopic, MessageAcceptance, MessageId, PublishError, TopicHash};
+use libp2p::request_response::{self, Message, OutboundFailure};
+use starling_crdt::id::{AuthorKey, Topic};
+use tokio::time::Instant;
+
+use super::SwarmTask;
+use crate::network::command::{MessageToken, Verdict};
+use crate::network::directory::record_key;
+use crate::network::event::Event;
+use crate::network::exchange::Frame;
+use crate::network::gossip::{accept, id_of, topic_hash};
+use crate::network::{peer, push};
+
+impl SwarmTask {
+    /// Takes the driver's latest list of members.
+    pub(super) fn take_topic_members(&mut self) {
+        if let Some(members) = self.queue.members.take_by_topic() {
+            self.topics.set_members(members);
+        }
+    }
+
+    /// Updates the subscriptions and the directory's agenda, if the spaces, members or neighbours have changed.
+    pub(super) fn choose_topics(&mut self) {
+        let Some((old, new)) = self.topics.choose() else { return };
+        let protocols = self.swarm.behaviour_mut();
+        for topic in old.subscribed.difference(&new.subscribed) {
+            self.subscribed.remove(&topic_hash(topic));
+            protocols.gossip.inner.unsubscribe(&IdentTopic::new(topic.to_string()));
+        }
+        for topic in new.subscribed.difference(&old.subscribed) {
+            self.subscribed.insert(topic_hash(topic));
+            if let Err(error) = protocols.gossip.inner.subscribe(&IdentTopic::new(topic.to_string())) {
+                tracing::warn!(event = "subscribe_failed", %topic, ?error, "cannot subscribe to a gossip topic");
+            }
+        }
+        for topic in old.listed.difference(&new.listed) {
+            self.agenda.remove_topic(topic);
+            protocols.directory.0.stop_providing(&record_key(topic));
+        }
+        new.listed.difference(&old.listed).for_each(|topic| self.agenda.add_topic(*topic, Instant::now()));
+        if new.unserved > old.unserved && old.unserved == 0 {
+            tracing::warn!(
+                event = "too_many_topics",
+                "too many gossip topics; in some spaces, the writes of members on a release before 0.3.0 arrive by anti-entropy only"
+            );
+        }
+    }
+
+    pub(super) fn publish(&mut self, topic: Topic, payload: Vec<u8>) {
+        let route = self.topics.route(&topic, None);
+        let is_pushed = !route.pushed_to.is_empty();
+        if is_pushed && self.pushes.is_new(&id_of(&topic_hash(&topic), &payload).0, Instant::now()) {
+            self.push(&route.pushed_to, topic, &payload.as_slice().into());
+        }
+        let published = match route.uses_gossipsub {
+            true => self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(&topic), payload).map(drop),
+            false => Err(PublishError::NoPeersSubscribedToTopic),
+        };
+        let counters = &self.counters;
+        match published {
+            Ok(()) => counters.published.increment(),
+            Err(PublishError::NoPeersSubscribedToTopic) if is_pushed => counters.published.increment(),
+            // Missing subscribers and duplicates are normal in a small fleet.
+            Err(PublishError::NoPeersSubscribedToTopic) => counters.published_to_nobody.increment(),
+            Err(PublishError::Duplicate) => counters.published_again.increment(),
+            // Also reported as `SlowPeer`. Anti-entropy delivers the change.
+            Err(PublishError::AllQueuesFull(_)) => counters.publish_no_room.increment(),
+            Err(error) => {
+                tracing::error!(event = "publish_failed", %error, "gossipsub refused a payload within its limits")
+            }
+        }
+    }
+
+    fn push(&mut self, peers: &[AuthorKey], topic: Topic, payload: &Arc<[u8]>) {
+        for peer in peers {
+            if !self.pushes.send(&mut self.swarm.behaviour_mut().push.inner, *peer, topic, payload) {
+                self.slow_peer(*peer, 1);
+            }
+        }
+    }
+
+    fn slow_peer(&mut self, peer: AuthorKey, messages: usize) {
+        self.counters.slow_peers.increment();
+        self.outbox.send_best_effort(Event::SlowPeer { peer, messages });
+    }
+
+    pub(super) fn apply_verdict(&mut self, message: &MessageToken, verdict: Verdict) {
+        let MessageToken { from, topic, id, payload, is_pushed } = message;
+        self.pending_gossip.release(from, topic);
+        let acceptance = match verdict {
+            Verdict::Accept => MessageAcceptance::Accept,
+            Verdict::Ignore => MessageAcceptance::Ignore,
+            Verdict::Reject => MessageAcceptance::Reject,
+        };
+        if !is_pushed && !self.report_validation(&MessageId::new(id), &peer::peer_id(from), acceptance) {
+            self.counters.verdicts_late.increment();
+        }
+        if verdict != Verdict::Accept {
+            return;
+        }
+        let route = self.topics.route(topic, Some(*from));
+        // A pushed message entered the duplicate cache when it arrived.
+        if !route.pushed_to.is_empty() && (*is_pushed || self.pushes.is_new(id, Instant::now())) {
+            self.push(&route.pushed_to, *topic, payload);
+        }
+        if *is_pushed && route.uses_gossipsub {
+            // It fails if gossipsub has the message already, or no subscriber.
+            self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(topic), payload.to_vec()).ok();
+        }
+    }
+
+    fn report_validation(&mut self, id: &MessageId, from: &PeerId, acceptance: MessageAcceptance) -> bool {
+        let gossip = &mut self.swarm.behaviour_mut().gossip.inner;
+        match acceptance {
+            MessageAcceptance::Accept => accept(gossip, &self.queue.members, id, from),
+            refusal => gossip.report_message_validation_result(id, from, refusal),
+        }
+    }
+
+    pub(super) fn handle_gossip_event(&mut self, event: gossipsub::Event) {
+        match event {
+            gossipsub::Event::Message { propagation_source: from, message_id: id, message } => {
+                let Some((author, topic)) = peer::author_key(&from).zip(message.topic.as_str().parse().ok())
+                else {
+                    self.report_validation(&id, &from, MessageAcceptance::Reject);
+                    return;
+                };
+                if !self.deliver(author, topic, id.0.clone(), message.data, false) {
+                    self.report_validation(&id, &from, MessageAcceptance::Ignore);
+                }
+            }
+            gossipsub::Event::Subscribed { peer_id, topic } => {
+                self.subscription_changed(&peer_id, &topic, true)
+            }
+            gossipsub::Event::Unsubscribed { peer_id, topic } => {
+                self.subscription_changed(&peer_id, &topic, false)
+            }
+            gossipsub::Event::SlowPeer { peer_id, failed_messages } => {
+                if let Some(peer) = peer::author_key(&peer_id) {
+                    self.slow_peer(peer, failed_messages.priority + failed_messages.non_priority);
+                }
+            }
+            gossipsub::Event::GossipsubNotSupported { peer_id } => {
+                tracing::debug!(event = "no_gossipsub", peer = %peer_id, "a peer does not speak gossipsub");
+            }
+        }
+    }
+
+    fn subscription_changed(&mut self, peer: &PeerId, topic: &TopicHash, is_subscribed: bool) {
+        if let (Some(peer), Ok(topic)) = (peer::author_key(peer), topic.as_str().parse()) {
+            self.topics.set_subscribed(&peer, topic, is_subscribed);
+            let event =
+                if is_subscribed { Event::Follows { peer, topic } } else { Event::Unfollows { peer, topic } };
+            self.outbox.send_best_effort(event);
+        }
+    }
+
+    pub(super) fn handle_push_event(&mut self, event: request_response::Event<Frame, Frame>) {
+        let (peer, request) = match event {
+            request_response::Event::Message {
+                peer,
+                message: Message::Request { request, channel, .. },
+                ..
+            } => {
+                // An error means that the peer has disconnected.
+                self.swarm.behaviour_mut().push.inner.send_response(channel, Frame::new(Vec::new())).ok();
+                if let (Some(from), Frame::Whole(body, _reservation)) = (peer::author_key(&peer), request) {
+                    self.receive_push(from, &body);
+                }
+                return;
+            }
+            request_response::Event::Message {
+                peer, message: Message::Response { request_id, .. }, ..
+            } => (peer, request_id),
+            request_response::Event::OutboundFailure { peer, request_id, error, .. } => {
+                if let Some(key) =
+                    peer::author_key(&peer).filter(|_| matches!(error, OutboundFailure::UnsupportedProtocols))
+                {
+                    self.topics.set_takes_pushes(key, false);
+                }
+                (peer, request_id)
+            }
+            request_response::Event::InboundFailure { .. } | request_response::Event::ResponseSent { .. } => {
+                return;
+            }
+        };
+        if let Some(peer) = peer::author_key(&peer) {
+            self.pushes.finish(&mut self.swarm.behaviour_mut().push.inner, peer, request);
+        }
+    }
+
+    fn receive_push(&mut self, from: AuthorKey, body: &[u8]) {
+        for (topic, payload) in push::messages(body) {
+            if !self.topics.holds(&topic) {
+                continue;
+            }
+            let id = id_of(&topic_hash(&topic), payload).0;
+            if self.pushes.is_new(&id, Instant::now())
+                && !self.deliver(from, topic, id, payload.to_vec(), true)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Delivers a message to the driver. Returns false if the driver's queue or the peer's share is full.
+    fn deliver(
+        &mut self,
+        from: AuthorKey,
+        topic: Topic,
+        id: Vec<u8>,
+        payload: Vec<u8>,
+        is_pushed: bool,
+    ) -> bool {
+        let message = MessageToken { from, topic, id, payload: payload.as_slice().into(), is_pushed };
+        let is_delivered = self.pending_gossip.has_capacity(&from, &topic)
+            && self.outbox.offer(Event::Gossip { topic, from, message, payload });
+        if is_delivered {
+            self.pending_gossip.add(from, topic);
+            self.counters.gossip_delivered.increment();
+        } else {
+            self.counters.gossip_no_room.increment();
+        }
+        is_delivered
+    }
+}

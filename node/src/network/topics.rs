@@ -1,0 +1,233 @@
+//! Decides how the gossip of each space travels: by gossipsub, or pushed to its members.
+//!
+//! gossipsub announces every subscription to every neighbour. A node with several spaces therefore subscribes only to a
+//! large space that all members of its other spaces share, and to those with a member that takes no pushes. Each node
+//! chooses alone, because a message is pushed unless both ends subscribe.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_crdt::id::{AuthorKey, Topic};
+
+use super::limits::TOPICS_MAX;
+
+/// Number of other members from which a space is large.
+const LARGE_MEMBERS_MIN: usize = 8;
+/// Most spaces of a node that looks for the members of any of them in the directory.
+const LISTED_SPACES_MAX: usize = 8;
+
+/// The other members of each space.
+pub(crate) type TopicMembers = Vec<(Topic, Vec<AuthorKey>)>;
+
+/// The topics that this node subscribes to, and those that it registers in the directory.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Choice {
+    pub(super) subscribed: BTreeSet<Topic>,
+    pub(super) listed: BTreeSet<Topic>,
+    /// Number of topics that need a subscription and exceed the limit.
+    pub(super) unserved: usize,
+}
+
+/// The recipients of one message.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Route {
+    pub(super) uses_gossipsub: bool,
+    pub(super) pushed_to: Vec<AuthorKey>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Topics {
+    held: BTreeSet<Topic>,
+    /// `None` if the driver never names members. Every topic is then subscribed to.
+    members: Option<BTreeMap<Topic, BTreeSet<AuthorKey>>>,
+    /// The peers with a direct connection, each with its subscriptions.
+    neighbours: BTreeMap<AuthorKey, BTreeSet<Topic>>,
+    /// The members and neighbours on a release without pushes. They are remembered, so that a flapping one changes nothing.
+    old: BTreeSet<AuthorKey>,
+    chosen: Choice,
+    is_stale: bool,
+}
+
+impl Topics {
+    pub(super) fn hold(&mut self, topic: Topic) {
+        self.is_stale |= self.held.insert(topic);
+    }
+
+    pub(super) fn release(&mut self, topic: &Topic) {
+        self.is_stale |= self.held.remove(topic);
+    }
+
+    pub(super) fn holds(&self, topic: &Topic) -> bool {
+        self.held.contains(topic)
+    }
+
+    /// Returns true if a choice takes so long that it should not follow every change.
+    pub(super) fn has_many(&self) -> bool {
+        self.held.len() > TOPICS_MAX
+    }
+
+    pub(super) fn set_members(&mut self, new: TopicMembers) {
+        let members = self.members.get_or_insert_default();
+        // A space that was just left still sends its last heartbeat.
+        members.retain(|topic, _| self.held.contains(topic));
+        members.extend(new.into_iter().map(|(topic, keys)| (topic, BTreeSet::from_iter(keys))));
+        self.is_stale = true;
+    }
+
+    pub(super) fn connected(&mut self, peer: AuthorKey) {
+        self.neighbours.entry(peer).or_default();
+        self.is_stale = true;
+    }
+
+    pub(super) fn disconnected(&mut self, peer: &AuthorKey) {
+        self.is_stale |= self.neighbours.remove(peer).is_some();
+    }
+
+    pub(super) fn set_subscribed(&mut self, peer: &AuthorKey, topic: Topic, is_subscribed: bool) {
+        if let Some(topics) = self.neighbours.get_mut(peer) {
+            if is_subscribed {
+                topics.insert(topic)
+            } else {
+                topics.remove(&topic)
+            };
+        }
+    }
+
+    pub(super) fn set_takes_pushes(&mut self, peer: AuthorKey, takes_pushes: bool) {
+        self.is_stale |= if takes_pushes { self.old.remove(&peer) } else { self.old.insert(peer) };
+    }
+
+    /// Chooses again if anything has changed, and returns the previous and the new choice.
+    pub(super) fn choose(&mut self) -> Option<(Choice, &Choice)> {
+        if !std::mem::take(&mut self.is_stale) {
+            return None;
+        }
+        let hosts =
+            BTreeSet::from_iter(self.held.iter().flat_map(|topic| self.members_of(topic)).flatten().copied());
+        self.old.retain(|peer| hosts.contains(peer) || self.neighbours.contains_key(peer));
+        let is_public = |topic: &&Topic| {
+            let is_shared_by_all =
+                |members: &BTreeSet<_>| members.len() == hosts.len().max(LARGE_MEMBERS_MIN);
+            self.members.is_none()
+                || self.held.len() == 1
+                || self.members_of(topic).is_some_and(is_shared_by_all)
+        };
+        let public = Vec::from_iter(self.held.iter().filter(is_public).take(TOPICS_MAX));
+        let has_old =
+            |topic: &&Topic| self.members_of(topic).is_some_and(|members| !members.is_disjoint(&self.old));
+        let mut for_old = Vec::from_iter(self.held.iter().filter(has_old));
+        // If there are too many, those that serve the most members go first.
+        for_old.sort_by_key(|topic| std::cmp::Reverse(self.members_of(topic).map_or(0, BTreeSet::len)));
+        let mut new = Choice::default();
+        for topic in public.iter().chain(&for_old) {
+            if new.subscribed.len() < TOPICS_MAX {
+                new.subscribed.insert(**topic);
+            }
+            new.unserved += usize::from(!new.subscribed.contains(topic));
+        }
+        let is_cut_off = |topic: &&Topic| {
+            self.held.len() <= LISTED_SPACES_MAX
+                && self.members_of(topic).is_some_and(|members| {
+                    !members.is_empty() && !members.iter().any(|member| self.neighbours.contains_key(member))
+                })
+        };
+        new.listed = self.held.iter().filter(is_cut_off).chain(public).copied().collect();
+        Some((std::mem::replace(&mut self.chosen, new), &self.chosen))
+    }
+
+    fn members_of(&self, topic: &Topic) -> Option<&BTreeSet<AuthorKey>> {
+        self.members.as_ref()?.get(topic)
+    }
+
+    /// Routes a message that this node wrote, or accepted from `source`.
+    pub(super) fn route(&self, topic: &Topic, source: Option<AuthorKey>) -> Route {
+        let is_subscribed = self.chosen.subscribed.contains(topic);
+        let mut route =
+            Route { uses_gossipsub: is_subscribed || self.members.is_none(), pushed_to: Vec::new() };
+        let Some(members) = self.members_of(topic) else { return route };
+        let mut add = |peer: &AuthorKey, theirs: &BTreeSet<Topic>| {
+            if Some(*peer) == source || (is_subscribed && theirs.contains(topic)) {
+                return;
+            }
+            if self.old.contains(peer) { route.uses_gossipsub = true } else { route.pushed_to.push(*peer) }
+        };
+        if members.len() < self.neighbours.len() {
+            members
+                .iter()
+                .filter_map(|peer| self.neighbours.get_key_value(peer))
+                .for_each(|(peer, theirs)| add(peer, theirs));
+        } else {
+            self.neighbours
+                .iter()
+                .filter(|(peer, _)| members.contains(peer))
+                .for_each(|(peer, theirs)| add(peer, theirs));
+        }
+        route
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PRICES: Topic = Topic([0; 32]);
+
+    fn shop(number: u8) -> (Topic, AuthorKey) {
+        (Topic([number; 32]), AuthorKey([number; 32]))
+    }
+
+    /// A hub that is connected to each of its shops.
+    fn hub(shops: u8) -> Topics {
+        let (mut topics, shops) = (Topics::default(), (1..=shops).map(shop));
+        let mut members = Vec::from_iter(shops.clone().map(|(topic, key)| (topic, vec![key])));
+        members.push((PRICES, shops.clone().map(|(_, key)| key).collect()));
+        members.iter().for_each(|(topic, _)| topics.hold(*topic));
+        topics.set_members(members);
+        shops.for_each(|(_, key)| topics.connected(key));
+        topics.choose();
+        topics
+    }
+
+    #[test]
+    fn only_a_topic_that_every_member_shares_is_announced() {
+        assert_eq!(hub(3).chosen, Choice::default());
+        assert_eq!(
+            hub(200).chosen,
+            Choice { subscribed: [PRICES].into(), listed: [PRICES].into(), unserved: 0 }
+        );
+        assert_eq!(hub(0).chosen.subscribed, [PRICES].into(), "a single space is always subscribed to");
+    }
+
+    #[test]
+    fn a_message_is_pushed_unless_both_ends_subscribe() {
+        let (mut topics, (site, key)) = (hub(9), shop(1));
+        (3..=9).for_each(|number| topics.set_subscribed(&shop(number).1, PRICES, true));
+        topics.set_subscribed(&key, site, true);
+        assert_eq!(
+            topics.route(&PRICES, Some(key)),
+            Route { uses_gossipsub: true, pushed_to: vec![shop(2).1] }
+        );
+        assert_eq!(topics.route(&site, None), Route { uses_gossipsub: false, pushed_to: vec![key] });
+    }
+
+    #[test]
+    fn old_members_get_subscriptions_up_to_the_limit_and_gossip_beyond_it() {
+        let mut topics = hub(200);
+        (1..=150).for_each(|number| topics.set_takes_pushes(shop(number).1, false));
+        topics.disconnected(&shop(1).1);
+        topics.choose();
+        let Choice { subscribed, listed, .. } = &topics.chosen;
+        assert!(
+            subscribed.len() == TOPICS_MAX && subscribed.contains(&PRICES) && subscribed.contains(&shop(1).0)
+        );
+        assert_eq!(*listed, [PRICES].into());
+        assert_eq!(topics.route(&shop(150).0, None), Route { uses_gossipsub: true, pushed_to: Vec::new() });
+    }
+
+    #[test]
+    fn a_small_node_uses_the_directory_while_it_reaches_no_member() {
+        let (mut topics, (site, key)) = (hub(2), shop(1));
+        topics.disconnected(&key);
+        topics.choose();
+        assert_eq!(topics.chosen.listed, [site].into());
+    }
+}
