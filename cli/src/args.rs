@@ -26,7 +26,7 @@ pub(crate) struct Global {
     /// Trust the PEM certificates in this file for an https node, instead of the system's.
     #[arg(long, global = true, value_name = "FILE", hide_short_help = true)]
     pub(crate) ca_cert: Option<PathBuf>,
-    /// Space name or ID prefix. Optional if the node has only one space.
+    /// Space name or ID prefix. Optional if the node has only one space. Some commands take a pattern, such as 'shop-*'.
     #[arg(long, global = true, value_name = "SPACE")]
     pub(crate) space: Option<String>,
     /// Output format.

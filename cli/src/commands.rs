@@ -38,7 +38,7 @@ pub(crate) mod patch;
 pub(crate) mod peers;
 pub(crate) mod put;
 pub(crate) mod quarantine;
-mod reader;
+pub(crate) mod reader;
 pub(crate) mod readmit;
 pub(crate) mod register;
 pub(crate) mod resolve;
@@ -84,7 +84,7 @@ fn bytes(count: f64) -> String {
 }
 
 /// Formats a count with its noun in the singular or plural.
-fn counted(count: u64, thing: &str) -> String {
+pub(crate) fn counted(count: u64, thing: &str) -> String {
     format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
 }
 

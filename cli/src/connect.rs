@@ -21,6 +21,9 @@ use crate::output::note;
 /// The hint for a user without permission to open the node's socket.
 pub(crate) const SOCKET_ACCESS_HINT: &str = "use sudo, or join the group set in the node's api_socket_group";
 
+/// Most spaces that an error lists.
+const CANDIDATES_MAX: usize = 8;
+
 /// A client for one node, and the space given on the command line.
 pub(crate) struct Session {
     /// The API client.
@@ -68,8 +71,15 @@ impl Session {
             0 => Err(Failure::new(Exit::NotFound, "unknown-space", "this node is not in any space")
                 .next("run `starling space create NAME` or `starling join TICKET`")),
             _ => {
-                let names: Vec<_> =
-                    spaces.iter().map(|space| format!("{} ({:.8})", space.name, space.id)).collect();
+                let mut names: Vec<_> = spaces
+                    .iter()
+                    .take(CANDIDATES_MAX)
+                    .map(|space| format!("{} ({:.8})", space.name, space.id))
+                    .collect();
+                names.extend(
+                    (spaces.len() > CANDIDATES_MAX)
+                        .then(|| format!("and {} more", spaces.len() - CANDIDATES_MAX)),
+                );
                 Err(Failure::new(Exit::Usage, "ambiguous-space", "this node is in several spaces")
                     .because(format!("candidates: {}", names.join(", ")))
                     .next("select one with --space NAME or STARLING_SPACE"))

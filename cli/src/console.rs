@@ -37,6 +37,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("app.js", SCRIPT, include_str!("console/app.js")),
     ("api.js", SCRIPT, include_str!("console/api.js")),
     ("dom.js", SCRIPT, include_str!("console/dom.js")),
+    ("fleet.js", SCRIPT, include_str!("console/fleet.js")),
     ("members.js", SCRIPT, include_str!("console/members.js")),
     ("documents.js", SCRIPT, include_str!("console/documents.js")),
     ("conflicts.js", SCRIPT, include_str!("console/conflicts.js")),
@@ -150,7 +151,7 @@ impl Site {
 fn is_proxied(target: &str) -> bool {
     let path = target.split_once('?').map_or(target, |(path, _)| path);
     match path.split('/').collect::<Vec<_>>()[..] {
-        ["", "v1", "status" | "spaces"] => true,
+        ["", "v1", "status" | "spaces" | "fleet"] => true,
         ["", "v1", "spaces", _, route] | ["", "v1", "spaces", _, route, _] => {
             ["members", "docs", "history", "diff", "blame", "conflicts", "charter"].contains(&route)
         }

@@ -6,10 +6,11 @@ use clap::Subcommand;
 use starling_api::ExitCode as Exit;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::across;
 use crate::args::Global;
 use crate::commands;
 use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Layout, Output};
 
 /// Builds the clap definition, for `completions` and `man`.
 type Definition = fn() -> clap::Command;
@@ -108,7 +109,9 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Charter(args) => interruptible(commands::charter::run(global, args, out)),
         Command::Put(args) => interruptible(commands::put::run(global, args, out)),
         Command::Get(args) => interruptible(commands::get::run(global, args, out)),
-        Command::Ls(args) => interruptible(commands::ls::run(global, args, out)),
+        Command::Ls(args) => interruptible(across::run(global, out, Layout::List, async |global, out| {
+            commands::ls::run(global, args.clone(), out).await
+        })),
         Command::Set(args) => interruptible(commands::set::run(global, args, out)),
         Command::Inc(args) => interruptible(commands::inc::run(global, args, out)),
         Command::Patch(args) => interruptible(commands::patch::run(global, args, out)),
@@ -127,13 +130,21 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Batch(args) => interruptible(commands::batch::run(global, args, out)),
         Command::Bench(args) => commands::bench::run(global, &args, out),
         Command::Status(args) => interruptible(commands::status::run(global, args, out)),
-        Command::Members(args) => interruptible(commands::members::run(global, args, out)),
+        Command::Members(args) => {
+            interruptible(across::run(global, out, Layout::List, async |global, out| {
+                commands::members::run(global, args.clone(), out).await
+            }))
+        }
         // Handles interrupts itself, to restore the terminal.
         Command::Top(args) => runtime()?.block_on(commands::top::run(global, args, out)),
         Command::Ui(args) => interruptible(commands::ui::run(global, args, out)),
         Command::Doctor(args) => interruptible(commands::doctor::run(global, args, out)),
         Command::Peers(args) => interruptible(commands::peers::run(global, args, out)),
-        Command::History(args) => interruptible(commands::history::run(global, args, out)),
+        Command::History(args) => {
+            interruptible(across::run(global, out, Layout::List, async |global, out| {
+                commands::history::run(global, args.clone(), out).await
+            }))
+        }
         Command::Blame(args) => interruptible(commands::blame::run(global, args, out)),
         Command::Diff(args) => interruptible(commands::diff::run(global, args, out)),
         Command::Revert(args) => interruptible(commands::revert::run(global, args, out)),
@@ -142,7 +153,11 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Resolve(args) => interruptible(commands::resolve::run(global, args, out)),
         // Ctrl-C belongs to the editor while it runs.
         Command::Edit(args) => runtime()?.block_on(commands::edit::run(global, args, out)),
-        Command::Conflicts(args) => interruptible(commands::conflicts::run(global, args, out)),
+        Command::Conflicts(args) => {
+            interruptible(across::run(global, out, Layout::Lines, async |global, out| {
+                commands::conflicts::run(global, args.clone(), out).await
+            }))
+        }
         Command::Compare(args) => interruptible(commands::compare::run(global, args, out)),
         Command::Quarantine(args) => interruptible(commands::quarantine::run(global, args, out)),
         Command::Forks(args) => interruptible(commands::forks::run(global, args, out)),

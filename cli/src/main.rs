@@ -3,6 +3,7 @@
 //! Only `commands/up.rs` and `commands/offline/` import the node and the store. They and `import/` also use the core.
 //! All other commands call a running node through `starling-api`, as any other program would.
 
+mod across;
 mod args;
 mod backoff;
 mod command_line;

@@ -3,8 +3,10 @@
 //! On a terminal, all text from documents and peers is escaped. Piped tables have one tab-separated line per row and no
 //! header. JSON has the HTTP API's form and omits absent values. Failures go to stderr; see `failure`.
 
+mod spaces;
+
 use std::borrow::Cow;
-use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -14,6 +16,8 @@ use serde::Serialize;
 
 use crate::escape;
 use crate::wrap::wrapped;
+pub(crate) use spaces::{Layout, SpaceLabel};
+use spaces::{Sink, Spaces};
 
 /// Digits of a key or hash shown on a terminal.
 const ID_DIGITS: usize = 12;
@@ -76,14 +80,21 @@ pub(crate) struct Output {
     format: Format,
     terminal: bool,
     colour: bool,
-    out: BufWriter<Stdout>,
+    out: Sink,
+    spaces: Spaces,
 }
 
 impl Output {
     /// The process's standard output in this format.
     pub(crate) fn new(format: Format) -> Self {
         let terminal = io::stdout().is_terminal();
-        Self { format, terminal, colour: terminal && !colour_refused(), out: BufWriter::new(io::stdout()) }
+        Self {
+            format,
+            terminal,
+            colour: terminal && !colour_refused(),
+            out: Sink::new(),
+            spaces: Spaces::default(),
+        }
     }
 
     /// True when JSON was asked for.
@@ -193,7 +204,12 @@ impl Output {
     /// Columns of the terminal.
     pub(crate) fn columns(&self) -> usize {
         let columns = rustix::termios::tcgetwinsize(io::stdout()).map(|size| usize::from(size.ws_col));
-        columns.ok().filter(|columns| *columns > 0).unwrap_or(COLUMNS).max(COLUMNS_MIN)
+        columns
+            .ok()
+            .filter(|columns| *columns > 0)
+            .unwrap_or(COLUMNS)
+            .saturating_sub(self.out.indent())
+            .max(COLUMNS_MIN)
     }
 
     /// Text of any number of lines: escaped on a terminal, untouched in a pipe.
@@ -223,8 +239,13 @@ impl Output {
         spare: &[&str],
     ) -> io::Result<()> {
         let one_line = self.one_line();
+        let is_table = self.terminal && !header.is_empty();
+        let rows = Vec::from_iter(rows);
+        let Some(rows) = (if is_table { self.spaces.defer(header, rows, spare) } else { Some(rows) }) else {
+            return Ok(());
+        };
         let rows = rows.into_iter().map(|row| row.iter().map(|cell| one_line(cell).into()).collect());
-        if !self.terminal || header.is_empty() {
+        if !is_table {
             for row in rows {
                 let row: Vec<String> = row;
                 writeln!(self.out, "{}", row.join("\t"))?;

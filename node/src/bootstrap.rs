@@ -1,19 +1,21 @@
 //! Bootstrap secrets: files that let a host join a space without reaching a member.
 //!
-//! A secret is a reusable writer ticket whose invite key has also been granted the writer role, so each host can use
+//! A secret is a reusable ticket whose invite key has also been granted the same right, so each host can use
 //! that key to approve its own join. The file has a version line, the ticket, and the space's statements in base64,
 //! separated by white space. The ticket's checksum and the statements' signatures detect damage.
 //!
 //! A secret that was issued from another one, without a node, has version 2 and names that secret's invite before its
 //! ticket. Its statements may lack revocations, so an older release, which would not withhold documents, must refuse it.
+//! Any other secret that an older release cannot use has version 2 as well, with `-` in place of that invite.
 
 mod issuer;
+mod sources;
 
 use std::{fs::File, io::Read as _, path::Path};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use starling_crdt::{
-    charter::{Charter, JoinRequest, Label, Role, Ticket, VerifiedStatement},
+    charter::{Charter, InviteState, JoinRequest, Label, Role, Ticket, VerifiedStatement},
     id::{AuthorKey, StatementId},
     identity::Identity,
     time::WallTime,
@@ -21,10 +23,13 @@ use starling_crdt::{
 use zeroize::Zeroizing;
 
 pub use issuer::Issuer;
+pub(crate) use sources::Secrets;
+pub use sources::files_in;
 
 const HEADER: &str = "starling-bootstrap-";
 const VERSION: &str = "1";
 const VERSION_REPLACING: &str = "2";
+const REPLACES_NONE: &str = "-";
 
 /// Far above a real secret, which takes about 1 kB for each member at the time it is issued.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -54,10 +59,16 @@ impl Bootstrap {
         let first = words.next().unwrap_or_default();
         let replaces = match first.strip_prefix(HEADER) {
             Some(VERSION) => None,
-            Some(VERSION_REPLACING) => Some(words.next().and_then(|id| id.parse().ok()).ok_or(DAMAGED)?),
+            Some(VERSION_REPLACING) => match words.next().ok_or(DAMAGED)? {
+                REPLACES_NONE => None,
+                id => Some(id.parse().map_err(|_| DAMAGED)?),
+            },
             Some(_) => return Err("has an unknown format version; upgrade this node"),
             None if first.starts_with("starling-ticket") => {
                 return Err("is a ticket; pass its text to --join instead");
+            }
+            None if first.starts_with("-----BEGIN") => {
+                return Err("is a key, not a bootstrap secret; keep an admin key off the hosts");
             }
             None => {
                 return Err("is not a bootstrap secret; use the file `bootstrap` from `starling space init`");
@@ -68,8 +79,8 @@ impl Bootstrap {
         let key = ticket.invite_identity().key();
         let invite = charter.invite(ticket.invite).ok_or(DAMAGED)?.invite();
         let is_valid = invite.invite_key == key
-            && invite.role == Role::Writer
-            && charter.is_member(key)
+            && invite.role <= Role::Writer
+            && charter.has_joined(key, ticket.invite)
             && replaces.is_none_or(|old| old != ticket.invite && charter.invite(old).is_some());
         if is_valid { Ok(Self { ticket, charter, replaces }) } else { Err(DAMAGED) }
     }
@@ -78,7 +89,13 @@ impl Bootstrap {
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let statements = Vec::from_iter(self.charter.statements().map(encode_statement)).join("\n");
-        let version = self.replaces.map_or(VERSION.to_owned(), |old| format!("{VERSION_REPLACING}\n{old}"));
+        let invite = self.charter.invite(self.ticket.invite).map(InviteState::invite);
+        let is_plain = invite.is_some_and(|invite| invite.role == Role::Writer && invite.prefix.is_none());
+        let version = match self.replaces {
+            Some(old) => format!("{VERSION_REPLACING}\n{old}"),
+            None if is_plain && !self.charter.has_retention_formats() => VERSION.to_owned(),
+            None => format!("{VERSION_REPLACING}\n{REPLACES_NONE}"),
+        };
         Zeroizing::new(format!("{HEADER}{version}\n{}\n{statements}\n", *self.ticket.to_text()))
     }
 
@@ -122,7 +139,8 @@ fn decode_charter<'a>(ticket: &Ticket, statements: impl Iterator<Item = &'a str>
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::charter::OFFLINE_KEY_NAME;
+    use starling_api::space::Role as ApiRole;
+    use starling_crdt::charter::{Amendment, OFFLINE_KEY_NAME, Succession};
 
     use super::*;
 
@@ -162,6 +180,39 @@ mod tests {
             Bootstrap::parse(&text.replacen(&old.ticket.invite.to_string(), &"0".repeat(64), 1)).is_err()
         );
         assert!(issue(&Identity::from_seed(&[2; 32])).is_err());
+    }
+
+    #[test]
+    fn a_secret_gives_only_its_right_and_its_key_cannot_be_rotated() {
+        let (admin, host) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]));
+        for (role, prefix, writes) in
+            [(ApiRole::Reader, None, [false, false]), (ApiRole::Writer, Some("a/"), [true, false])]
+        {
+            let text = Issuer::found("shop", &admin)
+                .expect("a space")
+                .bootstrap_as(role, prefix)
+                .expect("a secret")
+                .to_text();
+            assert!(text.starts_with("starling-bootstrap-2\n-\n"));
+            let secret = Bootstrap::parse(&text).expect("a secret");
+            let (mut charter, key) = (secret.charter.clone(), secret.ticket.invite_identity());
+            let mut drafts = charter.drafts_citing_all(key.key(), WallTime(0));
+            drafts.amend(Amendment::Succession(Succession { successor: AuthorKey([9; 32]), frontier: None }));
+            let rotation = drafts.finish().into_iter().map(|draft| draft.sign(&key).expect("its own draft"));
+            for statement in secret
+                .admit(&host, Label::new("till").expect("a name"), WallTime(0))
+                .into_iter()
+                .chain(rotation)
+            {
+                charter.insert(statement).expect("room");
+            }
+            assert_eq!(Vec::from_iter(charter.nodes().map(|member| member.key)), [host.key()]);
+            assert_eq!(
+                ["a/1", "b/1"].map(|name| charter.may_write(host.key(), &name.parse().expect("a name"))),
+                writes
+            );
+        }
+        assert!(Issuer::found("shop", &admin).expect("a space").bootstrap_as(ApiRole::Admin, None).is_err());
     }
 
     #[test]

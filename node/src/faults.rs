@@ -3,7 +3,7 @@
 //! Each fault names the origin of the value and contains no secret. Errors that only appear at startup, such as a port
 //! in use, are not detected.
 
-use crate::bootstrap::Bootstrap;
+use crate::bootstrap::Secrets;
 use crate::config::{ConfigFault, Explained};
 use crate::http::{Exposure, socket_group_exists};
 use crate::network::address;
@@ -38,8 +38,9 @@ impl Explained {
         if let Err((key, message)) = Exposure::of(config, &extras) {
             fault(key, Some(message));
         }
-        let secret = extras.bootstrap.as_deref().map(Bootstrap::read);
-        fault("bootstrap", secret.and_then(Result::err));
+        for path in extras.bootstrap_paths() {
+            fault("bootstrap", Secrets::check(&path).err());
+        }
         faults
     }
 }

@@ -152,6 +152,11 @@ impl NodeHandle {
         self.shared.unchanged_for(space)
     }
 
+    /// A number that changes before anybody is told that a space was added or left.
+    pub(crate) fn spaces_revision(&self) -> u64 {
+        self.shared.spaces_revision()
+    }
+
     /// The per-peer byte counters, which the network updates.
     pub(crate) fn traffic(&self) -> &TrafficByPeer {
         &self.traffic

@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Ticket, TicketError};
-use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
+use starling_crdt::id::{AuthorKey, StoreId};
+use starling_crdt::identity::Identity;
 use starling_crdt::replica::{LocalRequest, Options, Replica};
 use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
 use starling_store::{OpenError, StoreOptions};
+use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
-use crate::bootstrap::Bootstrap;
+use crate::bootstrap::Secrets;
 use crate::clock::Clock;
 use crate::config::{ByteSize, Config, Extras};
 use crate::driver::{self, Inbox, Intake, Outlet, Screening, Shared, TimedStore};
@@ -169,7 +171,8 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// Adds the settings that [`Config`] has no fields for. With TLS, the node listens for SIGHUP.
+    /// Adds the settings that [`Config`] has no fields for. With TLS or a bootstrap directory, the node listens for
+    /// SIGHUP.
     pub fn extras(mut self, extras: Extras) -> Self {
         self.extras = extras;
         self
@@ -208,7 +211,12 @@ impl NodeBuilder {
         // Detect configuration errors before writing anything.
         let mut http = Http::bind_tcp(config, &self.extras).await?;
         let unusable = |reason| StartError::Seed { text: "bootstrap".to_owned(), reason };
-        let secret = self.extras.bootstrap.as_deref().map(Bootstrap::read).transpose().map_err(unusable)?;
+        let paths = self.extras.bootstrap_paths();
+        let directories = Vec::from_iter(paths.iter().filter(|path| path.is_dir()).cloned());
+        // Listen first, so that no file is missed that arrives during the start.
+        let hangups = (!directories.is_empty()).then(|| signal(SignalKind::hangup())).transpose();
+        let hangups = hangups.map_err(|source| StartError::System { what: "signal handler", source })?;
+        let secrets = Secrets::read(&paths).map_err(unusable)?;
         // Skip the probe if the store exists, so that a second node on the directory reports the lock, not a port
         // conflict.
         if !config.data_dir.join(STORE_FILE).exists() {
@@ -239,10 +247,8 @@ impl NodeBuilder {
         store.keep_reserve();
         let metrics = Metrics::new();
         let store = TimedStore::new(store, metrics.clone());
-        let admission = secret.as_ref().map(|secret| {
-            (secret.ticket(), secret.admit(&author, label(config.name.as_str()), clock.now().wall))
-        });
         let seed = author.seed();
+        let joining = Arc::new((Identity::from_seed(&seed), label(config.name.as_str())));
         let options = Options {
             name: label(config.name.as_str()),
             version: label(env!("CARGO_PKG_VERSION")),
@@ -262,8 +268,9 @@ impl NodeBuilder {
         replica.bound_documents(documents_bytes);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
-        let sync_record = SyncRecord::open(&config.data_dir, &reader, secret.as_ref())
-            .map_err(|error| StoreError::Io(error.to_string()))?;
+        let sync_record =
+            SyncRecord::open(&config.data_dir, &reader).map_err(|error| StoreError::Io(error.to_string()))?;
+        secrets.found.iter().for_each(|(_, secret)| sync_record.add_secret(secret));
         // The replica must know which spaces await a sync before any peer can ask.
         sync_record
             .awaited()
@@ -302,14 +309,19 @@ impl NodeBuilder {
             node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
             node.service.await_sync(space).await.map_err(|_| AskError::Stopped)?;
         }
-        if let Some((ticket, statements)) = admission {
-            node.service.bootstrap(ticket, statements).await.map_err(|error| unusable(error.to_string()))?;
-            tokio::spawn(dial_seed_hosts(
-                node.service(),
-                node.network.clone(),
-                config.join.clone(),
-                ticket.genesis.space_id(),
-            ));
+        if !paths.is_empty() {
+            let failed = node
+                .service
+                .bootstrap(secrets, joining.clone())
+                .await
+                .map_err(|error| unusable(error.to_string()))?;
+            if let Some((_, error)) = failed.into_iter().find(|(path, _)| paths.contains(path)) {
+                return Err(unusable(error.to_string()));
+            }
+            tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), config.join.clone()));
+        }
+        if let Some(hangups) = hangups {
+            tokio::spawn(node.service().reload_secrets(hangups, directories, joining));
         }
         Ok(node)
     }
@@ -434,10 +446,12 @@ impl Node {
     }
 }
 
-/// Dials hosts behind the seed names that are not known members of `space`, until the node stops.
-async fn dial_seed_hosts(service: Service, network: NetworkHandle, seeds: Vec<String>, space: SpaceId) {
+/// Dials hosts behind the seed names that are not known members of the largest space, until the node stops.
+async fn dial_seed_hosts(service: Service, network: NetworkHandle, seeds: Vec<String>) {
     let member_addresses = || async {
-        let members = service.members(&space.to_string()).await.unwrap_or_default();
+        let spaces = service.spaces().await.unwrap_or_default().items;
+        let Some(space) = spaces.iter().max_by_key(|space| space.members) else { return Vec::new() };
+        let members = service.members(&space.id).await.unwrap_or_default();
         members.items.into_iter().flat_map(|member| member.addresses).collect()
     };
     let mut stopping = service.stopping();

@@ -19,6 +19,7 @@ mod dot_segments;
 mod entries;
 mod error;
 mod first_sync;
+mod fleet;
 mod health;
 mod host;
 mod limits;

@@ -61,7 +61,7 @@ impl ShutdownTrigger {
                     _ = terminate.recv() => break "SIGTERM",
                     _ = interrupt.recv() => break "SIGINT",
                     Some(()) = hangup.recv() => {
-                        tracing::info!(event = "signal_ignored", "SIGHUP reloads only TLS certificates; restart to apply new settings");
+                        tracing::info!(event = "signal_ignored", "SIGHUP reloads only TLS certificates and bootstrap directories; restart to apply new settings");
                     }
                     () = self.0.closed() => return,
                 }

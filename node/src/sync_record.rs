@@ -49,6 +49,15 @@ struct SpaceEntry {
     synced_at: Option<i64>,
 }
 
+impl SpaceEntry {
+    fn awaited(&self) -> Option<(Reason, AwaitedSync)> {
+        let (reason, mut awaited) = (self.awaits?, AwaitedSync::default());
+        awaited.is_restored = reason == Reason::Restored;
+        awaited.replaced_key = self.replaced_key.as_deref().and_then(|key| key.parse().ok());
+        Some((reason, awaited))
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct FileId {
     inode: u64,
@@ -119,23 +128,24 @@ pub(crate) struct SyncRecord {
 }
 
 impl SyncRecord {
-    /// Reads the record at the start of a run, which has not synced yet, and adds the space of its bootstrap `secret`.
-    pub(crate) fn open(directory: &Path, reader: &Reader, secret: Option<&Bootstrap>) -> io::Result<Self> {
+    /// Reads the record at the start of a run, which has not synced yet.
+    pub(crate) fn open(directory: &Path, reader: &Reader) -> io::Result<Self> {
         let mut spaces = load(directory, reader)?;
         spaces.values_mut().for_each(|entry| entry.synced_at = None);
-        let record = Self {
+        Ok(Self {
             directory: Some(directory.to_owned()),
             spaces: Mutex::new(spaces),
             writing: Mutex::default(),
-        };
-        if let Some(secret) = secret {
-            let space = secret.ticket().genesis.space_id();
-            record.begin(space, if secret.is_reissued() { Reason::Joined } else { Reason::Bootstrapped });
-            if let Some(key) = secret.replaced_key() {
-                record.note_replaced(space, key);
-            }
+        })
+    }
+
+    /// Adds the space of a bootstrap secret.
+    pub(crate) fn add_secret(&self, secret: &Bootstrap) {
+        let space = secret.ticket().genesis.space_id();
+        self.begin(space, if secret.is_reissued() { Reason::Joined } else { Reason::Bootstrapped });
+        if let Some(key) = secret.replaced_key() {
+            self.note_replaced(space, key);
         }
-        Ok(record)
     }
 
     fn spaces(&self) -> MutexGuard<'_, BTreeMap<SpaceId, SpaceEntry>> {
@@ -148,7 +158,7 @@ impl SyncRecord {
     }
 
     /// Records that a space that awaits a sync is started with a secret that was issued without a node.
-    pub(crate) fn note_replaced(&self, space: SpaceId, key: AuthorKey) {
+    fn note_replaced(&self, space: SpaceId, key: AuthorKey) {
         if let Some(entry) = self.spaces().get_mut(&space).filter(|entry| entry.awaits.is_some()) {
             entry.replaced_key = Some(key.to_string());
         }
@@ -160,13 +170,12 @@ impl SyncRecord {
 
     /// The spaces that awaited a sync when the record was last saved.
     pub(crate) fn awaited(&self) -> BTreeMap<SpaceId, (Reason, AwaitedSync)> {
-        let describe = |(space, entry): (&SpaceId, &SpaceEntry)| {
-            let (reason, mut awaited) = (entry.awaits?, AwaitedSync::default());
-            awaited.is_restored = reason == Reason::Restored;
-            awaited.replaced_key = entry.replaced_key.as_deref().and_then(|key| key.parse().ok());
-            Some((*space, (reason, awaited)))
-        };
-        self.spaces().iter().filter_map(describe).collect()
+        self.spaces().iter().filter_map(|(space, entry)| Some((*space, entry.awaited()?))).collect()
+    }
+
+    /// Like [`Self::awaited`], for one space.
+    pub(crate) fn awaited_in(&self, space: SpaceId) -> Option<(Reason, AwaitedSync)> {
+        self.spaces().get(&space)?.awaited()
     }
 
     /// Marks the `synced` spaces as up to date at `now`, and replaces the file. Blocks.
@@ -211,7 +220,7 @@ mod tests {
             why_stale(directory, reader, space, WallTime(minutes * 60_000)).unwrap_or("current")
         };
         let run = |synced: &[SpaceId]| {
-            let record = SyncRecord::open(directory, reader, None).expect("a readable store");
+            let record = SyncRecord::open(directory, reader).expect("a readable store");
             record.save(reader, &synced.iter().copied().collect(), WallTime(0)).expect("saved");
             record.awaited().len()
         };

@@ -3,6 +3,7 @@
 //! The kinds come from the API's table. Warnings are sorted by urgency, and each includes the measurements that
 //! triggered it. The caller collects the state.
 
+mod hosts;
 mod recovery;
 
 use std::collections::BTreeMap;
@@ -12,14 +13,13 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        self, BEHIND, BUSY, CLOCK, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING, DOCUMENTS_MEMORY,
-        ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_ROOM, MEMBERS_AWAY, NO_PEERS, NO_ROOM, NOT_JOINED,
-        OLD_VERSION, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL,
-        STORE_FAULT, TURNED_AWAY, UNSAFE_NAME, VERSIONS,
+        self, BAD_BOOTSTRAP, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING,
+        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_ROOM, NO_PEERS, NO_ROOM, NOT_JOINED,
+        QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT,
+        TURNED_AWAY, UNSAFE_NAME,
     },
 };
 use starling_crdt::{
-    feature::Feature,
     id::{AuthorKey, DocumentName},
     limits::DOCUMENT_OBJECTS_ADVISED,
     presence::State,
@@ -29,6 +29,7 @@ use starling_crdt::{
     view::{Built, KeptOutCounts},
 };
 
+pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};
 pub(crate) use self::recovery::{RecoverySnapshot, warning_for};
 
 /// Free bytes on the store's file system below which `status` warns. A busy node writes a few hundred megabytes a day.
@@ -44,21 +45,17 @@ pub(crate) const EVENT_WARNING_TIME: Duration = Duration::from_secs(10 * 60);
 /// delivered the changes in transit. If too short, every burst of writes raises a warning.
 const BEHIND_AFTER: Duration = Duration::from_secs(10);
 
-/// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
-/// offset.
-const CLOCK_OFFSET_MAX_MS: u64 = starling_crdt::entry::CLOCK_SKEW_MAX.as_millis() as u64;
-
 /// 1 January 2020. A host without a clock battery starts earlier than this, usually in 1970.
 const PLAUSIBLE_TIME_MIN: WallTime = WallTime(1_577_836_800_000);
-
-/// Time a member must be away before a warning is raised. Most return sooner.
-const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// Warn when at most `1 / QUOTA_WARNING_DIVISOR` of a space's quota is left.
 const QUOTA_WARNING_DIVISOR: u64 = 10;
 
 /// Percentage of a history limit at which a document raises a warning.
 const DOCUMENT_FILLING_PERCENT: u64 = 50;
+
+/// Maximum number of warnings of one kind. A hub could otherwise have one for each of its spaces.
+const WARNINGS_OF_KIND_MAX: usize = 5;
 
 /// Maximum number of names in one warning.
 const NAMES_MAX: usize = 3;
@@ -76,6 +73,8 @@ pub(crate) struct SpaceSnapshot {
     pub(crate) conflicted: usize,
     pub(crate) long: Vec<LongDocument>,
     pub(crate) recovery: RecoverySnapshot,
+    /// The time for which each connected member and this node have not caught up with each other.
+    pub(crate) lags: BTreeMap<AuthorKey, Duration>,
 }
 
 /// Either copy may hold writes that no other node has, so each must sync before anything is replaced.
@@ -105,6 +104,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) slow_watch: Option<Duration>,
     /// True if the store's file still holds erased data.
     pub(crate) erase_pending: bool,
+    /// The unusable files in the bootstrap directories, each with the reason.
+    pub(crate) bad_secrets: Vec<String>,
     /// Statistics of the built documents.
     pub(crate) built: Built,
     /// This node's version.
@@ -150,17 +151,18 @@ impl NodeSnapshot {
             warnings.extend(quarantine(space));
             warnings.extend(self.unsafe_names(space));
             warnings.extend(behind(space));
-            warnings.extend(away(space));
-            warnings.extend(clocks(space));
-            warnings.extend(old_versions(space));
-            warnings.extend(self.versions(space));
             warnings.extend(large(space));
             warnings.extend(conflicts(space));
             warnings.extend(filling_documents(space));
         }
+        warnings.extend(self.bad_secrets.iter().map(|fault| BAD_BOOTSTRAP.warn(fault.as_str())));
+        warnings.extend(hosts::warnings(
+            self.spaces.iter().filter(|space| revoked(&space.report).is_none()),
+            self.version,
+        ));
         // The sort is stable, so spaces keep their order within a kind.
         warnings.sort_by_key(|warning| warning::place(&warning.code));
-        warnings
+        warnings.chunk_by(|a, b| a.code == b.code).flat_map(folded).collect()
     }
 
     fn same_identity(&self) -> Option<Warning> {
@@ -233,42 +235,16 @@ impl NodeSnapshot {
         let shared = self.spaces.iter().any(|space| space.report.members > 1);
         (self.status.peers == 0 && shared).then(|| NO_PEERS.warn("no other node is connected"))
     }
-
-    fn versions(&self, space: &SpaceSnapshot) -> Option<Warning> {
-        let others = space.members.iter().filter(|member| !member.this_node && is_alive(member));
-        let other = |member: &&MemberReport| {
-            member.last_word.as_ref().is_some_and(|heartbeat| heartbeat.version != self.version)
-        };
-        let others: Vec<&MemberReport> = others.filter(other).collect();
-        let describe = |member: &&MemberReport| {
-            format!(
-                "{} {}",
-                name(member),
-                member.last_word.as_ref().map_or("", |heartbeat| heartbeat.version.as_str())
-            )
-        };
-        let text = join_names(others.iter().map(describe))?;
-        Some(
-            VERSIONS.warn(format!(
-                "this node runs {}, in {:?} others run: {text}",
-                self.version, space.report.name
-            )),
-        )
-    }
 }
 
-/// Warns about members older than release 0.2. Members that are away or never sent a heartbeat count too, because they
-/// also keep newer features off.
-fn old_versions(space: &SpaceSnapshot) -> Option<Warning> {
-    let old = space.members.iter().filter(|member| !member.this_node).filter_map(|member| {
-        let Some(LastWord { version, .. }) = &member.last_word else {
-            // A new member's first heartbeat may still be on its way.
-            return (member.since? >= AWAY_AFTER).then(|| format!("{} (never heard from)", name(member)));
-        };
-        (!Feature::RELEASE_0_2.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
-    });
-    let (names, needed) = (join_names(old)?, Feature::RELEASE_0_2.since());
-    Some(OLD_VERSION.warn(format!("members of {:?} need an upgrade to {needed}: {names}", space.report.name)))
+/// Shortens a long run of warnings of one kind. The last that remains says how many were left out.
+fn folded(warnings: &[Warning]) -> Vec<Warning> {
+    let mut shown = Vec::from_iter(warnings.iter().take(WARNINGS_OF_KIND_MAX).cloned());
+    if let Some(last) = shown.last_mut().filter(|_| warnings.len() > WARNINGS_OF_KIND_MAX) {
+        last.message +=
+            &format!("; and {} more warnings of this kind", warnings.len() - WARNINGS_OF_KIND_MAX);
+    }
+    shown
 }
 
 fn low_disk_space(free_bytes: u64) -> Option<Warning> {
@@ -383,32 +359,6 @@ fn behind(space: &SpaceSnapshot) -> Option<Warning> {
     Some(warning)
 }
 
-fn away(space: &SpaceSnapshot) -> Option<Warning> {
-    let long = |member: &&MemberReport| {
-        member.state == Some(State::Away) && member.since.is_some_and(|since| since >= AWAY_AFTER)
-    };
-    let away: Vec<&MemberReport> = space.members.iter().filter(long).collect();
-    let names = join_names(away.iter().map(|member| name(member)))?;
-    let (count, all) = (away.len(), space.members.len());
-    Some(MEMBERS_AWAY.warn(format!("{count} of {all} members of {:?} are away: {names}", space.report.name)))
-}
-
-fn clocks(space: &SpaceSnapshot) -> Option<Warning> {
-    let offset = |member: &MemberReport| member.clock_offset_ms.unwrap_or(0);
-    let far = space.members.iter().filter(|member| is_alive(member));
-    let far = far.filter(|member| offset(member).unsigned_abs() >= CLOCK_OFFSET_MAX_MS);
-    let member = far.max_by_key(|member| offset(member).unsigned_abs())?;
-    let by = duration::told(Duration::from_millis(offset(member).unsigned_abs()));
-    let way = if offset(member) > 0 { "ahead of" } else { "behind" };
-    // Include the age: idle members send few heartbeats, so the clock may have been corrected since.
-    let heard = member
-        .last_word
-        .as_ref()
-        .map(|heartbeat| format!(" when last seen {} ago", duration::told(heartbeat.age)));
-    let heard = heard.unwrap_or_default();
-    Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
-}
-
 fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
     let mut filling =
         Vec::from_iter(space.long.iter().filter(|long| long.percent_used >= DOCUMENT_FILLING_PERCENT));
@@ -473,4 +423,4 @@ fn join_names(names: impl Iterator<Item = String>) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

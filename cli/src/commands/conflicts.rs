@@ -16,7 +16,7 @@ use crate::output::{Colour, Output, note};
 ///
 /// Reads return the same winner on every node. This command shows all the values and their authors, including
 /// edits to something that another node removed. Keep or restore a value with `starling resolve`.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct ConflictsArgs {
     /// Only documents whose name starts with this.
     prefix: Option<String>,

@@ -13,13 +13,14 @@ use starling_api::document::BatchLine;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Code};
 
+use crate::across;
 use crate::args::Global;
 use crate::commands::moment;
 use crate::commands::offline::read::StoppedSpace;
 use crate::commands::pages::Pages;
 use crate::commands::reader::Reader;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, Printed, progress};
+use crate::output::{Output, Printed, SpaceLabel, progress};
 use files::Directory;
 
 /// Documents requested at once: half of what a node builds at once, so that other clients are still served.
@@ -28,7 +29,8 @@ const CONCURRENT_READS: usize = 4;
 /// Export documents to standard output or a directory.
 ///
 /// `starling import` loads every format back with the same names and values; add --split for JSON from standard
-/// output. Export also works on a stopped node.
+/// output. Export also works on a stopped node. With a --space pattern, each name starts with its space and a
+/// slash, and NDJSON lines have `space` and `space_name` instead.
 ///
 /// An export is not a snapshot: writes made while it runs may be missing. To keep members and signed history as
 /// well, use `starling backup`.
@@ -65,21 +67,42 @@ enum ExportFormat {
 pub(crate) async fn run(global: &Global, mut args: ExportArgs, out: &mut Output) -> Outcome {
     args.check()?;
     args.at = args.at.as_deref().map(moment::time);
-    let (client, space) = match Reader::open(global).await? {
-        Reader::Running { client, space } => (client, space),
-        Reader::Stopped(store) => return from_store(&store, &args, out),
-    };
-    let mut sink = Sink::open(&args, out)?;
+    let spaces = across::matching(global).await?;
+    // The first space is opened before the directory is created.
+    let mut sink = None;
+    for space in spaces.map_or_else(|| vec![None], |spaces| spaces.into_iter().map(Some).collect()) {
+        let selected = space.as_ref().map(|space| space.id.clone()).or_else(|| global.space.clone());
+        let reader = Reader::open(&Global { space: selected, ..global.clone() }).await?;
+        let sink = match &mut sink {
+            Some(sink) => sink,
+            None => sink.insert(Sink::open(&args)?),
+        };
+        sink.space = space;
+        match reader {
+            Reader::Running { client, space } => from_node(&client, &space, &args, sink, out).await?,
+            Reader::Stopped(store) => from_store(&store, &args, sink, out)?,
+        }
+    }
+    sink.map_or(Ok(Exit::Done), |sink| sink.end(out))
+}
+
+async fn from_node(
+    client: &Client,
+    space: &str,
+    args: &ExportArgs,
+    sink: &mut Sink,
+    out: &mut Output,
+) -> Result<(), Failure> {
     let wanted = sink.wanted();
     let mut query = args.query();
     query.values = wanted == Wanted::Value;
-    let mut pages = Pages::of(&client, &space, query, None);
+    let mut pages = Pages::of(client, space, query, None);
     let bar = progress(None, "exported");
     loop {
         let items = match pages.next_items().await {
             // A 0.1 node is asked for each value separately.
             Err(error) if error.is_unknown_parameter("values") => {
-                pages = Pages::of(&client, &space, args.query(), None);
+                pages = Pages::of(client, space, args.query(), None);
                 pages.next_items().await?
             }
             page => page?,
@@ -87,10 +110,10 @@ pub(crate) async fn run(global: &Global, mut args: ExportArgs, out: &mut Output)
         let Some(items) = items else { break };
         for group in items.chunks(CONCURRENT_READS) {
             // A group ends before it is printed, so a slow reader of the output cannot make a request time out.
-            let contents = join_all(group.iter().map(|item| read(&client, &space, item, wanted))).await;
+            let contents = join_all(group.iter().map(|item| read(client, space, item, wanted))).await;
             for (item, content) in group.iter().zip(contents) {
                 match content {
-                    Ok(content) => sink.document(&item.document.name, content)?,
+                    Ok(content) => sink.document(&item.document.name, content, out)?,
                     // The document was deleted after it was listed.
                     Err(error) if is_gone(&error) => {}
                     Err(error) => return Err(error.into()),
@@ -100,11 +123,15 @@ pub(crate) async fn run(global: &Global, mut args: ExportArgs, out: &mut Output)
         }
     }
     bar.finish_and_clear();
-    sink.end()
+    Ok(())
 }
 
-fn from_store(store: &StoppedSpace, args: &ExportArgs, out: &mut Output) -> Outcome {
-    let mut sink = Sink::open(args, out)?;
+fn from_store(
+    store: &StoppedSpace,
+    args: &ExportArgs,
+    sink: &mut Sink,
+    out: &mut Output,
+) -> Result<(), Failure> {
     store.list(args.query(), None, |items| {
         for item in items {
             let name = &item.document.name;
@@ -113,11 +140,10 @@ fn from_store(store: &StoppedSpace, args: &ExportArgs, out: &mut Output) -> Outc
                 (Wanted::Value, None) => Content::Value(store.export_value(name)?),
                 (Wanted::Automerge, _) => Content::Automerge(store.export_file(name)?),
             };
-            sink.document(name, content)?;
+            sink.document(name, content, out)?;
         }
         Ok(())
-    })?;
-    sink.end()
+    })
 }
 
 async fn read(client: &Client, space: &str, item: &Item, wanted: Wanted) -> Result<Content, ClientError> {
@@ -173,27 +199,34 @@ pub(crate) enum Content {
 }
 
 /// The destination of an export, written one document at a time.
-pub(crate) struct Sink<'a> {
+pub(crate) struct Sink {
     format: ExportFormat,
     directory: Option<Directory>,
-    out: &'a mut Output,
+    /// The space being exported, if there are several.
+    space: Option<SpaceLabel>,
     count: u64,
     /// Prints the file names. The export continues if standard output is closed, because the files are its result.
     printed: Printed,
 }
 
-impl<'a> Sink<'a> {
-    pub(crate) fn open(args: &ExportArgs, out: &'a mut Output) -> Result<Self, Failure> {
+impl Sink {
+    pub(crate) fn open(args: &ExportArgs) -> Result<Self, Failure> {
         args.check()?;
         let directory = args.dir.as_deref().map(Directory::open).transpose()?;
-        Ok(Self { format: args.format, directory, out, count: 0, printed: Printed::default() })
+        Ok(Self { format: args.format, directory, space: None, count: 0, printed: Printed::default() })
     }
 
     pub(crate) fn wanted(&self) -> Wanted {
         if self.format == ExportFormat::Automerge { Wanted::Automerge } else { Wanted::Value }
     }
 
-    pub(crate) fn document(&mut self, name: &str, content: Content) -> Result<(), Failure> {
+    pub(crate) fn document(&mut self, name: &str, content: Content, out: &mut Output) -> Result<(), Failure> {
+        // A space's name becomes one segment.
+        let qualified = self
+            .space
+            .as_ref()
+            .map(|space| format!("{}/{name}", space.text.replace('%', "%25").replace('/', "%2F")));
+        let (plain, name) = (name, qualified.as_deref().unwrap_or(name));
         match (&self.directory, content) {
             (Some(directory), content) => {
                 let (extension, bytes) = match content {
@@ -204,18 +237,18 @@ impl<'a> Sink<'a> {
                     Content::Automerge(bytes) => ("automerge", bytes),
                 };
                 let path = directory.write(name, extension, &bytes)?;
-                self.printed.print(|| match self.out.is_json() {
-                    true => self.out.json_line(&json!({ "doc": name, "file": path })),
-                    false => self.out.rows(&[], [vec![name.to_owned(), path]]),
+                self.printed.print(|| match out.is_json() {
+                    true => out.json_line(&json!({ "doc": name, "file": path })),
+                    false => out.rows(&[], [vec![name.to_owned(), path]]),
                 });
             }
             (None, Content::Value(value)) if self.format == ExportFormat::Ndjson => {
-                self.out.json_text(&line(name, value)?)?;
+                out.json_text(&line(plain, value, self.space.as_ref())?)?;
             }
             (None, Content::Value(value)) => {
                 let member = format!("{}:{value}", Value::from(name));
-                self.out.raw(if self.count == 0 { "{" } else { ",\n" })?;
-                self.out.raw(&member)?;
+                out.raw(if self.count == 0 { "{" } else { ",\n" })?;
+                out.raw(&member)?;
             }
             (None, Content::Automerge(_)) => {
                 return Err(Failure::failed("an automerge file needs a directory"));
@@ -225,18 +258,22 @@ impl<'a> Sink<'a> {
         Ok(())
     }
 
-    fn end(self) -> Outcome {
+    fn end(self, out: &mut Output) -> Outcome {
         if self.directory.is_none() && self.format == ExportFormat::Json {
-            self.out.raw(if self.count == 0 { "{}\n" } else { "}\n" })?;
+            out.raw(if self.count == 0 { "{}\n" } else { "}\n" })?;
         }
         self.printed.end()?;
         Ok(Exit::Done)
     }
 }
 
-/// Returns the batch line that writes the document.
-fn line(name: &str, value: Value) -> Result<String, Failure> {
-    serde_json::to_string(&BatchLine::Put { doc: name.to_owned(), value, base: None }).map_err(not_json)
+/// Returns the batch line that writes the document, with its space if there are several.
+fn line(name: &str, value: Value, space: Option<&SpaceLabel>) -> Result<String, Failure> {
+    let line = BatchLine::Put { doc: name.to_owned(), value, base: None };
+    let Some(space) = space else { return serde_json::to_string(&line).map_err(not_json) };
+    let mut line = serde_json::to_value(line).map_err(not_json)?;
+    (line["space"], line["space_name"]) = (space.id.as_str().into(), space.name.as_str().into());
+    Ok(line.to_string())
 }
 
 fn not_json(error: serde_json::Error) -> Failure {

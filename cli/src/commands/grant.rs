@@ -6,7 +6,7 @@ use starling_api::charter::Grant;
 use starling_api::space::Role;
 
 use crate::args::Global;
-use crate::commands::invite::RoleArg;
+use crate::commands::invite::{RoleArg, warn_of_reader_prefix};
 use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
 use crate::commands::revoke::outdated_line;
 use crate::connect::Session;
@@ -23,7 +23,7 @@ pub(crate) struct GrantArgs {
     /// The role to give.
     #[arg(long, value_enum, default_value_t = RoleArg::Writer)]
     role: RoleArg,
-    /// Limit the role to documents whose names start with this.
+    /// Limit the role to documents whose names start with this. Every member can read the whole space.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// What to call a key that has no name yet.
@@ -43,6 +43,7 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
     let (key, role) = (args.key.load()?, Role::from(args.role));
     let session = Session::open(global)?;
     let space = session.space().await?;
+    warn_of_reader_prefix(role, args.prefix.as_deref());
     let mut request = Grant::default();
     (request.member, request.role, request.prefix, request.name) =
         (args.member, Some(role), args.prefix, args.name);

@@ -25,7 +25,7 @@ const PAGE_ITEMS: u64 = 1_000;
 ///
 /// Piped columns: document, change, time, author, sequence number, description. A change with a unit, token or
 /// message has these as three more columns.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct HistoryArgs {
     /// Document name. Default: all documents, most recently changed first.
     pub(crate) doc: Option<String>,
@@ -41,7 +41,7 @@ pub(crate) struct HistoryArgs {
     /// Only the changes of this unit.
     #[arg(long, value_name = "ID")]
     pub(crate) unit: Option<String>,
-    /// Maximum number of changes.
+    /// Maximum number of changes in each space.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
 }

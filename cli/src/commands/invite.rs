@@ -14,7 +14,7 @@ use crate::commands::offline::admin_key::AdminKeyArgs;
 use crate::commands::offline::bootstrap;
 use crate::connect::Session;
 use crate::failure::Outcome;
-use crate::output::{Output, hint};
+use crate::output::{Output, hint, note};
 
 /// Print a ticket that lets other hosts join the space.
 ///
@@ -27,7 +27,7 @@ pub(crate) struct InviteArgs {
     /// Role of the nodes that join.
     #[arg(long, value_enum, default_value_t = RoleArg::Writer)]
     role: RoleArg,
-    /// Limit the role to documents whose names start with this.
+    /// Limit the role to documents whose names start with this. Every member can read the whole space.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// Maximum number of nodes that can join (default: unlimited).
@@ -38,6 +38,15 @@ pub(crate) struct InviteArgs {
     expires: Lifetime,
     #[command(flatten)]
     key: AdminKeyArgs,
+}
+
+/// Warns that a prefix does not keep a reader from any document.
+pub(crate) fn warn_of_reader_prefix(role: Role, prefix: Option<&str>) {
+    if role == Role::Reader && prefix.is_some() {
+        note(
+            "warning: a prefix does not limit reads: every member holds the whole space; use a space of its own instead",
+        );
+    }
 }
 
 /// A ticket's validity period.
@@ -86,6 +95,7 @@ pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> 
     }
     let session = Session::open(global)?;
     let space = session.space().await?;
+    warn_of_reader_prefix(args.role.into(), args.prefix.as_deref());
     let wanted = CreateInvite {
         role: args.role.into(),
         prefix: args.prefix,

@@ -12,7 +12,7 @@ use crate::failure::Outcome;
 use crate::output::Output;
 
 /// List documents and expiring entries by name.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct LsArgs {
     /// Only names that start with this.
     prefix: Option<String>,
@@ -23,7 +23,7 @@ pub(crate) struct LsArgs {
     /// Include deleted documents.
     #[arg(long)]
     deleted: bool,
-    /// Maximum number of documents.
+    /// Maximum number of documents in each space.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     /// Print only the number of documents.

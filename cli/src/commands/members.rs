@@ -4,7 +4,8 @@ use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::member::Member;
+use starling_api::member::{FullMember, Member};
+use starling_api::space::Role;
 
 use crate::args::Global;
 use crate::commands::age;
@@ -35,7 +36,7 @@ IN SYNC is `unknown` if the member may have caught up since it last reported.
 `starling wait` asks all members and updates it.";
 
 /// List members with their status and last-seen time.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(after_help = STATES_HELP)]
 pub(crate) struct MembersArgs {
     /// Only members in this state.
@@ -50,9 +51,9 @@ const SPARE: [&str; 8] =
 pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let space = session.space().await?;
-    let mut list = session.client.members(&space).await?;
+    let mut list = session.client.full_members(&space).await?;
     if let Some(state) = &args.state {
-        list.items.retain(|member| member.state.name() == state);
+        list.items.retain(|full| full.member.state.name() == state);
     }
     if out.is_json() {
         out.json(&list)?;
@@ -63,7 +64,7 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
 }
 
 /// Prints the members as a table.
-pub(crate) fn print(members: &[Member], out: &mut Output) -> io::Result<()> {
+pub(crate) fn print(members: &[FullMember], out: &mut Output) -> io::Result<()> {
     let header = [
         "name",
         "role",
@@ -84,11 +85,30 @@ pub(crate) fn print(members: &[Member], out: &mut Output) -> io::Result<()> {
     out.rows_sparing(&header, rows, &SPARE)
 }
 
-fn row(member: &Member, out: &Output) -> Vec<String> {
-    let role = match &member.prefix {
-        Some(prefix) => format!("{} of {prefix}", member.role),
-        None => member.role.to_string(),
+/// Describes every right of a member, such as `admin of a/, writer of b/, c/`.
+fn rights(FullMember { member, rights, .. }: &FullMember, out: &Output) -> String {
+    let describe = |role: Role, prefixes: Vec<&str>| match prefixes.is_empty() {
+        true => role.to_string(),
+        false => format!("{role} of {}", prefixes.join(", ")),
     };
+    if member.role == Role::Reader && out.is_terminal() {
+        // A reader's prefix limits nothing.
+        return member.role.to_string();
+    }
+    if rights.len() <= 1 {
+        return describe(member.role, Vec::from_iter(member.prefix.as_deref()));
+    }
+    let groups = rights
+        .chunk_by(|a, b| a.role == b.role)
+        .filter(|group| group[0].role == member.role || group[0].role > Role::Reader);
+    let described = groups.map(|group| {
+        describe(group[0].role, group.iter().filter_map(|right| right.prefix.as_deref()).collect())
+    });
+    Vec::from_iter(described).join(", ")
+}
+
+fn row(full: &FullMember, out: &Output) -> Vec<String> {
+    let (member, role): (&Member, _) = (&full.member, rights(full, out));
     let unknown = if member.age_ms.is_some() { out.wording("unknown", "") } else { "" };
     let in_sync = member.in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
     let state = match &member.reason {

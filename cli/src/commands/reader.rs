@@ -15,14 +15,14 @@ use crate::connect::Session;
 use crate::failure::Failure;
 
 /// The node that a reading command addresses.
-pub(super) enum Target<'a> {
+pub(crate) enum Target<'a> {
     Running(Session),
     /// The data directory of a stopped node.
     Stopped(&'a Path),
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn find(global: &'a Global) -> Result<Self, Failure> {
+    pub(crate) fn find(global: &'a Global) -> Result<Self, Failure> {
         match Session::open(global) {
             Ok(session) => Ok(Self::Running(session)),
             Err(failure) => offline::directory(global, &failure).map(Self::Stopped).ok_or(failure),

@@ -8,15 +8,16 @@ use starling_api::ExitCode as Exit;
 use starling_api::duration::exact;
 use starling_api::member::Holder;
 use starling_api::retention::{
-    Awaited, ErasureProgress, ExpiryRule, Policy, Retention, RetentionChange, SetRetention, Usage,
+    Awaited, ErasureProgress, ExpiryRule, Retention, RetentionChange, SetRetention, Usage,
 };
 
+use crate::across;
 use crate::args::{Global, duration};
 use crate::commands::revoke::{RemovalArgs, confirm, names};
-use crate::commands::{age, bytes};
+use crate::commands::{age, bytes, counted};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint, note};
+use crate::output::{Layout, Output, hint, note};
 
 /// Periods below this get a warning.
 const PERIOD_ADVISED_MIN_S: u64 = 24 * 60 * 60;
@@ -28,7 +29,7 @@ const PERIOD_ADVISED_MIN_S: u64 = 24 * 60 * 60;
 /// you omit keep their values. The first policy or erasure ends the way back to release 0.2.0.
 ///
 /// Without PERIOD, shows the policy, the last prune, the members that hold up the next, and the last erasure.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct RetentionArgs {
     /// Keep history for this long, such as 30d, or `off` to stop pruning and expiry.
     #[arg(value_name = "PERIOD", value_parser = period)]
@@ -65,7 +66,7 @@ fn period(text: &str) -> Result<u64, String> {
     }
 }
 
-fn expiry_rule(text: &str) -> Result<ExpiryRule, String> {
+pub(crate) fn expiry_rule(text: &str) -> Result<ExpiryRule, String> {
     let parts = text.rsplit_once('=').filter(|(prefix, _)| !prefix.is_empty());
     let (prefix, age) =
         parts.ok_or("expected PREFIX=AGE with a prefix that is not empty, such as sales/=400d")?;
@@ -75,7 +76,25 @@ fn expiry_rule(text: &str) -> Result<ExpiryRule, String> {
     Ok(rule)
 }
 
-pub(crate) async fn run(global: &Global, args: RetentionArgs, out: &mut Output) -> Outcome {
+pub(crate) async fn run(global: &Global, mut args: RetentionArgs, out: &mut Output) -> Outcome {
+    let Some(spaces) = across::matching(global).await? else { return run_in_one(global, args, out).await };
+    if args.period_s.is_some() && !args.yes && !args.admin.dry_run {
+        note(&format!(
+            "would change the retention of {}: {}",
+            counted(spaces.len() as u64, "space"),
+            across::names(&spaces)
+        ));
+        note("release 0.2.0 cannot read a space after its first policy; --dry-run shows the effect in each");
+        confirm("changing the retention", "the retention was not changed")?;
+        args.yes = true;
+    }
+    across::each(global, out, Layout::List, &spaces, async |global, out| {
+        run_in_one(global, args.clone(), out).await
+    })
+    .await
+}
+
+async fn run_in_one(global: &Global, args: RetentionArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let space = session.space().await?;
     let Some(period_s) = args.period_s else {
@@ -143,26 +162,25 @@ fn lines(change: &RetentionChange) -> Vec<String> {
                 .to_owned(),
         );
     }
-    lines.extend(short_periods(policy));
+    lines.extend(short_periods(
+        policy.period_s,
+        Some(policy.grace_s),
+        policy.expire.iter().map(|rule| rule.age_s).min(),
+    ));
     lines.extend(change.opts_in.then(|| OPT_IN.to_owned()));
     lines.extend(outdated_line(&change.outdated));
     lines
 }
 
-fn short_periods(policy: &Policy) -> impl Iterator<Item = String> {
+pub(crate) fn short_periods(
+    period_s: u64,
+    grace_s: Option<u64>,
+    expiry_s: Option<u64>,
+) -> impl Iterator<Item = String> {
     let periods = [
-        (
-            Some(policy.period_s),
-            "a retention below a day leaves little time to undo a mistake or a thief's writes",
-        ),
-        (
-            Some(policy.grace_s),
-            "with a grace period below a day, a short outage can make a member's edits overdue",
-        ),
-        (
-            policy.expire.iter().map(|rule| rule.age_s).min(),
-            "an expiry age below a day deletes documents soon",
-        ),
+        (Some(period_s), "a retention below a day leaves little time to undo a mistake or a thief's writes"),
+        (grace_s, "with a grace period below a day, a short outage can make a member's edits overdue"),
+        (expiry_s, "an expiry age below a day deletes documents soon"),
     ];
     let short = periods
         .into_iter()

@@ -1,5 +1,7 @@
 //! `starling revoke`, and the steps that `starling invite close` shares with it.
 
+mod spaces;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -7,6 +9,7 @@ use starling_api::ExitCode as Exit;
 use starling_api::charter::{CharterChange, KeptRun, LateChanges, LateQuery, Revoke};
 use starling_api::member::Holder;
 
+use crate::across;
 use crate::args::{Global, duration};
 use crate::commands::offline::admin_key::AdminKeyArgs;
 use crate::commands::{bulk, counted};
@@ -20,7 +23,7 @@ use crate::output::{Output, hint, note};
 /// already built on them. The gossip key is replaced, and the reusable ticket or bootstrap secret that they joined
 /// with is closed. Run it again later to see what became of their late changes. From a more senior admin, that also
 /// reinforces the revocation.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct RevokeArgs {
     /// Name, key or key prefix.
     #[arg(value_name = "MEMBER", required_unless_present = "away_for", conflicts_with = "away_for")]
@@ -41,6 +44,9 @@ pub(crate) struct RevokeArgs {
     /// later joins with the closed tickets and secrets.
     #[arg(long, value_name = "STATEMENT")]
     reject_from: Option<String>,
+    /// Remove them from every space of this node that they are in.
+    #[arg(long, conflicts_with = "reject_from")]
+    all_spaces: bool,
     /// Do not ask.
     #[arg(long)]
     yes: bool,
@@ -48,7 +54,7 @@ pub(crate) struct RevokeArgs {
     removal: RemovalArgs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct RemovalArgs {
     /// Only show the effect.
     #[arg(long)]
@@ -61,6 +67,9 @@ pub(crate) struct RemovalArgs {
     pub(super) allow_stale: bool,
     #[command(flatten)]
     pub(super) key: AdminKeyArgs,
+    /// Set for each space of a removal from several. The advice that follows it is then given once.
+    #[arg(skip)]
+    is_one_of_several: bool,
 }
 
 /// Selects whether to preview the effect and prompt for confirmation.
@@ -71,6 +80,13 @@ pub(crate) enum Prompt {
 }
 
 pub(crate) async fn run(global: &Global, args: RevokeArgs, out: &mut Output) -> Outcome {
+    match across::matching(global).await? {
+        None if !args.all_spaces => run_in_one(global, args, out).await,
+        matching => spaces::run(global, args, matching, out).await,
+    }
+}
+
+async fn run_in_one(global: &Global, args: RevokeArgs, out: &mut Output) -> Outcome {
     let mut request = Revoke::default();
     (request.members, request.away_for_s) = (args.members, args.away_for.map(|time| time.as_secs()));
     (request.prefix, request.keep_invites, request.reject_from) =
@@ -130,17 +146,24 @@ pub(crate) async fn remove(
     if !change.members.is_empty() {
         report_late_changes(&session, &space, &change.members, out).await?;
     }
-    if change.applied {
-        hint(
-            "next: `starling members` shows who is in sync; a member that is away learns of this when it returns",
-        );
-        if !change.members.is_empty() {
-            hint(
-                "next: API tokens that the host had still work; see `starling token list` on the nodes it used",
-            );
+    if !args.is_one_of_several {
+        if request.prefix.is_none() {
+            spaces::name_others(&session, &space, &change.members).await;
+        }
+        if change.applied {
+            advise(!change.members.is_empty());
         }
     }
     Ok(Exit::Done)
+}
+
+fn advise(has_revoked: bool) {
+    hint(
+        "next: `starling members` shows who is in sync; a member that is away learns of this when it returns",
+    );
+    if has_revoked {
+        hint("next: API tokens that the host had still work; see `starling token list` on the nodes it used");
+    }
 }
 
 fn lines(change: &CharterChange, out: &Output) -> Vec<String> {

@@ -3,7 +3,9 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use starling_api::ExitCode as Exit;
+use starling_api::member::{MemberState, Right};
 use starling_api::space::{JoinState, LeaveQuery, Space};
 
 use crate::args::Global;
@@ -109,7 +111,13 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
                 None => session.space().await?,
             };
             let space = session.client.space(&wanted).await?;
-            print_one(&space, out)?;
+            let members = if space.prefix.is_some() {
+                session.client.full_members(&space.id).await?.items
+            } else {
+                Vec::new()
+            };
+            let own = members.into_iter().find(|full| full.member.state == MemberState::Own);
+            print_one(&space, &own.map(|own| own.rights).unwrap_or_default(), out)?;
         }
         SpaceCommand::Leave(args) => leave(&open()?, &args, out).await?,
     }
@@ -192,7 +200,7 @@ fn print_created(space: &Space, out: &mut Output) -> io::Result<()> {
         return out.json(space);
     }
     if out.is_terminal() {
-        print_one(space, out)?;
+        print_one(space, &[], out)?;
     } else {
         out.line(&space.id)?;
     }
@@ -202,16 +210,32 @@ fn print_created(space: &Space, out: &mut Output) -> io::Result<()> {
     Ok(())
 }
 
-fn print_one(space: &Space, out: &mut Output) -> io::Result<()> {
+/// Prints a space. `rights` are this node's, and are listed if the strongest does not say it all.
+fn print_one(space: &Space, rights: &[Right], out: &mut Output) -> io::Result<()> {
+    let rights = Some(rights).filter(|rights| rights.len() > 1);
     if out.is_json() {
-        return out.json(space);
+        #[derive(Serialize)]
+        struct Shown<'a> {
+            #[serde(flatten)]
+            space: &'a Space,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            rights: Option<&'a [Right]>,
+        }
+        return out.json(&Shown { space, rights });
     }
+    let describe = |right: &Right| {
+        right
+            .prefix
+            .as_ref()
+            .map_or_else(|| right.role.to_string(), |prefix| format!("{} of {prefix}", right.role))
+    };
     out.fields([
         ("name", Some(space.name.clone())),
         ("id", Some(space.id.clone())),
         ("state", Some(state(space).to_owned())),
         ("role", space.role.map(|role| role.to_string())),
         ("prefix", space.prefix.clone()),
+        ("rights", rights.map(|rights| Vec::from_iter(rights.iter().map(describe)).join(", "))),
         ("documents", Some(space.documents.to_string())),
         ("changes", Some(space.changes.to_string())),
         ("bytes", Some(bytes(space))),

@@ -5,7 +5,7 @@ use std::io;
 use clap::Args;
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
-use starling_api::member::Member;
+use starling_api::member::{FullMember, MemberState};
 use starling_api::retention::Usage;
 use starling_api::space::Space;
 use starling_api::status::{Distance, FullStatus, Status, StoreStatus};
@@ -22,10 +22,17 @@ const PRUNABLE_BYTES_MIN: u64 = 32 * 1024 * 1024;
 /// They must also be this many times the live bytes.
 const PRUNABLE_RATIO_MIN: u64 = 3;
 
+/// Most spaces that are listed one by one on a terminal.
+const SPACES_LISTED_MAX: usize = 8;
+/// The same in a pipe. Scripts for releases that held at most this many rely on those lines.
+const SPACES_PIPED_MAX: usize = 96;
+/// Most absent hosts that are listed.
+const HOSTS_LISTED_MAX: usize = 10;
+
 /// Show this node's addresses, spaces, store and warnings.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    /// Also list the members of each space, as of their last heartbeat.
+    /// List every space, however many there are, and its members as of their last heartbeat.
     #[arg(long)]
     all: bool,
 }
@@ -38,7 +45,7 @@ struct Fleet {
     /// The space's name.
     name: String,
     /// Sorted by name, then key.
-    members: Vec<Member>,
+    members: Vec<FullMember>,
 }
 
 pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> Outcome {
@@ -51,19 +58,19 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
     };
     let status = session.client.full_status().await?;
     if !args.all {
-        print(&status, out)?;
+        print(&status, args.all, out)?;
         return Ok(Exit::Done);
     }
     let mut fleet = Vec::with_capacity(status.status.spaces.len());
     for space in &status.status.spaces {
-        let members = session.client.members(&space.id).await?.items;
+        let members = session.client.full_members(&space.id).await?.items;
         fleet.push(Fleet { space: space.id.clone(), name: space.name.clone(), members });
     }
     if out.is_json() {
         out.json(&serde_json::json!({ "status": status, "fleet": fleet }))?;
         return Ok(Exit::Done);
     }
-    print(&status, out)?;
+    print(&status, args.all, out)?;
     for space in &fleet {
         if out.is_terminal() {
             out.line("")?;
@@ -76,7 +83,7 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
     Ok(Exit::Done)
 }
 
-pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
+fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json(full);
     }
@@ -92,9 +99,15 @@ pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
         ("store", Some(store(&status.store, out))),
         ("started", Some(format!("{} ({} ago)", status.started, age(status.uptime_ms)))),
     ])?;
-    print_spaces(&status.spaces, out)?;
-    print_usage(full, out)?;
-    print_lag(status, out)?;
+    let listed_max = if out.is_terminal() { SPACES_LISTED_MAX } else { SPACES_PIPED_MAX };
+    if all || status.spaces.len() <= listed_max {
+        print_spaces(&status.spaces, out)?;
+        print_usage(full, out)?;
+        print_lag(status, out)?;
+    } else {
+        print_totals(full, out)?;
+    }
+    print_hosts(full, out)?;
     for growing in &full.growing {
         let space =
             status.spaces.iter().find(|space| space.id == growing.space).map_or("", |space| &space.name);
@@ -148,6 +161,45 @@ fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
         )])?;
     }
     Ok(())
+}
+
+/// Prints one line for all spaces.
+fn print_totals(full: &FullStatus, out: &mut Output) -> io::Result<()> {
+    let spaces = &full.status.spaces;
+    let sum = |count: fn(&Space) -> u64| spaces.iter().map(count).sum::<u64>();
+    let (documents, changes) =
+        (counted(sum(|space| space.documents), "document"), counted(sum(|space| space.changes), "change"));
+    let prunable = full.usage.iter().filter(|usage| needs_retention(usage)).count();
+    out.fields([(
+        "spaces",
+        Some(format!("{} with {documents} and {changes}; --all lists them", spaces.len())),
+    )])?;
+    out.fields([(
+        "hint",
+        (prunable > 0).then(|| {
+            format!("{prunable} of them are mostly history; `starling space retention` would prune it")
+        }),
+    )])
+}
+
+/// Prints the number of live hosts, and a line for each of the others.
+fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
+    let absent = Vec::from_iter(full.hosts.iter().filter(|host| host.state != MemberState::Alive));
+    let summary = format!(
+        "{} of {} alive",
+        full.hosts.len() - absent.len(),
+        counted(full.hosts.len() as u64, "other host")
+    );
+    out.fields([("hosts", (!full.hosts.is_empty()).then_some(summary))])?;
+    for host in absent.iter().take(HOSTS_LISTED_MAX) {
+        let since = host.since_ms.map(|since| format!(" for {}", age(since))).unwrap_or_default();
+        out.fields([(
+            "host",
+            Some(format!("{}: {}{since}, in {}", host.name, host.state, counted(host.spaces, "space"))),
+        )])?;
+    }
+    let more = absent.len().saturating_sub(HOSTS_LISTED_MAX);
+    out.fields([("host", (more > 0).then(|| format!("and {more} more; `starling ui` shows all sites")))])
 }
 
 /// Prints the contents of the store for each space.

@@ -22,7 +22,7 @@ pub(crate) struct TokenArgs {
 
 #[derive(Debug, Subcommand)]
 enum TokenCommand {
-    /// Create a token for one space and print it. It cannot be shown again.
+    /// Create a token, by default for one space, and print it. It cannot be shown again.
     Create(CreateArgs),
     /// List tokens with their scope and expiry time.
     List,
@@ -46,6 +46,9 @@ struct CreateArgs {
     /// Cover all spaces, and node-wide commands such as `status` and `backup`.
     #[arg(long)]
     whole_node: bool,
+    /// Cover the spaces whose names match this pattern, such as 'shop-*', also those added later.
+    #[arg(long, value_name = "PATTERN", conflicts_with = "whole_node")]
+    spaces: Option<String>,
     /// Its lifetime, such as 12h or 30d, or `never`.
     #[arg(long, value_name = "TIME|never", default_value = "90d", value_parser = lifetime)]
     expires: Lifetime,
@@ -81,6 +84,9 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
     match args.command {
         TokenCommand::Create(args) if args.whole_node && global.given.contains("space") => {
             return Err(Failure::usage("--whole-node cannot be combined with --space"));
+        }
+        TokenCommand::Create(args) if args.spaces.is_some() && global.given.contains("space") => {
+            return Err(Failure::usage("--spaces cannot be combined with --space"));
         }
         TokenCommand::Create(args) => {
             let token = create(&session, args).await?;
@@ -119,7 +125,8 @@ async fn create(session: &Session, args: CreateArgs) -> Result<Token, Failure> {
         TokenRole::Admin => Role::Admin,
     };
     let mut asked = CreateToken::new(args.name, role);
-    asked.space = if args.whole_node { None } else { Some(session.space().await?) };
+    asked.space = if args.whole_node || args.spaces.is_some() { None } else { Some(session.space().await?) };
+    asked.spaces = args.spaces;
     asked.prefix = args.prefix;
     asked.expires_in_s = args.expires.seconds;
     Ok(session.client.create_token(&asked).await?)
@@ -129,7 +136,7 @@ fn row(token: Token) -> Vec<String> {
     vec![
         token.name,
         token.role.to_string(),
-        token.space.map_or("all".to_owned(), |id| format!("{id:.8}")),
+        token.space.map(|id| format!("{id:.8}")).or(token.spaces).unwrap_or_else(|| "all".to_owned()),
         token.prefix.unwrap_or_default(),
         token.expires.unwrap_or_else(|| "never".to_owned()),
     ]

@@ -52,7 +52,12 @@ pub(crate) async fn run(global: &Global, _args: TopArgs, out: &mut Output) -> Ou
             .next("in scripts, use `starling status`, `members`, `peers` or `watch` with --output json"));
     }
     let session = Session::open(global)?;
-    let space = session.client.space(&session.space().await?).await?.id;
+    // The largest space usually has every host.
+    let largest = session.client.spaces().await?.items.into_iter().rev().max_by_key(|space| space.members);
+    let space = match largest.filter(|_| global.space.is_none()) {
+        Some(space) => space.id,
+        None => session.client.space(&session.space().await?).await?.id,
+    };
     let palette = Palette { colour: out.is_coloured() };
     let mut signals = Signals::listen().map_err(|error| cannot(&error))?;
     let mut screen = Screen::open().map_err(|error| cannot(&error))?;

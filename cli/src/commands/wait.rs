@@ -1,20 +1,29 @@
 //! `starling wait`: waits until other nodes have this node's changes.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
+use futures::{StreamExt as _, stream};
 use starling_api::ExitCode as Exit;
 use starling_api::member::{Nodes, Wait, Waited};
 
+use crate::across;
 use crate::args::{Global, duration};
 use crate::commands::write::{note_left_out, unconfirmed};
 use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Layout, Output};
 
 /// Maximum wait per request, so that a lost connection is noticed.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Time that a space of a pattern gets even after the timeout, so that its members can respond.
+const SPACE_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// Most spaces that are waited for at once: a quarter of the waits that a node allows.
+const WAITS_AT_ONCE_MAX: usize = 64;
 
 /// Wait until other nodes have this node's current changes.
 ///
@@ -34,17 +43,37 @@ pub(crate) struct WaitArgs {
 
 pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
-    let space = session.space().await?;
-    let (mut requests, timeout_ms) = divided(args.timeout);
-    let wait = Wait { doc: args.doc, nodes: args.nodes, timeout_ms };
-    let waited = loop {
-        let waited = session.client.wait(&space, &wait).await?;
+    let Some(spaces) = across::matching(global).await? else {
+        return report(&wait(&session, &session.space().await?, &args, args.timeout).await?, &args, out);
+    };
+    let (began, session, args) = (Instant::now(), &session, &args);
+    let waits = stream::iter(&spaces).map(|space| async move {
+        // The timeout is for all spaces together.
+        let left = args.timeout.saturating_sub(began.elapsed()).max(SPACE_TIME_MIN.min(args.timeout));
+        (space.id.clone(), wait(session, &space.id, args, left).await)
+    });
+    let mut results: BTreeMap<_, _> = waits.buffer_unordered(WAITS_AT_ONCE_MAX).collect().await;
+    across::each(global, out, Layout::List, &spaces, async |global, out| {
+        let result = global.space.as_ref().and_then(|space| results.remove(space));
+        result.map_or(Ok(Exit::Done), |waited| report(&waited?, args, out))
+    })
+    .await
+}
+
+async fn wait(session: &Session, space: &str, args: &WaitArgs, timeout: Duration) -> Result<Waited, Failure> {
+    let (mut requests, timeout_ms) = divided(timeout);
+    let wait = Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms };
+    loop {
+        let waited = session.client.wait(space, &wait).await?;
         requests -= 1;
         if waited.satisfied || requests == 0 {
-            break waited;
+            return Ok(waited);
         }
-    };
-    print(&waited, out)?;
+    }
+}
+
+fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
+    print(waited, out)?;
     if waited.satisfied {
         // On a terminal the table already shows them.
         if !out.is_terminal() {

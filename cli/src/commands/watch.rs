@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use starling_api::Position;
 use starling_api::feed::{Change, FeedQuery};
+use starling_api::fleet::is_pattern;
 use tokio::sync::mpsc;
 
 use crate::args::{Global, duration};
@@ -39,6 +40,8 @@ const DELIVERIES_MAX: usize = 64;
 ///
 /// Each line has the position, `changed`, `deleted` or `expired`, the document and the author (a name on a
 /// terminal, a key in a pipe). If the node restarts, the watch resumes from its last position.
+///
+/// With a --space pattern, each change starts with its space, and the watch includes spaces that are added later.
 ///
 /// --exec runs `sh -c CMD` with the change as JSON on standard input, and sets STARLING_DOCUMENT,
 /// STARLING_SPACE, STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1 or
@@ -98,7 +101,10 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
     (query.initial, query.values, query.entries) = (args.initial, args.values, true);
     let mut place = None;
     if let Some(name) = &args.resume {
-        space = session.client.space(&space).await?.id;
+        space = match session.client.space(&space).await {
+            Err(_) if is_pattern(&space) => space,
+            found => found?.id,
+        };
         let directory = place::directory(args.state_dir)?;
         let opened = SavedPosition::open(&directory, name, &space, query.prefix.as_deref())?;
         let start = if args.initial { "the current state" } else { "now" };
@@ -128,6 +134,11 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
 /// Returns the members' names by key.
 async fn names(session: &Session, space: &str) -> BTreeMap<String, String> {
     // If the request fails, keys are printed instead.
+    if is_pattern(space)
+        && let Ok(fleet) = session.client.fleet().await
+    {
+        return fleet.hosts.into_iter().map(|host| (host.key, host.name)).collect();
+    }
     let members = session.client.members(space).await.unwrap_or_default();
     members.items.into_iter().map(|member| (member.key, member.name)).collect()
 }
@@ -190,8 +201,9 @@ fn print(event: &Change, names: &BTreeMap<String, String>, out: &mut Output) -> 
     if out.is_terminal() {
         let author = names.get(author).cloned().unwrap_or_else(|| out.id(author));
         let value = value.map(|value| format!("  {value}")).unwrap_or_default();
-        return out.line(&format!("{}  {what}  {}  by {author}{value}", event.position, event.name));
+        let space = event.space_name.as_ref().map(|space| format!("{space}  ")).unwrap_or_default();
+        return out.line(&format!("{space}{}  {what}  {}  by {author}{value}", event.position, event.name));
     }
     let row = [event.position.to_string(), what.to_owned(), event.name.clone(), author.to_owned()];
-    out.rows(&[], [row.into_iter().chain(value).collect()])
+    out.rows(&[], [event.space_name.clone().into_iter().chain(row).chain(value).collect()])
 }

@@ -4,15 +4,19 @@ import { get, parameters } from "./api.js";
 import { conflicts } from "./conflicts.js";
 import { documents } from "./documents.js";
 import { card, h, link, muted, show } from "./dom.js";
+import { fleet } from "./fleet.js";
 import { charter, members } from "./members.js";
 
-const VIEWS = { members, documents, conflicts, charter };
+const VIEWS = { fleet, members, documents, conflicts, charter };
+/** With more spaces than this, the console opens on the fleet page. */
+const FLEET_SPACES = 2;
 const REFRESH_MS = 1000;
 const STATUS_TIMEOUT_MS = 8000;
 /** After a slow view, rest this many times as long, so that an open tab does not keep the node busy. */
 const REST_FACTOR = 9;
 
 const byId = (id) => document.getElementById(id);
+const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const search = byId("search");
 let spaces = null;
@@ -21,7 +25,8 @@ let viewing = new AbortController();
 function currentRoute() {
   const route = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
   const space = spaces?.find(({ id }) => id === route.space) ?? spaces?.[0];
-  return { ...route, space: space?.id, view: Object.hasOwn(VIEWS, route.view) ? route.view : "members" };
+  const start = spaces?.length > FLEET_SPACES && !route.space ? "fleet" : "members";
+  return { ...route, space: space?.id, view: Object.hasOwn(VIEWS, route.view) ? route.view : start };
 }
 
 const warning = ({ code, message, why, command }) =>
@@ -52,7 +57,7 @@ async function refreshView(route, signal) {
   if (!space) return card(h("h1", {}, "No spaces yet"), muted("Run `starling space create` or `starling join`."));
   const read = (segments, query) => get(["spaces", space.id, ...segments], query, signal);
   try {
-    return await VIEWS[route.view]({ route, space, read });
+    return await VIEWS[route.view]({ route, space, read, signal });
   } catch (error) {
     return error.lost ? null : card(h("p", { class: "error", role: "alert" }, error.message));
   }
@@ -63,8 +68,8 @@ async function navigate() {
   const { signal } = (viewing = new AbortController());
   const route = currentRoute();
   const tab = (view) => link(view[0].toUpperCase() + view.slice(1), { space: route.space, view }, view === route.view);
-  show(byId("tabs"), Object.keys(VIEWS).map(tab));
-  show(byId("spaces"), spaces?.map(({ id, name }) => h("option", { value: id }, name)));
+  show(byId("tabs"), Object.keys(VIEWS).filter((view) => view !== "fleet" || spaces?.length > 1).map(tab));
+  show(byId("spaces"), spaces?.toSorted(byName).map(({ id, name }) => h("option", { value: id }, name)));
   byId("spaces").value = route.space;
   search.hidden = route.view !== "documents" || Boolean(route.doc);
   for (const input of search.querySelectorAll("input")) input.value = route[input.name] ?? "";
@@ -97,13 +102,15 @@ search.addEventListener("submit", (event) => {
   location.hash = parameters({ ...currentRoute(), ...Object.fromEntries(new FormData(search)), after: "" });
 });
 byId("spaces").addEventListener("change", ({ target }) => {
-  location.hash = parameters({ space: target.value, view: currentRoute().view });
+  location.hash = parameters({ space: target.value, view: currentRoute().view.replace("fleet", "members") });
 });
 
-for (let stale = ""; ; await sleep(REFRESH_MS)) {
+for (let stale = "", took = 0; ; await sleep(Math.max(REFRESH_MS, Math.min(REST_FACTOR * took, STATUS_TIMEOUT_MS)))) {
   if (document.hidden) continue;
   try {
+    const began = performance.now();
     await refreshStatus();
+    took = performance.now() - began;
     stale = ` Showing its state at ${new Date().toISOString().slice(11, 19)} UTC.`;
     show(byId("alert"));
   } catch (error) {

@@ -53,6 +53,12 @@ function lag(member) {
   return member.in_sync ? "in sync" : "differs";
 }
 
+/** Every right to write or administer. A reader's prefix limits nothing. */
+function rights(member) {
+  const all = (member.rights ?? [member]).filter(({ role }) => role !== "reader");
+  return all.map(({ role, prefix }) => (prefix ? `${role} of ${prefix}` : role)).join(", ") || "reader";
+}
+
 export async function members({ space, read }) {
   const { items } = await read(["members"]);
   const having = (...states) => items.filter(({ state }) => states.includes(state));
@@ -66,7 +72,7 @@ export async function members({ space, read }) {
     lag(member),
     member.age_ms >= 0 && `${age(member.age_ms)} ago`,
     member.connected ? "direct" : member.state === "alive" && "through others",
-    member.prefix ? `${member.role} of ${member.prefix}` : member.role,
+    rights(member),
     member.version,
     h("code", { title: member.key }, member.key.slice(0, 12)),
   ]);

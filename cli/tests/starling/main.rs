@@ -3,6 +3,7 @@
 mod support;
 
 mod sim;
+mod sites;
 mod skip;
 
 mod schema;

@@ -213,6 +213,22 @@ impl Client {
         self.read_json(&route::members(space)).await
     }
 
+    /// Like [`Client::members`], with every right of each member.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn full_members(&self, space: &str) -> Result<crate::member::FullMemberList, ClientError> {
+        self.read_json(&route::members(space)).await
+    }
+
+    /// The state of every space and host, worst first.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn fleet(&self) -> Result<crate::fleet::Fleet, ClientError> {
+        self.read_json(route::FLEET).await
+    }
+
     /// Waits until other nodes have this node's current data. An unsatisfied wait is not an error.
     ///
     /// # Errors

@@ -17,6 +17,8 @@ pub const POSITION_EVENT: &str = "position";
 pub const SYNCED_EVENT: &str = "synced";
 
 /// Query of `GET /v1/spaces/{space}/watch`. It extends [`WatchQuery`].
+///
+/// `{space}` may be a pattern such as `shop-*`. The watch then follows every matching space, also those added later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -60,11 +62,14 @@ pub struct Change {
     /// The TTL of an expiring entry, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ttl_ms: Option<u64>,
+    /// The name of its space, in a watch of a pattern.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub space_name: Option<String>,
 }
 
 impl From<WatchEvent> for Change {
     fn from(event: WatchEvent) -> Self {
-        Self { event, value: None, ttl_ms: None }
+        Self { event, value: None, ttl_ms: None, space_name: None }
     }
 }
 

@@ -35,6 +35,7 @@ pub mod duration;
 pub mod evidence;
 pub mod exit;
 pub mod feed;
+pub mod fleet;
 pub mod heads;
 #[doc(alias = "maintenance")]
 pub mod keep;

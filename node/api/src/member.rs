@@ -112,12 +112,60 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// Response of `GET /v1/spaces/{space}/members`.
+/// The fields of [`FullMemberList`] that every release has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberList {
     /// In order of name, then key.
     pub items: Vec<Member>,
+}
+
+/// One right of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Right {
+    /// The role.
+    pub role: Role,
+    /// The document prefix that it is limited to. Every member can read the whole space.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+}
+
+impl Right {
+    /// A role, under a prefix or in the whole space.
+    #[must_use]
+    pub fn new(role: Role, prefix: Option<String>) -> Self {
+        Self { role, prefix }
+    }
+}
+
+/// A member with all its rights.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Member"))]
+#[non_exhaustive]
+pub struct FullMember {
+    /// The fields that every release has. Its role and prefix are the strongest of its rights.
+    #[serde(flatten)]
+    pub member: Member,
+    /// Every right that no other implies, strongest first. Absent before 0.3.0.
+    #[serde(default)]
+    pub rights: Vec<Right>,
+}
+
+impl From<Member> for FullMember {
+    fn from(member: Member) -> Self {
+        Self { rights: vec![Right::new(member.role, member.prefix.clone())], member }
+    }
+}
+
+/// Response of `GET /v1/spaces/{space}/members`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "MemberList"))]
+#[non_exhaustive]
+pub struct FullMemberList {
+    /// In order of name, then key.
+    pub items: Vec<FullMember>,
 }
 
 /// A required number of nodes: a count, or `all`.

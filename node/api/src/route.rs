@@ -7,6 +7,8 @@ use std::fmt::Write as _;
 
 /// Pattern of the status route.
 pub const STATUS: &str = "/v1/status";
+/// Pattern of the overview of all spaces and hosts.
+pub const FLEET: &str = "/v1/fleet";
 /// Pattern of the spaces route.
 pub const SPACES: &str = "/v1/spaces";
 /// Pattern of one space.
@@ -101,6 +103,7 @@ pub const OPENAPI: &str = "/openapi.json";
 /// Every pattern, for tests that compare the router, the client and the documentation.
 pub const ALL: &[&str] = &[
     STATUS,
+    FLEET,
     SPACES,
     SPACE,
     DOCUMENTS,

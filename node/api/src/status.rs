@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Position, retention::Usage, space::Space};
+use crate::{Position, fleet::Host, retention::Usage, space::Space};
 
 /// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,11 +94,14 @@ pub struct FullStatus {
     /// The contents of the store, for each space.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub usage: Vec<Usage>,
+    /// The other members of all spaces, each once and worst first, if this node has several spaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<Host>,
 }
 
 impl From<Status> for FullStatus {
     fn from(status: Status) -> Self {
-        Self { status, growing: Vec::new(), usage: Vec::new() }
+        Self { status, growing: Vec::new(), usage: Vec::new(), hosts: Vec::new() }
     }
 }
 

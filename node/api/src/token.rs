@@ -17,6 +17,9 @@ pub struct CreateToken {
     /// Limits it to one space, by name or ID. Default: the whole node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub space: Option<String>,
+    /// Limits it to the spaces whose names match this pattern, such as `shop-*`, also those added later.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub spaces: Option<String>,
     /// Limits it to documents whose names start with this.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
@@ -29,7 +32,7 @@ impl CreateToken {
     /// A token for the whole node that never expires.
     #[must_use]
     pub fn new(name: impl Into<String>, role: Role) -> Self {
-        Self { name: name.into(), role, space: None, prefix: None, expires_in_s: None }
+        Self { name: name.into(), role, space: None, spaces: None, prefix: None, expires_in_s: None }
     }
 }
 
@@ -45,6 +48,9 @@ pub struct Token {
     /// The ID of the space it is limited to.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub space: Option<String>,
+    /// The pattern of the space names it is limited to.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub spaces: Option<String>,
     /// The document prefix it is limited to.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
@@ -60,7 +66,7 @@ impl Token {
     /// A token with no optional fields.
     #[must_use]
     pub fn new(name: String, role: Role) -> Self {
-        Self { name, role, space: None, prefix: None, expires: None, secret: None }
+        Self { name, role, space: None, spaces: None, prefix: None, expires: None, secret: None }
     }
 }
 

@@ -140,6 +140,11 @@ warnings! {
         "It still serves its old copy, but cannot write and receives no changes. An admin can readmit it \
          with `starling grant`.",
         "starling charter";
+    BAD_BOOTSTRAP "bad-bootstrap"
+        "A file in a bootstrap directory cannot be used.",
+        "This node has not joined that file's space. Its other spaces are unaffected. Fix or remove the file, and \
+         send SIGHUP.",
+        "systemctl reload starling";
     NOT_JOINED "not-joined"
         "No member has approved this node's join yet.",
         "This node cannot receive or write documents until a member approves its join.",
@@ -165,6 +170,10 @@ warnings! {
         "No other node is connected.",
         "This node cannot send or receive changes until a peer connects.",
         "starling peers add HOST";
+    FALLING_BEHIND "falling-behind"
+        "A connected host and this node have not caught up with each other for two minutes.",
+        "One of them serves stale data. Its link may be too slow for the write rate, or its disk or quota full.",
+        "starling compare MEMBER";
     BEHIND "behind"
         "A member reported changes that this node has still not received.",
         "Reads on this node may be stale. If this persists, anti-entropy between the two nodes is failing.",

@@ -5,6 +5,7 @@ use std::path::Path;
 use starling_api::{
     Code, Problem,
     charter::{CharterExport, Statements},
+    retention::SetRetention,
     space::{CreateInvite, Role},
 };
 use starling_crdt::{
@@ -23,7 +24,7 @@ use super::{Bootstrap, decode_charter, encode_statement};
 use crate::{
     clock::Clock,
     identity,
-    service::{ServiceError, refused, report::role_for_core},
+    service::{ServiceError, refused, report::role_for_core, requested_policy},
 };
 
 /// An admin key and a copy of its space's charter. It signs only statements that it builds itself.
@@ -145,13 +146,47 @@ impl<'a> Issuer<'a> {
         ))
     }
 
-    /// Issues a bootstrap secret. It contains no addresses, because they would go stale.
+    /// Issues a bootstrap secret for writers of the whole space.
     pub fn bootstrap(&mut self) -> Result<Bootstrap, ServiceError> {
-        let mut ticket =
-            self.invite(&CreateInvite { role: Role::Writer, prefix: None, uses: None, expires_in_s: None })?;
+        self.bootstrap_as(Role::Writer, None)
+    }
+
+    /// Issues a bootstrap secret for readers or writers. It contains no addresses, because they would go stale.
+    pub fn bootstrap_as(&mut self, role: Role, prefix: Option<&str>) -> Result<Bootstrap, ServiceError> {
+        if role == Role::Admin {
+            return Err(refused(
+                Code::BadRequest,
+                "a bootstrap secret admits readers or writers, not admins",
+            ));
+        }
+        let mut ticket = self.invite(&CreateInvite {
+            role,
+            prefix: prefix.map(str::to_owned),
+            uses: None,
+            expires_in_s: None,
+        })?;
         ticket.addresses.clear();
-        self.grant_offline(ticket.invite_identity().key(), Role::Writer)?;
+        let (member, prefix) =
+            (ticket.invite_identity().key(), prefix.map(Prefix::new).transpose().map_err(internal)?);
+        // Only a grant on the whole space marks a key as offline. Every member reads all of it anyway.
+        self.grant_offline(member, if prefix.is_some() { Role::Reader } else { role })?;
+        if prefix.is_some() && role == Role::Writer {
+            let name = Some(Label::new(OFFLINE_KEY_NAME).map_err(internal)?);
+            self.issue(StatementBody::Grant(Grant { member, role: role_for_core(role), prefix, name }))?;
+        }
         Ok(Bootstrap { ticket, charter: self.charter.clone(), replaces: self.replaces })
+    }
+
+    /// Sets the retention policy. The request names the keepers by their full keys. They need not be members yet, and
+    /// prune once they are writers of the whole space.
+    pub fn set_retention(&mut self, request: &SetRetention) -> Result<(), ServiceError> {
+        let invalid = |text: &str| {
+            Problem::new(Code::BadRequest, format!("keeper {text:?} is not a full key"))
+                .with_hint("`starling id` prints a host's key, also before its first start")
+        };
+        let keeper = |text: &str| text.parse().map_err(|_| ServiceError::from(invalid(text)));
+        let first = keeper(request.keepers.first().map_or("", String::as_str))?;
+        self.amend(Amendment::Retention(requested_policy(&self.charter, request, first, keeper)?))
     }
 
     /// The space's charter, with every signature checked.
@@ -175,9 +210,9 @@ impl<'a> Issuer<'a> {
         self.add(self.charter.issue(self.admin, self.now, body).map_err(|_| not_admin())?)
     }
 
-    fn amend(&mut self, removal: Amendment) -> Result<(), ServiceError> {
+    fn amend(&mut self, amendment: Amendment) -> Result<(), ServiceError> {
         let mut drafts = self.charter.drafts_citing_all(self.admin.key(), self.now);
-        drafts.amend(removal);
+        drafts.amend(amendment);
         let mut drafts = drafts.finish().into_iter();
         drafts.try_for_each(|draft| self.add(draft.sign(self.admin).map_err(internal)?).map(drop))
     }

@@ -19,6 +19,9 @@ pub struct ExtraKey {
     pub help: &'static str,
 }
 
+/// Separates the values of a repeatable key in its text.
+const SEPARATOR: char = '\n';
+
 macro_rules! extras {
     ($( $(#[doc = $help:literal])+ $name:ident: $type:ty = $variable:literal, $value_name:literal; )+) => {
         /// Optional settings beside [`Config`](super::Config). Pass them to `NodeBuilder::extras`.
@@ -26,6 +29,8 @@ macro_rules! extras {
         #[non_exhaustive]
         pub struct Extras {
             $( $(#[doc = $help])+ pub $name: Option<$type>, )+
+            /// The further files and directories, if `bootstrap` is repeated.
+            pub more_bootstrap: Vec<PathBuf>,
         }
 
         impl Extras {
@@ -38,6 +43,9 @@ macro_rules! extras {
             }, )+];
 
             pub(super) fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+                let mut values = text.split(|character| Self::is_repeatable(key) && character == SEPARATOR);
+                let text = values.next().unwrap_or_default();
+                self.more_bootstrap.extend(values.map(PathBuf::from));
                 let invalid = |error: &dyn std::fmt::Display| format!("invalid value {text:?}: {error}");
                 match key {
                     $( stringify!($name) => self.$name = Some(text.parse::<$type>().map_err(|error| invalid(&error))?), )+
@@ -50,7 +58,8 @@ macro_rules! extras {
 }
 
 extras! {
-    /// Become a writer in the space of this secret file from `starling space init`. Needs no other node.
+    /// Join the space of this secret file from `starling space init`, or those of all files in this directory, which
+    /// SIGHUP reads again. Needs no other node. Repeatable.
     bootstrap: PathBuf = "STARLING_BOOTSTRAP", "FILE";
     /// Serve --http with TLS, using this PEM certificate chain. SIGHUP reloads it. Requests then need a token.
     tls_cert: PathBuf = "STARLING_TLS_CERT", "FILE";
@@ -62,6 +71,20 @@ extras! {
     metrics_listen: SocketAddr = "STARLING_METRICS_LISTEN", "ADDR";
     /// The most peer connections (default 1024). Other nodes may open three quarters of them, up to two each.
     max_connections: std::num::NonZeroU32 = "STARLING_MAX_CONNECTIONS", "N";
+}
+
+impl Extras {
+    /// Returns true for a key that takes several values. Its text has one on each line.
+    #[must_use]
+    pub fn is_repeatable(key: &str) -> bool {
+        key == "bootstrap"
+    }
+
+    /// Every file and directory of bootstrap secrets.
+    #[must_use]
+    pub fn bootstrap_paths(&self) -> Vec<PathBuf> {
+        self.bootstrap.iter().chain(&self.more_bootstrap).cloned().collect()
+    }
 }
 
 #[cfg(test)]

@@ -102,6 +102,13 @@ impl ConfigFile {
                 DeValue::String(text) => text.into_owned(),
                 DeValue::Integer(number) => number.to_string(),
                 DeValue::Boolean(flag) => flag.to_string(),
+                DeValue::Array(items) if Extras::is_repeatable(key.name) => {
+                    let texts: Option<Vec<&str>> = items.iter().map(|item| item.get_ref().as_str()).collect();
+                    match texts.ok_or_else(|| wrong(lines[key.name], "expected a list of strings"))? {
+                        texts if texts.is_empty() => continue,
+                        texts => texts.join("\n"),
+                    }
+                }
                 _ => return Err(wrong(lines[key.name], "expected a string, an integer or a boolean")),
             };
             extras.insert(key.name, text);

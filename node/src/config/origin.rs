@@ -178,7 +178,7 @@ impl Explained {
             "documents_memory" => Some(config.documents_memory.to_string()),
             "log_level" => Some(config.log_level.clone()),
             "log_format" => Some(log_format(config.log_format).to_owned()),
-            _ => self.extras.get(key).cloned(),
+            _ => self.extras.get(key).map(|text| text.replace('\n', " ")),
         }
     }
 }

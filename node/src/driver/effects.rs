@@ -10,6 +10,7 @@ use starling_crdt::address::Address;
 use starling_crdt::budget::Offence;
 use starling_crdt::connect::{AddressSource, DialTarget};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::presence::State;
 use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Verdict};
 
 use super::report::report;
@@ -32,6 +33,10 @@ struct SharedState {
     relayed: Vec<String>,
     /// The time of the last document change in each space.
     last_change_at: BTreeMap<SpaceId, Instant>,
+    /// Counts the steps that may have added or removed a space.
+    spaces_revision: u64,
+    /// The last state that was logged for each host, so that its failure is one line and not one for each space.
+    logged_states: BTreeMap<AuthorKey, State>,
 }
 
 impl SharedState {
@@ -71,7 +76,10 @@ impl Outlet {
         let mut effects = Vec::with_capacity(actions.len());
         for action in actions {
             match action {
-                Action::Members(members) => self.network.set_members(&members),
+                Action::Members(members) => {
+                    self.shared.state().logged_states.retain(|host, _| members.binary_search(host).is_ok());
+                    self.network.set_members(&members);
+                }
                 Action::TopicMembers(members) => self.network.set_topic_members(members),
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
                 Action::Synced(space) => self.handle.recovery().set_synced(space),
@@ -98,6 +106,9 @@ impl Outlet {
     pub(crate) fn release(&self, effects: Vec<Effect>) {
         let (mut replies, mut others, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         let must_reread = effects.iter().any(may_hide_changes);
+        if must_reread {
+            self.shared.state().spaces_revision += 1;
+        }
         for effect in effects {
             match effect {
                 Effect::Reply { ticket, reply } => replies.push((ticket, reply)),
@@ -153,6 +164,11 @@ impl Outlet {
             Effect::Unblock(peer) => self.send(Command::Unblock { peer }),
             Effect::Changed(change) => self.handle.announce_changes(vec![change]),
             Effect::Build { space, document } => self.build(space, document),
+            Effect::MemberChanged { ref change, .. } if !change.is_doubt() => {
+                if self.shared.state().logged_states.insert(change.author, change.to) != Some(change.to) {
+                    report(self.metrics(), &effect);
+                }
+            }
             Effect::Offence { .. }
             | Effect::MemberChanged { .. }
             | Effect::Count { .. }
@@ -410,6 +426,10 @@ impl Shared {
     /// The time since a document of the space last changed; unlimited if none has since the start.
     pub(crate) fn unchanged_for(&self, space: SpaceId) -> Duration {
         self.state().last_change_at.get(&space).map_or(Duration::MAX, Instant::elapsed)
+    }
+
+    pub(crate) fn spaces_revision(&self) -> u64 {
+        self.state().spaces_revision
     }
 
     /// The listen addresses, with loopback addresses last.

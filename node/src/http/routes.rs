@@ -27,6 +27,7 @@ pub(super) fn monitoring() -> Router {
 fn table() -> Vec<(&'static str, MethodRouter)> {
     vec![
         (route::STATUS, get(status::status)),
+        (route::FLEET, get(status::fleet)),
         (route::SPACES, get(spaces::list).post(spaces::create)),
         (route::SPACE, get(spaces::show).delete(spaces::leave)),
         (route::DOCUMENTS, get(documents::list)),

@@ -4,7 +4,7 @@ use axum::http::{StatusCode, request::Parts};
 use starling_api::{
     Code, Problem,
     compare::{Compare, ComparedList},
-    member::{MemberList, Wait, Waited},
+    member::{FullMemberList, Wait, Waited},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Space, SpaceLeft, SpaceList,
     },
@@ -65,8 +65,8 @@ pub(super) async fn join(service: Service, JsonBody(request): JsonBody<Join>) ->
 pub(super) async fn members(
     service: Service,
     PathParams(space): PathParams<String>,
-) -> JsonResult<MemberList> {
-    service.members(&space).await.map(ok)
+) -> JsonResult<FullMemberList> {
+    service.full_members(&space).await.map(ok)
 }
 
 pub(super) async fn wait(

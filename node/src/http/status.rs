@@ -5,7 +5,10 @@ use axum::{
     http::header,
     response::{IntoResponse as _, Response},
 };
-use starling_api::status::{FullStatus, Health};
+use starling_api::{
+    fleet::Fleet,
+    status::{FullStatus, Health},
+};
 
 use super::answer::{JsonResponse, JsonResult, ok};
 use crate::{
@@ -15,6 +18,10 @@ use crate::{
 
 pub(super) async fn status(service: Service) -> JsonResult<FullStatus> {
     service.status().await.map(ok)
+}
+
+pub(super) async fn fleet(service: Service) -> JsonResult<Fleet> {
+    service.fleet().await.map(ok)
 }
 
 pub(super) async fn health() -> JsonResponse<Health> {

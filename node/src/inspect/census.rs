@@ -21,10 +21,17 @@ pub(crate) struct Census {
     deferred: BTreeSet<DocumentName>,
     /// The commit up to which changes were listed.
     reached: u64,
+    /// True if the last update reached the end of the change feed.
+    is_at_end: bool,
 }
 
 impl Census {
     /// Documents with open conflicts.
+    /// Returns true if only a new change can alter the count.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_at_end && self.waiting.is_empty() && self.deferred.is_empty()
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.conflicted.len()
     }
@@ -54,6 +61,7 @@ impl Inspector<'_> {
                 None => break,
             }
         }
+        census.is_at_end = !more;
         Ok(())
     }
 

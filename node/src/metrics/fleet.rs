@@ -33,6 +33,14 @@ impl Metrics {
         self.0.member_lag.set(largest(|heartbeat| heartbeat.own_changes.saturating_sub(heartbeat.changes)));
     }
 
+    /// Sets the number of other hosts in each state, given each member once.
+    pub(crate) fn hosts<'a>(&self, hosts: impl Iterator<Item = &'a MemberReport> + Clone) {
+        for (label, state) in STATES {
+            let count = hosts.clone().filter(|host| !host.this_node && host.state == state).count();
+            self.0.hosts.get_or_create(&[("state", label)]).set(gauge(count as u64));
+        }
+    }
+
     /// Sets the progress of pruning and the contents of the store, given the status of every space.
     pub(crate) fn retention(&self, spaces: &[&RetentionStatus]) {
         let sum = |count: fn(&RetentionStatus) -> u64| gauge(spaces.iter().copied().map(count).sum());

@@ -125,6 +125,9 @@ metric_table! {
     "starling_members" Gauge "members" ["state"]
         "Other members by state (alive, suspect, away, left, unknown), summed over spaces",
         "`away` is above 0: `starling members` names them";
+    "starling_hosts" Gauge "hosts" ["state"]
+        "Other hosts by their best state in any space, each counted once",
+        "`away` is above 0: `starling status` names them";
     "starling_replication_lag_changes" Gauge "changes" []
         "Most changes by which this node trails the last heartbeat of a live member",
         "it stays above 0: run `starling compare`";

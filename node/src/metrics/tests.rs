@@ -99,6 +99,7 @@ fn the_table_lists_exactly_the_registered_metrics() {
     metrics.http_request("/v1/status", 200);
     metrics.warning("no-peers", 0);
     metrics.members(&[]);
+    metrics.hosts([].into_iter());
     metrics.retention(&[]);
     // The network (`network/counters.rs`) and libp2p register their own metrics.
     let own = table::FIGURES.iter().filter(|metric| metric.name.starts_with("starling_"));

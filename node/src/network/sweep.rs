@@ -35,6 +35,9 @@ pub(crate) async fn sweep_seeds<F: Future<Output = Vec<String>>>(
             queue.extend(resolve(seeds).await);
             dialled.retain(|socket| queue.contains(socket));
         }
+        if queue.is_empty() {
+            continue;
+        }
         let member_addresses: BTreeSet<_> = targets(&member_addresses().await)
             .filter_map(|target| address::tcp_socket(&target.address))
             .collect();

@@ -4,9 +4,9 @@
 //! `Service::authorize`. This limits what a caller may ask of this node. What the node itself may do in a space is
 //! decided by the charter, in the core.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use starling_api::{Code, Problem, space::Role};
+use starling_api::{Code, Problem, fleet, space::Role};
 use starling_crdt::{
     document::Annotation,
     id::{DocumentName, SpaceId},
@@ -29,6 +29,8 @@ use crate::{handle::NodeHandle, shutdown::Shutdown, telemetry::LogLevel};
 pub struct Scope {
     role: Role,
     space: Option<SpaceId>,
+    /// A pattern for the names of the spaces.
+    spaces: Option<String>,
     /// Empty for all documents.
     prefix: String,
 }
@@ -37,7 +39,7 @@ impl Scope {
     /// A role on the whole node: readers read, writers also write, admins may do everything.
     #[must_use]
     pub fn new(role: Role) -> Self {
-        Self { role, space: None, prefix: String::new() }
+        Self { role, space: None, spaces: None, prefix: String::new() }
     }
 
     /// Limits the scope to one space.
@@ -82,6 +84,10 @@ impl Scope {
 
 fn outside_space(own: SpaceId) -> ServiceError {
     denied(format!("access is limited to space {own}"))
+}
+
+fn outside_spaces(pattern: &str) -> ServiceError {
+    denied(format!("access is limited to the spaces {pattern:?}"))
 }
 
 fn denied(detail: String) -> ServiceError {
@@ -141,6 +147,7 @@ impl Service {
         let scope = Scope {
             role: found.token.role,
             space: found.space,
+            spaces: found.token.spaces.clone(),
             prefix: found.token.prefix.clone().unwrap_or_default(),
         };
         Ok(Self { backend: self.backend.for_token(found), scope: Arc::new(scope) })
@@ -182,6 +189,18 @@ impl Service {
     pub(super) fn authorize(&self, role: Role, target: Target<'_>) -> Result<&Backend, ServiceError> {
         self.check_token()?;
         self.scope.check(role, target)?;
+        if let Some(pattern) = &self.scope.spaces {
+            let is_covered = match target {
+                Target::Any => true,
+                Target::Node => false,
+                Target::Space(id, _) => {
+                    self.backend.space_names()?.get(&id).is_some_and(|name| fleet::matches(pattern, name))
+                }
+            };
+            if !is_covered {
+                return Err(outside_spaces(pattern));
+            }
+        }
         Ok(&self.backend)
     }
 
@@ -213,21 +232,65 @@ impl Service {
         space: &str,
         prefix: Option<&str>,
     ) -> Result<(&Backend, SpaceId, String), ServiceError> {
-        let prefix =
-            prefix.filter(|asked| !self.scope.prefix.starts_with(asked)).unwrap_or(&self.scope.prefix);
+        let prefix = self.narrowed(prefix);
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Named(prefix))?;
         Ok((node, space, prefix.to_owned()))
     }
 
-    /// Resolves a space name or ID. A caller limited to one space does not learn which others exist.
+    /// Like [`Self::authorize_listing`] for a pattern, which selects only among the spaces that the caller may read.
+    /// Returns `None` if `text` is no pattern, or is the name of such a space.
+    pub(super) fn authorize_pattern(
+        &self,
+        text: &str,
+        prefix: Option<&str>,
+    ) -> Result<Option<(&Backend, String)>, ServiceError> {
+        if !fleet::is_pattern(text) || self.visible_spaces()?.values().any(|name| name == text) {
+            return Ok(None);
+        }
+        let prefix = self.narrowed(prefix);
+        self.scope.check(
+            Role::Reader,
+            Target::Space(self.scope.space.unwrap_or(SpaceId([0; 32])), Part::Named(prefix)),
+        )?;
+        Ok(Some((self.authorize(Role::Reader, Target::Any)?, prefix.to_owned())))
+    }
+
+    fn narrowed<'a>(&'a self, prefix: Option<&'a str>) -> &'a str {
+        prefix.filter(|asked| !self.scope.prefix.starts_with(asked)).unwrap_or(&self.scope.prefix)
+    }
+
+    /// The names of the spaces in the caller's scope.
+    fn visible_spaces(&self) -> Result<Arc<BTreeMap<SpaceId, String>>, ServiceError> {
+        let all = self.backend.space_names()?;
+        if self.scope.space.is_none() && self.scope.spaces.is_none() {
+            return Ok(all);
+        }
+        let visible = all.iter().filter(|(id, name)| self.may_see(**id, name));
+        Ok(Arc::new(visible.map(|(id, name)| (*id, name.clone())).collect()))
+    }
+
+    /// Returns true if a space is in the caller's scope.
+    pub(super) fn may_see(&self, space: SpaceId, name: &str) -> bool {
+        self.scope.space.is_none_or(|own| own == space)
+            && self.scope.spaces.as_ref().is_none_or(|pattern| fleet::matches(pattern, name))
+    }
+
+    /// Resolves a space name or ID. A caller limited to some spaces does not learn which others exist.
     fn resolve(&self, text: &str) -> Result<SpaceId, ServiceError> {
         if let Ok(id) = text.parse() {
             return Ok(id);
         }
-        let mut spaces = self.backend.space_names()?;
-        let Some(own) = self.scope.space else { return read::find_space(&spaces, text) };
-        spaces.retain(|id, _| *id == own);
-        read::find_space(&spaces, text).map_err(|_| outside_space(own))
+        read::find_space(&*self.visible_spaces()?, text).map_err(|error| {
+            match (self.scope.space, &self.scope.spaces) {
+                (Some(own), _) => outside_space(own),
+                (None, Some(pattern))
+                    if !fleet::matches(pattern, text) && error.code() == Code::UnknownSpace =>
+                {
+                    outside_spaces(pattern)
+                }
+                (None, _) => error,
+            }
+        })
     }
 
     /// Records durably that the space needs a first sync. Call before joining a space at startup.

@@ -41,6 +41,7 @@ use super::{
     dot_segments,
     entries::EntryAllowances,
     error::{ServiceError, refused},
+    fleet::Lags,
     host::Host,
     limits::{SUBMIT_PAUSE, SUBMIT_TIME_MAX},
     read::{SpaceNames, ValueCache},
@@ -83,6 +84,7 @@ pub(super) struct Shared {
     pub(super) entry_allowances: EntryAllowances,
     pub(super) unsafe_names: Arc<dot_segments::Scanner>,
     pub(super) conflicts: ConflictCounts,
+    pub(super) lags: Lags,
     names: SpaceNames,
     turns: ReadPermits,
 }
@@ -144,6 +146,7 @@ impl Backend {
             entry_allowances: EntryAllowances::default(),
             unsafe_names: Arc::default(),
             conflicts: ConflictCounts::default(),
+            lags: Lags::default(),
             names: SpaceNames::default(),
             turns: ReadPermits::default(),
         });
@@ -168,8 +171,8 @@ impl Backend {
         }
     }
 
-    pub(super) fn space_names(&self) -> Result<BTreeMap<SpaceId, String>, ServiceError> {
-        Ok(self.names.present(self.store())?)
+    pub(super) fn space_names(&self) -> Result<Arc<BTreeMap<SpaceId, String>>, ServiceError> {
+        Ok(self.names.present(self.store(), self.handle.spaces_revision())?)
     }
 
     /// This node's key.
@@ -332,7 +335,7 @@ impl Backend {
         match self.reader().space(space) {
             Err(ReadFault::UnknownSpace(_)) => {
                 self.host.sync_record.begin(space, Reason::Joined);
-                self.host.readiness.begin(space, || self.save_sync_record())
+                self.host.readiness.begin(&[space], || self.save_sync_record())
             }
             _ => Ok(()),
         }

@@ -1,9 +1,12 @@
 //! Joining with a bootstrap secret, and exporting the data needed to issue one.
 
+use std::{path::PathBuf, sync::Arc};
+
+use futures::{StreamExt as _, stream};
 use starling_api::{charter::CharterExport, space::Role};
 use starling_crdt::{
     address::Address,
-    charter::{Charter, InviteState, StatementKind, Ticket, VerifiedStatement},
+    charter::{Charter, InviteState, Label, StatementKind, Ticket, VerifiedStatement},
     id::{SpaceId, StatementId},
     identity::Identity,
     replica::Command,
@@ -11,11 +14,15 @@ use starling_crdt::{
     view::ReadFault,
 };
 
+use tokio::{signal::unix::Signal, task::spawn_blocking};
+
 use super::{
     Service, ServiceError,
     access::{Part, Target},
+    backend::Backend,
+    limits::SPACES_AT_ONCE_MAX,
 };
-use crate::bootstrap::encode_statement;
+use crate::bootstrap::{Bootstrap, Secrets, encode_statement};
 
 impl Service {
     /// Exports the data needed to issue tickets with an admin key: see [`crate::bootstrap::Issuer`].
@@ -39,48 +46,150 @@ impl Service {
         .await?
     }
 
-    /// Joins with statements that admit this node, unless it has used this secret before or the secret cannot admit it.
-    /// A member also joins, because its earlier admission may turn out to be struck. An interrupted call is completed by
-    /// the next.
+    /// Joins the space of each secret. An interrupted call is completed by the next. Returns the secrets that failed,
+    /// which also raise a warning until the next call.
     pub(crate) async fn bootstrap(
         &self,
-        ticket: &Ticket,
-        statements: Vec<VerifiedStatement>,
-    ) -> Result<(), ServiceError> {
-        let node = self.authorize(Role::Admin, Target::Node)?;
-        let (space, own) = (ticket.genesis.space_id(), node.key());
-        node.host.readiness.allow_alone(space);
-        let charter = match node.reader().space(space) {
-            Err(ReadFault::UnknownSpace(_)) => Charter::new(ticket.genesis.clone()),
-            record => Charter::load(&*node.snapshot()?, &record?)?,
-        };
-        let invite = charter.invite(ticket.invite);
-        let has_join = statements.last().is_some_and(|last| {
-            matches!(last.kind(), StatementKind::Join(join) if join.member == own && join.invite == ticket.invite)
+        secrets: Secrets,
+        host: Arc<(Identity, Label)>,
+    ) -> Result<Vec<(PathBuf, ServiceError)>, ServiceError> {
+        let (node, Secrets { found, mut faults }) = (self.authorize(Role::Admin, Target::Node)?, secrets);
+        let (backend, count) = (node.clone(), found.len());
+        let joins = node.run_blocking(move |_| backend.prepare_joins(found, &host)).await??;
+        let joins = stream::iter(joins).map(|(path, join)| async move {
+            let joined = async {
+                let Join { ticket, statements } = join?;
+                let (space, ticket) = (ticket.genesis.space_id(), Box::new(ticket));
+                let awaited = node.host.sync_record.awaited_in(space).map(|(_, awaited)| awaited);
+                if let Err(error) =
+                    node.command(space, Command::Bootstrap { ticket, statements, awaited }).await
+                {
+                    if matches!(node.reader().space(space), Err(ReadFault::UnknownSpace(_))) {
+                        node.host.readiness.finish(space);
+                        node.host.sync_record.forget(space);
+                    }
+                    return Err(error);
+                }
+                node.skip_needless_sync(space).await;
+                Ok(())
+            };
+            joined.await.map_err(|error| (path, error))
         });
-        let is_closed = invite.is_some_and(InviteState::is_closed);
-        if invite.is_some_and(|invite| invite.joined().contains(&own))
-            || (charter.is_member(own) && (is_closed || !has_join))
-        {
-            return Ok(());
+        let outcomes: Vec<_> = joins.buffered(SPACES_AT_ONCE_MAX).collect().await;
+        let joined = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+        let failed = Vec::from_iter(outcomes.into_iter().filter_map(Result::err));
+        faults.extend(
+            failed.iter().map(|(path, error)| format!("cannot join with {}: {error}", path.display())),
+        );
+        for fault in &faults {
+            tracing::error!(event = "bootstrap_unusable", fault, "a bootstrap secret cannot be used");
         }
-        if is_closed && !charter.is_removed(own) {
-            // The join would be struck, and the node would then report itself as revoked.
-            tracing::warn!(
-                event = "bootstrap_closed",
-                "the bootstrap secret is closed and cannot admit this node's key; copy back the original \
-                 identity.pem, or use a current secret"
-            );
-            return Ok(());
+        tracing::info!(
+            event = "bootstrap_read",
+            secrets = count,
+            joined,
+            unusable = faults.len(),
+            "read the bootstrap secrets"
+        );
+        node.host.bad_secrets.send_replace(faults);
+        Ok(failed)
+    }
+
+    /// Reads the directories of secrets again at each SIGHUP, until the node stops.
+    pub(crate) async fn reload_secrets(
+        self,
+        mut hangups: Signal,
+        directories: Vec<PathBuf>,
+        host: Arc<(Identity, Label)>,
+    ) {
+        let reloading = async {
+            while hangups.recv().await.is_some() {
+                let directories = directories.clone();
+                let Ok(secrets) = spawn_blocking(move || Secrets::reread(&directories)).await else { return };
+                if let Err(error) = self.bootstrap(secrets, host.clone()).await {
+                    tracing::error!(event = "bootstrap_unusable", fault = %error, "a bootstrap secret cannot be used");
+                }
+            }
+        };
+        let mut stopping = self.stopping();
+        tokio::select! {
+            () = reloading => {}
+            () = stopping.requested() => {}
         }
-        node.join(ticket.clone()).await?;
-        node.command(space, Command::Submit(statements)).await?;
-        node.skip_needless_sync(space).await;
-        Ok(())
     }
 
     /// Tells the replica that a space that it has just added awaits a sync.
     pub(crate) async fn await_sync(&self, space: SpaceId) -> Result<(), ServiceError> {
         self.authorize(Role::Admin, Target::Node)?.await_sync(space).await
+    }
+}
+
+/// A ticket, and the statements that admit this node with it.
+struct Join {
+    ticket: Ticket,
+    statements: Vec<VerifiedStatement>,
+}
+
+type PreparedJoin = (PathBuf, Result<Join, ServiceError>);
+
+impl Backend {
+    /// Prepares the joins that are needed, and records durably that the new spaces await a sync. Blocks.
+    fn prepare_joins(
+        &self,
+        secrets: Vec<(PathBuf, Bootstrap)>,
+        host: &(Identity, Label),
+    ) -> Result<Vec<PreparedJoin>, ServiceError> {
+        let (mut joins, mut added, held) = (Vec::new(), Vec::new(), self.space_names()?);
+        for (path, secret) in secrets {
+            let space = secret.ticket().genesis.space_id();
+            self.host.readiness.allow_alone(space);
+            let Some(join) = self.prepare_join(&secret, host).transpose() else { continue };
+            if join.is_ok() {
+                self.host.sync_record.add_secret(&secret);
+                added.extend((!held.contains_key(&space)).then_some(space));
+            }
+            joins.push((path, join));
+        }
+        if !added.is_empty() {
+            self.host.readiness.begin(&added, || self.save_sync_record())?;
+        }
+        Ok(joins)
+    }
+
+    /// Returns `None` if this node has used the secret before, or the secret cannot admit it. A member also joins,
+    /// because its earlier admission may turn out to be struck.
+    fn prepare_join(
+        &self,
+        secret: &Bootstrap,
+        (identity, name): &(Identity, Label),
+    ) -> Result<Option<Join>, ServiceError> {
+        let (ticket, own) = (secret.ticket().clone(), self.key());
+        let space = ticket.genesis.space_id();
+        let charter = match self.reader().space(space) {
+            Err(ReadFault::UnknownSpace(_)) => Charter::new(ticket.genesis.clone()),
+            record => Charter::load(&*self.snapshot()?, &record?)?,
+        };
+        let invite = charter.invite(ticket.invite);
+        let is_closed = invite.is_some_and(InviteState::is_closed);
+        if invite.is_some_and(|invite| invite.joined().contains(&own))
+            || (charter.is_member(own) && is_closed)
+        {
+            return Ok(None);
+        }
+        if is_closed && !charter.is_removed(own) {
+            // The join would be struck, and the node would then report itself as revoked.
+            tracing::warn!(
+                event = "bootstrap_closed",
+                %space,
+                "the bootstrap secret is closed and cannot admit this node's key; copy back the original \
+                 identity.pem, or use a current secret"
+            );
+            return Ok(None);
+        }
+        let statements = secret.admit(identity, name.clone(), self.host.clock.now().wall);
+        let has_join = statements.last().is_some_and(|last| {
+            matches!(last.kind(), StatementKind::Join(join) if join.member == own && join.invite == ticket.invite)
+        });
+        Ok((has_join || !charter.is_member(own)).then_some(Join { ticket, statements }))
     }
 }

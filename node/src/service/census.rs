@@ -4,11 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use starling_crdt::{
-    id::SpaceId,
-    store::{Table, tables::walk_prefix},
-    view::Reader,
-};
+use starling_crdt::id::SpaceId;
 
 use super::backend::Backend;
 use crate::inspect::Census;
@@ -32,13 +28,24 @@ impl ConflictCounts {
 
 /// Recounts the conflicts of every space periodically. Never returns.
 pub(super) async fn run(node: &Backend) {
-    let (mut censuses, mut pause) = (BTreeMap::<SpaceId, Census>::new(), PERIOD);
+    let (mut censuses, mut pause, mut counted_at) = (BTreeMap::<SpaceId, Census>::new(), PERIOD, None);
     loop {
         tokio::time::sleep(pause).await;
-        let Ok(Some(spaces)) = node.run_blocking(spaces).await else { continue };
+        let Ok(spaces) = node.space_names() else { continue };
+        // The pass after a change finds it, whether it came before or during the previous pass.
+        let (since, revision) = counted_at.replace((Instant::now(), node.handle.spaces_revision())).unzip();
+        let is_unchanged = |space| {
+            revision == Some(node.handle.spaces_revision())
+                && since
+                    .is_some_and(|since: Instant| node.handle.unchanged_for(space) > since.elapsed() + PERIOD)
+        };
         let (mut before, mut worked) = (std::mem::take(&mut censuses), Duration::ZERO);
-        for space in spaces {
+        for &space in spaces.keys() {
             let mut census = before.remove(&space).unwrap_or_default();
+            if census.is_complete() && is_unchanged(space) {
+                censuses.insert(space, census);
+                continue;
+            }
             let pass = node.inspect((space, None), BTreeMap::new(), move |inspector| {
                 let began = Instant::now();
                 inspector.update_census(&mut census, began + PASS_TIME_MAX)?;
@@ -56,13 +63,4 @@ pub(super) async fn run(node: &Backend) {
         *node.conflicts.0.lock().unwrap_or_else(PoisonError::into_inner) = counts;
         pause = PERIOD.max(worked * PAUSE_FACTOR);
     }
-}
-
-fn spaces(reader: &Reader) -> Option<Vec<SpaceId>> {
-    let mut spaces = Vec::new();
-    let walked = walk_prefix(reader.store(), Table::Spaces, &[], |key, _| {
-        spaces.extend(SpaceId::from_slice(key));
-        Ok(())
-    });
-    walked.ok().map(|()| spaces)
 }

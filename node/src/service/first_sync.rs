@@ -3,15 +3,25 @@
 //! The replica decides when a sync is complete. This module adds the cases that need none: a fleet's first host, and a
 //! restored node that never had another member.
 
-use std::{collections::BTreeSet, io, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    time::{Duration, Instant},
+};
 
+use futures::{StreamExt as _, stream};
 use starling_api::{Code, Problem};
 use starling_crdt::{
     id::SpaceId,
     replica::{Command, Recovery},
 };
 
-use super::{Service, ServiceError, access::Target, backend::Backend};
+use super::{
+    Service, ServiceError,
+    access::Target,
+    backend::Backend,
+    limits::{CHECK_PAUSE_FACTOR, CHECK_PAUSE_MAX, SPACES_AT_ONCE_MAX},
+};
 use crate::{config::Config, network::address, sync_record::Reason};
 
 /// Interval between checks of a space that awaits a sync.
@@ -37,7 +47,7 @@ pub(super) fn is_first_by_configuration(config: &Config) -> bool {
 impl Backend {
     /// Returns the reason why this node's copy of a space may be out of date.
     pub(super) fn awaits_sync(&self, space: SpaceId) -> Option<Reason> {
-        let (reason, _) = self.host.sync_record.awaited().remove(&space)?;
+        let (reason, _) = self.host.sync_record.awaited_in(space)?;
         (!self.handle.recovery().synced().borrow().contains(&space)).then_some(reason)
     }
 
@@ -52,7 +62,7 @@ impl Backend {
 
     /// Tells the replica that a space that was just added awaits a sync.
     pub(super) async fn await_sync(&self, space: SpaceId) -> Result<(), ServiceError> {
-        if let Some((_, awaited)) = self.host.sync_record.awaited().remove(&space) {
+        if let Some((_, awaited)) = self.host.sync_record.awaited_in(space) {
             self.command(space, Command::AwaitSync(awaited)).await?;
         }
         Ok(())
@@ -103,25 +113,32 @@ async fn save(node: &Backend) {
 /// Checks the spaces that await a sync, and saves each first sync. Never returns.
 pub(super) async fn track(node: &Backend) {
     let checking = async {
+        let mut added = node.host.readiness.unsynced();
         loop {
-            let mut awaited = node.host.sync_record.awaited();
+            added.mark_unchanged();
+            let (mut awaited, began) = (node.host.sync_record.awaited(), Instant::now());
             awaited
                 .retain(|space, (reason, _)| *reason != Reason::Joined && node.awaits_sync(*space).is_some());
-            // Only a start adds such spaces.
+            // Only a start or a bootstrap secret adds such spaces.
             if awaited.is_empty() {
-                return;
+                added.changed().await.ok();
+                continue;
             }
-            for space in awaited.into_keys() {
-                node.skip_needless_sync(space).await;
-            }
-            tokio::time::sleep(CHECK_PERIOD).await;
+            stream::iter(awaited.into_keys())
+                .for_each_concurrent(SPACES_AT_ONCE_MAX, |space| node.skip_needless_sync(space))
+                .await;
+            tokio::time::sleep((began.elapsed() * CHECK_PAUSE_FACTOR).clamp(CHECK_PERIOD, CHECK_PAUSE_MAX))
+                .await;
         }
     };
     let saving = async {
         let mut synced = node.handle.recovery().synced().subscribe();
         loop {
             if !synced.borrow_and_update().is_empty() {
+                let began = Instant::now();
                 save(node).await;
+                // A hub's spaces finish one after the other.
+                tokio::time::sleep(CHECK_PERIOD.min(began.elapsed() * CHECK_PAUSE_FACTOR)).await;
             }
             tokio::time::timeout(SAVE_PERIOD, synced.changed()).await.ok();
         }

@@ -10,12 +10,12 @@ use super::{
     access::Target,
     census,
     charter::retention,
-    first_sync,
+    first_sync, fleet,
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, readiness, report,
 };
 use crate::driver::reachable;
-use crate::warnings::SpaceSnapshot;
+use crate::warnings::{SpaceSnapshot, each_host};
 
 /// Documents that the status lists as growing.
 const GROWING_MAX: usize = 3;
@@ -54,7 +54,9 @@ impl Service {
             lag: node_snapshot
                 .spaces
                 .iter()
-                .filter_map(|space| report::lag(space, node.handle.unchanged_for(space.report.id)))
+                .filter_map(|space| {
+                    report::lag(space, node.describe_members(space.report.id, &space.members))
+                })
                 .collect(),
             store: StoreStatus {
                 bytes,
@@ -70,6 +72,9 @@ impl Service {
         answer.growing = growing(&node_snapshot.spaces);
         let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
         answer.usage = node_snapshot.spaces.iter().map(usage).collect();
+        if node_snapshot.spaces.len() > 1 {
+            answer.hosts = fleet::hosts(node_snapshot.spaces.iter());
+        }
         Ok(answer)
     }
 
@@ -105,6 +110,7 @@ impl Service {
         if let Ok(node_snapshot) = node_snapshot {
             let members = node_snapshot.spaces.iter().flat_map(|space| &space.members);
             node.host.metrics.members(&Vec::from_iter(members.filter(|member| !member.this_node)));
+            node.host.metrics.hosts(each_host(node_snapshot.spaces.iter()).into_iter().map(|(host, _)| host));
             node.host.metrics.retention(&Vec::from_iter(
                 node_snapshot.spaces.iter().map(|space| &space.recovery.retention),
             ));

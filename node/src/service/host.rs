@@ -5,6 +5,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use tokio::sync::watch;
+
 use super::{first_sync, readiness::Readiness, token_store::TokenStore};
 use crate::{
     clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, sync_record::SyncRecord,
@@ -21,6 +23,8 @@ pub(crate) struct Host {
     pub(super) tokens: Arc<TokenStore>,
     pub(super) readiness: Readiness,
     pub(super) sync_record: SyncRecord,
+    /// The unusable files in the bootstrap directories when they were last read.
+    pub(super) bad_secrets: watch::Sender<Vec<String>>,
     /// True if the configuration is that of a fleet's first host.
     pub(super) is_first: bool,
     /// Unset if the embedding program owns the logger.
@@ -40,6 +44,7 @@ impl Host {
             tokens: Arc::new(TokenStore::open(&config.data_dir)),
             readiness: Readiness::open(&config.data_dir),
             sync_record,
+            bad_secrets: watch::Sender::default(),
             is_first: first_sync::is_first_by_configuration(config),
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
@@ -68,6 +73,7 @@ impl Host {
             tokens: Arc::new(TokenStore::open(&PathBuf::new())),
             readiness: Readiness::open(&PathBuf::new()),
             sync_record: SyncRecord::default(),
+            bad_secrets: watch::Sender::default(),
             is_first: false,
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,

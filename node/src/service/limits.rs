@@ -67,3 +67,12 @@ pub(crate) const SUBMIT_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Retry interval during [`SUBMIT_TIME_MAX`].
 pub(crate) const SUBMIT_PAUSE: Duration = Duration::from_millis(2);
+
+/// Maximum spaces for which one task has requests queued. They share steps and commits, and leave room for writes.
+pub(crate) const SPACES_AT_ONCE_MAX: usize = 128;
+
+/// A periodic check of many spaces pauses this many times as long as it took.
+pub(crate) const CHECK_PAUSE_FACTOR: u32 = 9;
+
+/// The longest such pause. A check also takes long if it waits for a slow commit.
+pub(crate) const CHECK_PAUSE_MAX: Duration = Duration::from_secs(3);

@@ -7,14 +7,21 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_api::{Code, Problem, status::Warning, warning};
-use starling_crdt::{feature::Feature, id::SpaceId};
+use starling_crdt::{
+    feature::Feature,
+    id::SpaceId,
+    replica::{LastWord, SpaceReport},
+    time::WallTime,
+    view::{KeptOutCounts, ReadFault, Reader},
+};
 
 use super::{
     ServiceError,
     backend::Backend,
-    limits::{MONITOR_PERIOD, STATUS_TIME_MAX},
+    dot_segments::Scanner,
+    limits::{MONITOR_PERIOD, SPACES_AT_ONCE_MAX, STATUS_TIME_MAX},
     roster::Roster,
 };
 use crate::{
@@ -26,53 +33,27 @@ use crate::{
 /// Collects the node state from which warnings are evaluated.
 pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, ServiceError> {
     let status = node.status().await?;
-    let reports = status.spaces.clone();
-    let spaces = reports.into_iter().map(|report| async move {
-        let id = report.id;
-        let large = node.large_documents(id, report.large.clone());
-        let scanner = node.unsafe_names.clone();
-        // A damaged document record must not hide the node's status.
-        let unsafe_names =
-            node.run_blocking(move |reader| scanner.scan(reader, id).unwrap_or_default()).await?;
-        match tokio::try_join!(node.members(id), node.kept_out_counts(id), large) {
-            Ok((members, mut quarantine, large)) => {
-                if quarantine.forks > 0
-                    && let Ok((forks, None)) =
-                        node.run_blocking(move |reader| reader.forks(id, None, None)).await?
-                {
-                    // Count only the forks of current members: revoking the author clears the warning.
-                    let is_member = |key| members.iter().any(|report| report.member.key == key);
-                    quarantine.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
-                }
-                let (now, has_old) = (
-                    node.host.clock.now().wall,
-                    members.iter().any(|member| {
-                        !member.this_node
-                            && !member.last_word.as_ref().is_some_and(|heartbeat| {
-                                Feature::RELEASE_0_2.is_supported_by(&heartbeat.version)
-                            })
-                    }),
-                );
-                let long = node
-                    .run_blocking(move |reader| reader.long_documents(id, now, has_old).unwrap_or_default())
-                    .await?;
-                Ok(Some(SpaceSnapshot {
-                    report,
-                    members,
-                    quarantine,
-                    large,
-                    unsafe_names,
-                    long,
-                    conflicted: node.conflicts.of(id),
-                    recovery: recovery_snapshot(node, id).await,
-                }))
-            }
+    let spaces = stream::iter(status.spaces.clone()).map(|report| async move {
+        match space_snapshot(node, report).await {
             // The node left the space in the meantime.
             Err(ServiceError(problem)) if problem.code == Code::UnknownSpace => Ok(None),
-            Err(refused) => Err(refused),
+            snapshot => snapshot.map(Some),
         }
     });
-    let spaces = try_join_all(spaces).await?.into_iter().flatten().collect();
+    let spaces: Vec<_> = spaces.buffered(SPACES_AT_ONCE_MAX).try_collect().await?;
+    let mut spaces = Vec::from_iter(spaces.into_iter().flatten());
+    let (now, scanner) = (node.host.clock.now().wall, node.unsafe_names.clone());
+    node.lags.measure(node.host.clock.uptime(), &mut spaces);
+    let spaces = node.run_blocking(move |reader| -> Result<_, ServiceError> {
+        for space in &mut spaces {
+            match read_documents(space, reader, &scanner, now) {
+                Ok(()) | Err(ReadFault::UnknownSpace(_)) => {}
+                Err(fault) => return Err(fault.into()),
+            }
+        }
+        Ok(spaces)
+    });
+    let spaces = spaces.await??;
     let version = env!("CARGO_PKG_VERSION");
     let built = status.built.with(node.built());
     node.host.metrics.built(built);
@@ -91,19 +72,65 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         slow_peer: node.host.metrics.last_slow_peer(),
         slow_watch: node.host.metrics.last_watch_behind(),
         erase_pending,
+        bad_secrets: node.host.bad_secrets.borrow().clone(),
         built,
         version,
         time: node.host.clock.now().wall,
     })
 }
 
+/// Collects what the replica knows of a space.
+async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnapshot, ServiceError> {
+    let (members, recovery) = tokio::join!(node.members(report.id), recovery_snapshot(node, report.id));
+    Ok(SpaceSnapshot {
+        members: members?,
+        conflicted: node.conflicts.of(report.id),
+        report,
+        recovery,
+        quarantine: KeptOutCounts::default(),
+        large: BTreeMap::new(),
+        unsafe_names: Vec::new(),
+        long: Vec::new(),
+        lags: BTreeMap::new(),
+    })
+}
+
+/// Adds what only the store knows of a space. Blocks.
+fn read_documents(
+    space: &mut SpaceSnapshot,
+    reader: &Reader,
+    scanner: &Scanner,
+    now: WallTime,
+) -> Result<(), ReadFault> {
+    let id = space.report.id;
+    // A damaged document record must not hide the node's status.
+    space.unsafe_names = scanner.scan(reader, id).unwrap_or_default();
+    space.large = reader.large_documents(id, &space.report.large)?;
+    space.quarantine = reader.kept_out_counts(id)?;
+    if space.quarantine.forks > 0
+        && let Ok((forks, None)) = reader.forks(id, None, None)
+    {
+        // Count only the forks of current members: revoking the author clears the warning.
+        let is_member = |key| space.members.iter().any(|report| report.member.key == key);
+        space.quarantine.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
+    }
+    let is_current = |word: &LastWord| Feature::RELEASE_0_2.is_supported_by(&word.version);
+    let has_old = space
+        .members
+        .iter()
+        .any(|member| !member.this_node && !member.last_word.as_ref().is_some_and(is_current));
+    space.long = reader.long_documents(id, now, has_old).unwrap_or_default();
+    Ok(())
+}
+
 async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
-    let (report, mut names) = (node.recovery(space).await, BTreeMap::new());
+    let ((report, retention), mut names) =
+        (tokio::join!(node.recovery(space), node.retention(space)), BTreeMap::new());
     if !report.incidents.is_empty() {
         names = Roster::load(node, space).await.map(|roster| roster.names()).unwrap_or_default();
     }
     // If the replica cannot answer, use its previous answer.
-    let retention = node.retention(space).await.unwrap_or_else(|_| node.handle.recovery().retention(space));
+    let retention = retention.unwrap_or_else(|_| node.handle.recovery().retention(space));
     RecoverySnapshot { report, retention, awaits_sync: node.awaits_sync(space), names }
 }
 

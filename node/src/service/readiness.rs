@@ -7,16 +7,19 @@
 //! first node of its space, with no member to sync with, and counts as synced after a timeout.
 
 use std::{
-    collections::BTreeSet,
-    fs, io,
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io,
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     sync::{
-        Mutex, OnceLock, PoisonError,
+        Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
+use futures::{StreamExt as _, stream};
 use starling_api::{Code, Problem};
 use starling_crdt::{
     id::SpaceId,
@@ -25,8 +28,11 @@ use starling_crdt::{
 };
 use tokio::sync::watch;
 
-use super::{backend::Backend, error::ServiceError};
-use crate::data_dir;
+use super::{
+    backend::Backend,
+    error::ServiceError,
+    limits::{CHECK_PAUSE_FACTOR, CHECK_PAUSE_MAX, SPACES_AT_ONCE_MAX},
+};
 
 const MARKER_PREFIX: &str = "joining-";
 
@@ -50,7 +56,8 @@ pub(super) struct Readiness {
     was_ready: AtomicBool,
     /// The same for the stricter check.
     was_synced: AtomicBool,
-    bootstrapped: OnceLock<SpaceId>,
+    /// The spaces of the bootstrap secrets, each with the time at which this run first read it.
+    bootstrapped: Mutex<BTreeMap<SpaceId, Instant>>,
 }
 
 impl Readiness {
@@ -65,23 +72,32 @@ impl Readiness {
             refused: Mutex::default(),
             was_ready: AtomicBool::new(false),
             was_synced: AtomicBool::new(false),
-            bootstrapped: OnceLock::new(),
+            bootstrapped: Mutex::default(),
         }
     }
 
-    /// Writes the space's marker file, and then runs `save`. Blocks until both are durable.
+    /// Writes the spaces' marker files, and then runs `save`. Blocks until all are durable.
     pub(super) fn begin(
         &self,
-        space: SpaceId,
+        spaces: &[SpaceId],
         save: impl FnOnce() -> io::Result<()>,
     ) -> Result<(), StoreError> {
-        data_dir::replace_file(&self.directory, &marker(space), &[]).and_then(|()| save()).map_err(
-            |error| match error.kind() {
-                io::ErrorKind::StorageFull => StoreError::Full,
-                _ => StoreError::Io(format!("cannot write to {}: {error}", self.directory.display())),
-            },
-        )?;
-        self.unsynced.send_if_modified(|spaces| spaces.insert(space));
+        let create = |space: &SpaceId| {
+            File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(self.directory.join(marker(*space)))
+                .map(drop)
+        };
+        let created =
+            spaces.iter().try_for_each(create).and_then(|()| File::open(&self.directory)?.sync_all());
+        created.and_then(|()| save()).map_err(|error| match error.kind() {
+            io::ErrorKind::StorageFull => StoreError::Full,
+            _ => StoreError::Io(format!("cannot write to {}: {error}", self.directory.display())),
+        })?;
+        self.unsynced.send_modify(|unsynced| unsynced.extend(spaces));
         Ok(())
     }
 
@@ -93,7 +109,21 @@ impl Readiness {
 
     /// Records that this node may be the first in the space, with no member to sync with.
     pub(super) fn allow_alone(&self, space: SpaceId) {
-        self.bootstrapped.get_or_init(|| space);
+        self.bootstrapped
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(space)
+            .or_insert_with(Instant::now);
+    }
+
+    /// The time since this run read a bootstrap secret of the space, if it has.
+    fn bootstrapped_for(&self, space: SpaceId) -> Option<Duration> {
+        self.bootstrapped.lock().unwrap_or_else(PoisonError::into_inner).get(&space).map(Instant::elapsed)
+    }
+
+    /// Follows the spaces that were joined and have not synced yet.
+    pub(super) fn unsynced(&self) -> watch::Receiver<BTreeSet<SpaceId>> {
+        self.unsynced.subscribe()
     }
 
     pub(super) fn is_unsynced(&self, space: SpaceId) -> bool {
@@ -155,27 +185,30 @@ pub(super) async fn track(node: &Backend) {
     let readiness = &node.host.readiness;
     let mut unsynced = readiness.unsynced.subscribe();
     while let Ok(spaces) = unsynced.wait_for(|spaces| !spaces.is_empty()).await.map(|spaces| spaces.clone()) {
-        if let Ok(status) = node.status().await {
+        let (began, status) = (Instant::now(), node.status().await.ok());
+        if let Some(status) = &status {
             let refused = status.spaces.iter().filter(|space| is_refused(space)).map(|space| space.id);
             *readiness.refused.lock().unwrap_or_else(PoisonError::into_inner) = refused.collect();
         }
-        for space in spaces {
-            let Ok(members) = node.members(space).await else { continue };
-            if (has_caught_up(&members) && !peers_may_all_be_new(node, space, &members))
-                || is_first(node, space, &members).await
+        let peers = status.map(|status| status.peers);
+        let check = |space| async move {
+            let Ok(members) = node.members(space).await else { return };
+            let age = readiness.bootstrapped_for(space);
+            if (has_caught_up(&members) && !peers_may_all_be_new(age, &members))
+                || is_first(age, peers, &members)
             {
                 readiness.finish(space);
             }
-        }
-        tokio::time::sleep(CHECK_PERIOD).await;
+        };
+        stream::iter(spaces).for_each_concurrent(SPACES_AT_ONCE_MAX, check).await;
+        tokio::time::sleep(CHECK_PERIOD.max(began.elapsed() * CHECK_PAUSE_FACTOR).min(CHECK_PAUSE_MAX)).await;
     }
 }
 
 /// Returns true if this bootstrapped node has just started and no member reports any changes. Hosts that start together
 /// may sync with each other before they reach a member that has the data.
-fn peers_may_all_be_new(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
-    node.host.readiness.bootstrapped.get() == Some(&space)
-        && node.host.clock.uptime() < ALONE_AFTER
+fn peers_may_all_be_new(bootstrapped_for: Option<Duration>, members: &[MemberReport]) -> bool {
+    bootstrapped_for.is_some_and(|age| age < ALONE_AFTER)
         && members
             .iter()
             .filter_map(|member| member.last_word.as_ref())
@@ -183,14 +216,12 @@ fn peers_may_all_be_new(node: &Backend, space: SpaceId, members: &[MemberReport]
 }
 
 /// Returns true if this is a bootstrapped node that has found no other member.
-async fn is_first(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
+fn is_first(bootstrapped_for: Option<Duration>, peers: Option<usize>, members: &[MemberReport]) -> bool {
     let has_met =
         |member: &MemberReport| !member.this_node && (member.connected || member.last_word.is_some());
     let is_alone = members.iter().any(|member| member.this_node) && !members.iter().any(has_met);
     let timeout = |peers| if peers == 0 { ALONE_AFTER } else { ALONE_WITH_PEERS_AFTER };
-    is_alone
-        && node.host.readiness.bootstrapped.get() == Some(&space)
-        && node.status().await.is_ok_and(|status| node.host.clock.uptime() >= timeout(status.peers))
+    is_alone && bootstrapped_for.zip(peers).is_some_and(|(age, peers)| age >= timeout(peers))
 }
 
 /// Returns true if this node is a member, has a heartbeat from a connected member, and has at least as many changes as

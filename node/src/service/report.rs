@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_api::{
     Heads, Position,
     document::{DocumentItem, WatchEvent, Written},
-    member::{Holder, Member, MemberState},
+    member::{FullMember, Holder, Member, MemberState, Right},
     peer::{Blocked, Direction, Peer},
     space::{JoinState, Role, Space},
     status::{Distance, Lag},
@@ -124,19 +124,33 @@ pub(super) fn member(report: &MemberReport) -> Member {
     }
 }
 
+/// Adds a member's rights, strongest first.
+pub(super) fn with_rights(member: Member, rights: &[charter::Right]) -> FullMember {
+    let mut full = FullMember::from(member);
+    full.rights =
+        rights.iter().map(|right| Right::new(role_of_core(right.role), prefix_text(Some(right)))).collect();
+    full.rights.sort_by(|a, b| (b.role, &a.prefix).cmp(&(a.role, &b.prefix)));
+    full
+}
+
 /// Converts the members of a space that last changed `unchanged_for` ago. Lag based on a stale heartbeat is omitted as
-/// unknown.
-pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration) -> Vec<Member> {
-    let current = |report: &MemberReport| match report.is_stale(unchanged_for, reports.len()) {
-        true => Member { in_sync: None, documents_behind: None, changes_behind: None, ..member(report) },
-        false => member(report),
+/// unknown. So is that of an absent writer last heard before this run, whose later changes may be here already.
+pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration, uptime: Duration) -> Vec<Member> {
+    let is_outdated = |report: &MemberReport| {
+        !report.connected
+            && report.member.rights.iter().any(|right| right.role >= charter::Role::Writer)
+            && report.last_word.as_ref().is_some_and(|word| !word.in_sync && word.age > uptime)
     };
+    let current =
+        |report: &MemberReport| match report.is_stale(unchanged_for, reports.len()) || is_outdated(report) {
+            true => Member { in_sync: None, documents_behind: None, changes_behind: None, ..member(report) },
+            false => member(report),
+        };
     reports.iter().map(current).collect()
 }
 
 /// Computes the replication lag of a space. Returns `None` if it has no other members.
-pub(super) fn lag(space: &SpaceSnapshot, unchanged_for: Duration) -> Option<Lag> {
-    let mut others = members(&space.members, unchanged_for);
+pub(super) fn lag(space: &SpaceSnapshot, mut others: Vec<Member>) -> Option<Lag> {
     others.retain(|member| member.state != MemberState::Own);
     let own = space.report.changes;
     let distance = |member: &Member| {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_api::{
     Code,
-    member::{MemberList, Nodes, Wait, Waited},
+    member::{FullMemberList, Member, MemberList, Nodes, Wait, Waited},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
         SpaceList,
@@ -13,12 +13,13 @@ use starling_api::{
 use starling_crdt::{
     charter::{Label, Prefix, Ticket},
     id::{AuthorKey, SpaceId},
-    replica,
+    replica::{self, MemberReport},
 };
 
 use super::{
     Service, ServiceError,
     access::{Part, Target},
+    backend::Backend,
     limits::{LEAVE_TIME_MAX, STATUS_SHORT_TIME_MAX, WAIT_TIME_MAX},
     monitor, read, refused, report,
 };
@@ -99,10 +100,20 @@ impl Service {
 
     /// The members of a space, ordered by name.
     pub async fn members(&self, space: &str) -> Result<MemberList, ServiceError> {
+        Ok(MemberList {
+            items: self.full_members(space).await?.items.into_iter().map(|full| full.member).collect(),
+        })
+    }
+
+    /// Like [`Self::members`], with every right of each member.
+    pub async fn full_members(&self, space: &str) -> Result<FullMemberList, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
-        let mut items = report::members(&node.members(space).await?, node.handle.unchanged_for(space));
-        items.sort_by(|a, b| (&a.name, &a.key).cmp(&(&b.name, &b.key)));
-        Ok(MemberList { items })
+        let (reports, mut list) = (node.members(space).await?, FullMemberList::default());
+        let members = node.describe_members(space, &reports).into_iter().zip(&reports);
+        list.items =
+            members.map(|(member, report)| report::with_rights(member, &report.member.rights)).collect();
+        list.items.sort_by(|a, b| (&a.member.name, &a.member.key).cmp(&(&b.member.name, &b.member.key)));
+        Ok(list)
     }
 
     /// Waits until other members hold what this node holds of a space or document, or until the timeout.
@@ -127,6 +138,13 @@ impl Service {
             not_waited_for: named(waited.not_waited_for),
         };
         Ok(answer)
+    }
+}
+
+impl Backend {
+    /// Converts the reports on a space's members, in the same order.
+    pub(super) fn describe_members(&self, space: SpaceId, reports: &[MemberReport]) -> Vec<Member> {
+        report::members(reports, self.handle.unchanged_for(space), self.host.clock.uptime())
     }
 }
 

@@ -64,7 +64,9 @@ pub(super) struct Credential {
 }
 
 impl Credential {
-    pub(super) fn new(hash: String, token: Token) -> io::Result<Arc<Self>> {
+    pub(super) fn new(hash: String, mut token: Token) -> io::Result<Arc<Self>> {
+        // See `stored_form`.
+        token.space.take_if(|_| token.spaces.is_some());
         let space =
             token.space.as_deref().map(str::parse::<SpaceId>).transpose().map_err(io::Error::other)?;
         let expires =
@@ -225,7 +227,7 @@ impl TokenStore {
 
     fn save(&self, all: Credentials) -> io::Result<()> {
         let valid = all.iter().filter(|(_, known)| !known.is_revoked());
-        let tokens = valid.map(|(hash, known)| (hash.clone(), known.token.clone())).collect();
+        let tokens = valid.map(|(hash, known)| (hash.clone(), stored_form(known.token.clone()))).collect();
         let bytes = serde_json::to_vec_pretty(&Stored { version: FORMAT_VERSION, tokens })?;
         data_dir::replace_file(&self.directory, FILE, &bytes)?;
         self.publish(all);
@@ -235,6 +237,14 @@ impl TokenStore {
     fn publish(&self, all: Credentials) {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Ok(Arc::new(all));
     }
+}
+
+/// Gives a token with a pattern the ID of no space. A release without patterns would otherwise accept it for all.
+fn stored_form(mut token: Token) -> Token {
+    if token.spaces.is_some() {
+        token.space = Some(SpaceId([0; 32]).to_string());
+    }
+    token
 }
 
 /// Overwrites the first character of a hash in the file.

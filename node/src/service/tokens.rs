@@ -9,7 +9,7 @@ use starling_api::{
     space::Role,
     token::{CreateToken, Token, TokenList},
 };
-use starling_crdt::charter::Prefix;
+use starling_crdt::charter::{Label, Prefix};
 
 use super::{Service, ServiceError, TokenStore, access::Target, backend::random, refused};
 
@@ -27,6 +27,19 @@ impl Service {
         let mut token = Token::new(valid_name(request.name)?, request.role);
         if let Some(space) = &request.space {
             token.space = Some(self.space(space).await?.id);
+        }
+        if let Some(pattern) = request.spaces {
+            if request.space.is_some() {
+                return Err(refused(
+                    Code::BadRequest,
+                    "a token is limited by `space` or by `spaces`, not both",
+                ));
+            }
+            Label::new(&pattern).map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
+            match node.space_names()?.values().any(|name| *name == pattern) {
+                true => token.space = Some(self.space(&pattern).await?.id),
+                false => token.spaces = Some(pattern),
+            }
         }
         if let Some(prefix) = &request.prefix {
             Prefix::new(prefix).map_err(|error| refused(Code::BadRequest, error.to_string()))?;

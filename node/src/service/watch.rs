@@ -8,9 +8,10 @@
 
 mod entries;
 mod feed;
+mod spaces;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -36,6 +37,7 @@ use super::{
 };
 use crate::metrics::WatcherGuard;
 pub use feed::Feed;
+use spaces::Followed;
 
 /// Number of past changes read from the store at a time.
 const PAGE_CHANGES: usize = 1_024;
@@ -55,7 +57,9 @@ pub struct Watch {
     caller: Service,
     node: Backend,
     began: Position,
-    space: SpaceId,
+    spaces: Followed,
+    /// See [`spaces::Page::empty_until`].
+    empty_until: BTreeMap<SpaceId, u64>,
     prefix: String,
     live: Receiver<Arc<Vec<DocumentChange>>>,
     ready: VecDeque<Event>,
@@ -75,18 +79,28 @@ pub struct Watch {
 }
 
 impl Service {
-    /// Watches the documents under `prefix`, from a position or from now on.
+    /// Watches the documents under `prefix`, from a position or from now on. `space` may be a pattern.
     pub fn watch(
         &self,
         space: &str,
         prefix: Option<&str>,
         since: Option<Position>,
     ) -> Result<Watch, ServiceError> {
-        let (node, space, prefix) = self.authorize_listing(space, prefix)?;
+        let (node, spaces, prefix) = match self.authorize_pattern(space, prefix)? {
+            Some((node, prefix)) => (
+                node,
+                Followed::Matching { caller: self.clone(), node: node.clone(), pattern: space.to_owned() },
+                prefix,
+            ),
+            None => {
+                let (node, space, prefix) = self.authorize_listing(space, prefix)?;
+                node.reader().space(space)?;
+                (node, Followed::One(space), prefix)
+            }
+        };
         let slot = node.take(Resource::Watches)?;
         // Subscribe before reading the position, so that no change falls between the two.
         let live = node.handle.changes();
-        node.reader().space(space)?;
         let now = read::position(node.reader())?;
         let timeline = Timeline::load(node.store())?;
         let began = match since {
@@ -102,13 +116,17 @@ impl Service {
             Some(since) => since,
         };
         if began.commit > 0 && began.commit < now.commit {
-            check_feed(node.reader(), space, began.commit)?;
+            spaces
+                .list()?
+                .into_iter()
+                .try_for_each(|space| check_feed(node.reader(), space, began.commit))?;
         }
         let behind = began.commit < now.commit;
         Ok(Watch {
             caller: self.clone(),
             node: node.clone(),
-            space,
+            spaces,
+            empty_until: BTreeMap::new(),
             prefix,
             live,
             ready: VecDeque::new(),
@@ -169,17 +187,20 @@ impl Watch {
     async fn read_past(&mut self) -> Result<(), ServiceError> {
         // Discard the buffered live changes: they are already in the store.
         self.live = self.live.resubscribe();
-        let (space, since) = (self.space, self.reached);
+        let (spaces, since, known) = (self.spaces.clone(), self.reached, self.empty_until.clone());
         // Read from a snapshot, so that the last page misses no document that is being changed.
         let needed_from = if self.is_from_start { since.max(self.opened) } else { since };
         let read = move |reader: &Reader| -> Result<_, ServiceError> {
             let reader = Reader::new(reader.store().snapshot()?, 0);
-            check_feed(&reader, space, needed_from)?;
-            Ok(reader.changed_since(space, since, PAGE_CHANGES)?)
+            if let Followed::One(space) = spaces {
+                return spaces::read_one(&reader, space, since, needed_from);
+            }
+            let start = |space| (space, known.get(&space).map_or(since, |known| since.max(*known)));
+            spaces::read_merged(&reader, spaces.list()?.into_iter().map(start).collect(), needed_from)
         };
         let page = self.node.run_blocking(read).await??;
         let timeline = Timeline::load(self.node.store())?;
-        self.take(page.documents.into_iter().map(|(document, record)| DocumentChange {
+        self.take(page.changes.into_iter().map(|(space, document, record)| DocumentChange {
             space,
             document,
             heads: record.heads,
@@ -187,14 +208,15 @@ impl Watch {
             position: timeline.position(record.commit),
             deleted: record.deleted,
         }));
-        (self.behind, self.reached) = (page.more, page.reached);
+        (self.behind, self.reached, self.empty_until) = (page.more, page.reached, page.empty_until);
         Ok(())
     }
 
     /// Queues the changes of whole commits, given in commit order.
     fn take(&mut self, changes: impl Iterator<Item = DocumentChange>) {
         let reached = self.reached;
-        for change in changes.filter(|change| change.space == self.space && change.position.commit > reached)
+        for change in
+            changes.filter(|change| change.position.commit > reached && self.spaces.includes(change.space))
         {
             self.reached = self.reached.max(change.position.commit);
             if !change.document.as_str().starts_with(&self.prefix) {

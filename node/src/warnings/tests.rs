@@ -6,7 +6,7 @@ use starling_crdt::{
 
 use super::*;
 
-fn member(number: u8, name: &str) -> MemberReport {
+pub(crate) fn member(number: u8, name: &str) -> MemberReport {
     MemberReport {
         member: Member {
             key: AuthorKey([number; 32]),
@@ -37,7 +37,7 @@ fn member(number: u8, name: &str) -> MemberReport {
     }
 }
 
-fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
+pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
     let membership = Some(member(1, "own").member);
     let report = SpaceReport {
         id: SpaceId([1; 32]),
@@ -56,6 +56,7 @@ fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         large: BTreeMap::new(),
     };
     SpaceSnapshot {
+        lags: BTreeMap::new(),
         report,
         members,
         quarantine: KeptOutCounts::default(),
@@ -80,6 +81,7 @@ fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
         has_twin: false,
     };
     NodeSnapshot {
+        bad_secrets: Vec::new(),
         status,
         spaces,
         free_bytes: Some(FREE_LOW_BYTES),
@@ -329,10 +331,13 @@ fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
 #[test]
 fn a_member_never_heard_from_counts_as_old_unless_it_has_just_joined() {
     let after = |since| {
-        old_versions(&space(vec![MemberReport { last_word: None, since: Some(since), ..member(2, "ship") }]))
+        hosts::old_versions(
+            &[&MemberReport { last_word: None, since: Some(since), ..member(2, "ship") }],
+            "\"shop\"",
+        )
     };
     assert!(after(Duration::ZERO).is_none());
-    assert!(after(AWAY_AFTER).expect("a warning").message.ends_with(": ship (never heard from)"));
+    assert!(after(hosts::AWAY_AFTER).expect("a warning").message.ends_with(": ship (never heard from)"));
 }
 
 #[test]
@@ -340,5 +345,31 @@ fn a_clock_in_1970_is_reported_without_any_peer() {
     assert_eq!(
         codes(&NodeSnapshot { time: WallTime(100_000), ..node_snapshot(Vec::new()) }),
         ["clock-unset"]
+    );
+}
+
+#[test]
+fn a_host_in_many_spaces_raises_each_warning_once() {
+    let site = |number: u8| {
+        let hub = MemberReport {
+            state: Some(State::Away),
+            since: Some(Duration::from_secs(600)),
+            ..member(200, "hub-2")
+        };
+        let mut site =
+            SpaceSnapshot { conflicted: 1, ..space(vec![hub, member(number, "shop"), member(201, "slow")]) };
+        site.lags.insert(AuthorKey([201; 32]), Duration::from_secs(100 + u64::from(number)));
+        site
+    };
+    let found = messages(&node_snapshot((2..50).map(site).collect()));
+    let of = |code: &str| {
+        Vec::from_iter(found.iter().filter(|found| found.0 == code).map(|found| found.1.as_str()))
+    };
+    assert!(
+        matches!(of("members-away")[..], [one] if one.starts_with("1 of ") && one.ends_with("spaces are away: hub-2"))
+    );
+    assert!(matches!(of("falling-behind")[..], [one] if one.matches("slow in").count() == 1));
+    assert!(
+        matches!(of("conflicts")[..], [_, _, _, _, last] if last.ends_with("43 more warnings of this kind"))
     );
 }

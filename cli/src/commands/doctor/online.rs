@@ -22,6 +22,9 @@ pub(super) const FREE_BYTES_MIN: u64 = 256 * 1024 * 1024;
 /// Maximum names listed in one message.
 const NAMES_MAX: usize = 4;
 
+/// Most spaces whose charters get a line each.
+const SPACES_LISTED_MAX: usize = 8;
+
 /// Maximum addresses probed per member.
 const ADDRESSES_MAX: usize = 2;
 
@@ -39,7 +42,15 @@ pub(super) fn local_checks(status: &Status) -> Vec<Check> {
         .map(|warning| CHARTER.failed(warning.message.as_str()).with_fix(warning.command.as_str()))
         .collect();
     let is_reported = |space: &&Space| space.state == JoinState::Joined || waits.is_empty();
-    checks.extend(status.spaces.iter().filter(is_reported).map(charter));
+    let charters = Vec::from_iter(status.spaces.iter().filter(is_reported).map(charter));
+    if charters.len() > SPACES_LISTED_MAX {
+        let (passed, failed): (Vec<_>, Vec<_>) =
+            charters.into_iter().partition(|check| check.state == State::Ok);
+        checks.push(CHARTER.ok(format!("a member of {}", counted(passed.len() as u64, "space"))));
+        checks.extend(failed);
+    } else {
+        checks.extend(charters);
+    }
     checks.extend(waits);
     if status.spaces.is_empty() {
         checks.push(
@@ -83,8 +94,10 @@ pub(crate) fn charter(space: &Space) -> Check {
 pub(super) fn peer_checks(status: &Status, spaces: &[(&Space, MemberList)], peers: &PeerList) -> Vec<Check> {
     let mut checks = vec![connections(spaces, peers)];
     checks.extend(strangers(spaces, peers));
-    for (space, list) in spaces {
-        checks.extend(members(space, list));
+    match spaces {
+        [] => {}
+        [(space, list)] => checks.extend(members(space, list)),
+        several => checks.extend(hosts(several)),
     }
     checks.extend(versions(status, spaces));
     checks
@@ -163,7 +176,28 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
     PEERS.ok(text)
 }
 
+/// Checks the members of several spaces, each once. A host is away only if it is alive in none of them.
+fn hosts(spaces: &[(&Space, MemberList)]) -> Vec<Check> {
+    let mut all = Vec::from_iter(
+        spaces.iter().flat_map(|(space, list)| others(list).map(move |member| (*space, member))),
+    );
+    all.sort_by_key(|(_, member)| (&member.name, &member.key, member.state, member.in_sync != Some(false)));
+    all.dedup_by_key(|(_, member)| member.key.clone());
+    let items = all.iter().map(|(_, member)| (*member).clone()).collect();
+    let mut checks = check_members(&counted(spaces.len() as u64, "space"), &MemberList { items });
+    let apart =
+        all.iter().find(|(_, member)| member.state == MemberState::Alive && member.in_sync == Some(false));
+    if let Some((check, (space, member))) = checks.last_mut().zip(apart) {
+        check.command = Some(format!("starling compare {:.12} --space {:.12}", member.key, space.id));
+    }
+    checks
+}
+
 fn members(space: &Space, list: &MemberList) -> Vec<Check> {
+    check_members(&space.name, list)
+}
+
+fn check_members(place: &str, list: &MemberList) -> Vec<Check> {
     let away: Vec<_> = others(list).filter(|member| member.state == MemberState::Away).collect();
     let apart: Vec<_> = others(list)
         .filter(|member| member.state == MemberState::Alive && member.in_sync == Some(false))
@@ -174,7 +208,7 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
             Some(since) => format!("{} for {}", member.name, age(since)),
             None => member.name.clone(),
         }));
-        checks.push(MEMBERS.warning(format!("{}: away: {named}", space.name)));
+        checks.push(MEMBERS.warning(format!("{place}: away: {named}")));
     }
     if !apart.is_empty() {
         let named = named(apart.iter().map(|member| match member.age_ms {
@@ -185,7 +219,7 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
         let keys: Vec<_> = apart.iter().take(NAMES_MAX).map(|member| format!("{:.12}", member.key)).collect();
         checks.push(
             MEMBERS
-                .warning(format!("{}: out of sync at the last heartbeat: {named}", space.name))
+                .warning(format!("{place}: out of sync at the last heartbeat: {named}"))
                 .with_fix(format!("starling compare {}", keys.join(" "))),
         );
     }
@@ -197,7 +231,7 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
                 format!("none is known to be out of sync ({count} not heard from since the last change)")
             }
         };
-        checks.push(MEMBERS.ok(format!("{}: no member is away, and {sync}", space.name)));
+        checks.push(MEMBERS.ok(format!("{place}: no member is away, and {sync}")));
     }
     checks
 }

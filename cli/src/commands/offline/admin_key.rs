@@ -2,7 +2,7 @@
 
 mod removal;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -24,7 +24,7 @@ use crate::failure::Failure;
 /// Statements per request. This many of the largest statements fit the body limit.
 const REQUEST_STATEMENTS: usize = 64;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct AdminKeyArgs {
     /// Sign with the admin key in this file instead of the node's key. The key is not sent to the node.
     #[arg(long, value_name = "FILE")]
@@ -46,18 +46,21 @@ pub(crate) enum Intent<'a> {
 
 impl AdminKeyArgs {
     pub(crate) fn load(&self) -> Result<Option<AdminKey>, Failure> {
-        let Some(path) = &self.admin_key else { return Ok(None) };
+        self.admin_key.as_deref().map(AdminKey::load).transpose()
+    }
+}
+
+impl AdminKey {
+    pub(super) fn load(path: &Path) -> Result<Self, Failure> {
         let unusable = Failure::usage(format!("cannot use the admin key {}", path.display()));
-        match identity::load_file(path.clone()) {
-            Ok(Some(identity)) => Ok(Some(AdminKey(identity))),
+        match identity::load_file(path.to_owned()) {
+            Ok(Some(identity)) => Ok(Self(identity)),
             Ok(None) => Err(unusable.because("the file does not exist")),
             Err(identity::IdentityError::Damaged { what, .. }) => Err(unusable.because(what)),
             Err(error) => Err(unusable.caused_by(&error)),
         }
     }
-}
 
-impl AdminKey {
     pub(crate) fn public(&self) -> String {
         self.0.key().to_string()
     }

@@ -6,10 +6,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use starling_api::ExitCode as Exit;
 use starling_api::charter::CharterExport;
-use starling_api::space::{CreateInvite, Invite};
+use starling_api::retention::{ExpiryRule, SetRetention};
+use starling_api::space::{CreateInvite, Invite, Role};
 use starling_crdt::feature::Feature;
 use starling_node::bootstrap::{Bootstrap, Issuer};
 use starling_node::identity;
@@ -17,7 +18,9 @@ use starling_node::service::would_stall;
 use tempfile::NamedTempFile;
 
 use super::admin_key::{AdminKey, AdminKeyArgs};
-use crate::args::Global;
+use crate::args::{Global, duration};
+use crate::commands::invite::warn_of_reader_prefix;
+use crate::commands::retention::{expiry_rule, short_periods};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint, note};
@@ -26,9 +29,53 @@ use crate::output::{Output, hint, note};
 pub(crate) struct InitArgs {
     /// Name of the space.
     name: String,
-    /// Directory for the files `admin.pem` and `bootstrap`. Existing files are never replaced.
+    /// Directory for the files `bootstrap` and, without --admin-key, `admin.pem`. Existing files are never replaced.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
+    /// Make this existing key the admin instead of a new one, so that one key administers all spaces.
+    #[arg(long, value_name = "FILE")]
+    admin_key: Option<PathBuf>,
+    #[command(flatten)]
+    right: RightArgs,
+    /// Keep history for this long, such as 30d. See `starling space retention`.
+    #[arg(long, value_name = "PERIOD", value_parser = duration, requires = "keeper")]
+    retention: Option<Duration>,
+    /// The key of a host that prunes, from `starling id`. Repeat it for keepers that stand by.
+    #[arg(long, value_name = "KEY", requires = "retention")]
+    keeper: Vec<String>,
+    /// Wait this long for an absent member before pruning without it (default 90d).
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "retention")]
+    grace: Option<Duration>,
+    /// Delete the documents under PREFIX that have not changed for AGE, such as sales/=400d. Repeatable.
+    #[arg(long, value_name = "PREFIX=AGE", value_parser = expiry_rule, requires = "retention")]
+    expire: Vec<ExpiryRule>,
+}
+
+/// The right that a secret gives.
+#[derive(Debug, Args)]
+struct RightArgs {
+    /// The role of the hosts that use the secret.
+    #[arg(long, value_enum, default_value_t = SecretRole::Writer)]
+    role: SecretRole,
+    /// Let them write only documents whose names start with this. Every member can read the whole space.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum SecretRole {
+    /// Read and watch.
+    Reader,
+    /// Also write.
+    Writer,
+}
+
+impl RightArgs {
+    fn issue(&self, issuer: &mut Issuer<'_>) -> Result<Bootstrap, Failure> {
+        let role = if self.role == SecretRole::Reader { Role::Reader } else { Role::Writer };
+        warn_of_reader_prefix(role, self.prefix.as_deref());
+        Ok(issuer.bootstrap_as(role, self.prefix.as_deref())?)
+    }
 }
 
 #[derive(Debug, Args)]
@@ -42,6 +89,8 @@ pub(crate) struct BootstrapArgs {
     /// Proceed although the node has not synced since it joined or was restored.
     #[arg(long, conflicts_with = "from")]
     allow_stale: bool,
+    #[command(flatten)]
+    right: RightArgs,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
@@ -62,16 +111,42 @@ pub(crate) struct RotateAdminArgs {
 }
 
 pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
-    let admin =
-        identity::generate().map_err(|error| Failure::failed("cannot create a key").caused_by(&error))?;
-    let secret = Issuer::found(&args.name, &admin)?.bootstrap()?;
+    let admin = match &args.admin_key {
+        Some(path) => AdminKey::load(path)?.0,
+        None => {
+            identity::generate().map_err(|error| Failure::failed("cannot create a key").caused_by(&error))?
+        }
+    };
+    let mut issuer = Issuer::found(&args.name, &admin)?;
+    if let Some(period) = args.retention {
+        if args.right.role == SecretRole::Reader || args.right.prefix.is_some() {
+            note(
+                "warning: a keeper prunes only as a writer of the whole space, which this secret does not make it",
+            );
+        }
+        let mut request = SetRetention::default();
+        // A period of 0 would mean no retention.
+        (request.period_s, request.grace_s) =
+            (period.as_secs().max(1), args.grace.map(|grace| grace.as_secs()));
+        (request.keepers, request.expire) = (args.keeper.clone(), Some(args.expire.clone()));
+        issuer.set_retention(&request)?;
+        let shortest = request.expire.iter().flatten().map(|rule| rule.age_s).min();
+        short_periods(request.period_s, request.grace_s, shortest).for_each(|warning| note(&warning));
+    }
+    let secret = args.right.issue(&mut issuer)?;
     let (key_path, secret_path) = (args.out.join("admin.pem"), args.out.join("bootstrap"));
     DirBuilder::new().recursive(true).mode(0o700).create(&args.out).map_err(unwritable(&args.out))?;
     // The key comes first: a secret without it would start a space that nobody can administer.
-    for file in [Staged::new(&key_path, &admin.to_file())?, Staged::new(&secret_path, &secret.to_text())?] {
+    let key_file = args.admin_key.is_none().then(|| Staged::new(&key_path, &admin.to_file())).transpose()?;
+    for file in key_file.into_iter().chain([Staged::new(&secret_path, &secret.to_text())?]) {
         file.publish()?;
     }
-    hint(&format!("keep {} offline and back it up: it is the only admin of the space", key_path.display()));
+    if args.admin_key.is_none() {
+        hint(&format!(
+            "keep {} offline and back it up: it is the only admin of the space",
+            key_path.display()
+        ));
+    }
     print(&secret, &secret_path, out)
 }
 
@@ -105,7 +180,7 @@ async fn export_current(
 pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Output) -> Outcome {
     let key = required(&args.key)?;
     if let Some(old) = &args.from {
-        let secret = Issuer::from_file(old, &key.0)?.bootstrap()?;
+        let secret = args.right.issue(&mut Issuer::from_file(old, &key.0)?)?;
         Staged::new(&args.out, &secret.to_text())?.publish()?;
         hint(
             "the fleet learns of this secret from the first host that uses it; only then can you withdraw it",
@@ -119,7 +194,7 @@ pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Outpu
     let export =
         export_current(&session, &space, args.allow_stale, "the secret could lack revocations").await?;
     let mut issuer = Issuer::from_export(&export, &key.0)?;
-    let secret = issuer.bootstrap()?;
+    let secret = args.right.issue(&mut issuer)?;
     let file = Staged::new(&args.out, &secret.to_text())?;
     // Register the secret with the fleet before creating its file, or it could not be withdrawn.
     session.client.submit(&space, issuer.issued()).await?;

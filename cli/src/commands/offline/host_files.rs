@@ -26,7 +26,7 @@ const DISPLACED: &str = ".restored";
 /// Longest name of a restored file, in bytes. It also bounds the depth of directories.
 const NAME_BYTES_MAX: usize = 200;
 
-/// A file that a setting names.
+/// A file or directory that a setting names.
 struct Configured {
     setting: String,
     path: PathBuf,
@@ -41,14 +41,13 @@ fn configured(directory: &Path) -> Result<Vec<Configured>, Failure> {
     let config = overrides.config.clone();
     let overrides = ConfigOverrides { data_dir: Some(directory.to_owned()), ..overrides };
     let extras = Explained::load(overrides, |_| Origin::Default, environment).map_err(unusable)?.extras();
-    let settings = [
-        ("config", config),
-        ("bootstrap", extras.bootstrap),
-        ("tls_cert", extras.tls_cert),
-        ("tls_key", extras.tls_key),
-    ];
+    let secrets = extras.bootstrap_paths().into_iter().map(|path| ("bootstrap", Some(path)));
+    let settings = [("config", config)]
+        .into_iter()
+        .chain(secrets)
+        .chain([("tls_cert", extras.tls_cert), ("tls_key", extras.tls_key)]);
     let named = |(setting, path): (&str, _)| Some(Configured { setting: setting.to_owned(), path: path? });
-    Ok(settings.into_iter().filter_map(named).collect())
+    Ok(settings.filter_map(named).collect())
 }
 
 /// Returns true if `name` stays inside the data directory and is none of the store's or the key's files.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use starling_node::config::{
     ByteSize, ConfigError, ConfigOverrides, Extras, HttpAddress, LogFormat, NodeName, Profile,
 };
@@ -68,6 +68,7 @@ impl Args for ExtraFlags {
         command.args(Extras::KEYS.iter().map(|key| {
             let flag = Arg::new(key.name).long(key.name.replace('_', "-"));
             let flag = flag.value_name(key.value_name).help(key.help.trim_end_matches('.'));
+            let flag = if Extras::is_repeatable(key.name) { flag.action(ArgAction::Append) } else { flag };
             if key.value_name == "BOOL" { flag.num_args(0..=1).default_missing_value("true") } else { flag }
         }))
     }
@@ -79,7 +80,9 @@ impl Args for ExtraFlags {
 
 impl FromArgMatches for ExtraFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = |name: &'static str| Some((name, matches.get_one::<String>(name)?.clone()));
+        let given = |name: &'static str| {
+            Some((name, Vec::from_iter(matches.get_many::<String>(name)?.map(String::as_str)).join("\n")))
+        };
         Ok(Self(Extras::KEYS.iter().filter_map(|key| given(key.name)).collect()))
     }
 

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 use super::follow::{Delivery, Follower};
 use super::hook::{Ending, Hook};
 use super::place::SavedPosition;
-use super::queue::{Bounds, Queue, Run, Verdict};
+use super::queue::{Bounds, Queue, Run, Verdict, key};
 use super::{DELIVERIES_MAX, until};
 use crate::backoff::random;
 use crate::failure::{Failure, Outcome};
@@ -116,8 +116,8 @@ impl Work<'_> {
     fn end(&mut self, done: Done) -> Result<(), Failure> {
         let (name, tries) = (&done.run.event.name, done.run.attempt);
         let verdict = match done.ending {
-            Ending::Succeeded => self.queue.succeeded(name),
-            _ => self.queue.failed(name, Instant::now(), random()),
+            Ending::Succeeded => self.queue.succeeded(&key(&done.run.event)),
+            _ => self.queue.failed(&key(&done.run.event), Instant::now(), random()),
         };
         match verdict {
             Verdict::Handled => self.report(&done, "done", None)?,

@@ -9,7 +9,7 @@ use starling_api::client::{ClientError, Watch};
 use starling_api::document::WatchEvent;
 use starling_api::feed::{Change, FeedQuery, Update};
 use starling_api::listing::{Item, ListingQuery};
-use starling_api::{Client, Code, Position};
+use starling_api::{Client, Code, Position, fleet};
 use tokio::sync::mpsc::Sender;
 
 use crate::backoff::{Backoff, is_transient, random};
@@ -151,13 +151,36 @@ impl<'session> Follower<'session> {
     /// Sends every document, including deleted ones. Returns false if the receiver has closed.
     async fn list(&mut self, to: &Sender<Delivery>) -> Result<bool, Failure> {
         let Some(position) = self.watch.position().cloned() else { return Ok(true) };
-        let space = self.session.client.space(&self.space).await?.id;
+        let spaces = match self.session.client.space(&self.space).await {
+            Err(_) if fleet::is_pattern(&self.space) => {
+                let all = self.session.client.spaces().await?.items.into_iter();
+                all.filter(|space| fleet::matches(&self.space, &space.name))
+                    .map(|space| (space.id, Some(space.name)))
+                    .collect()
+            }
+            found => vec![(found?.id, None)],
+        };
+        for space in &spaces {
+            if !self.list_space(to, space, &position).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Sends the documents of one space, given by its ID and the name to report.
+    async fn list_space(
+        &self,
+        to: &Sender<Delivery>,
+        (space, name): &(String, Option<String>),
+        position: &Position,
+    ) -> Result<bool, Failure> {
         let mut query = ListingQuery::default();
         (query.prefix, query.values) = (self.query.prefix.clone(), self.query.values || self.query.initial);
         (query.deleted, query.entries) = (true, true);
         let mut failures = 0;
         loop {
-            let page = match self.session.client.list(&self.space, &query).await {
+            let page = match self.session.client.list(space, &query).await {
                 Err(error) if is_transient(&error) => {
                     failures += 1;
                     if failures == 1 {
@@ -170,7 +193,9 @@ impl<'session> Follower<'session> {
             };
             failures = 0;
             for item in page.items {
-                if to.send(Delivery::Change(event(&space, item, &position))).await.is_err() {
+                let mut change = event(space, item, position);
+                change.space_name.clone_from(name);
+                if to.send(Delivery::Change(change)).await.is_err() {
                     return Ok(false);
                 }
             }

@@ -89,6 +89,11 @@ pub(super) struct Queue {
     running: usize,
 }
 
+/// Identifies a document in the queue. A name has no control character.
+pub(super) fn key(event: &Change) -> String {
+    if event.space_name.is_some() { format!("{}\0{}", event.space, event.name) } else { event.name.clone() }
+}
+
 impl Queue {
     pub(super) const fn new(bounds: Bounds) -> Self {
         Self { bounds, documents: BTreeMap::new(), marks: VecDeque::new(), pushed: 0, running: 0 }
@@ -103,7 +108,7 @@ impl Queue {
     pub(super) fn push(&mut self, event: Change) {
         let number = self.pushed;
         self.pushed += 1;
-        let entry = self.documents.entry(event.name.clone()).or_default();
+        let entry = self.documents.entry(key(&event)).or_default();
         let oldest = entry.waiting.as_ref().map_or(number, |work| work.oldest);
         entry.waiting = Some(Work { event, oldest });
     }

@@ -30,7 +30,7 @@ const RESUME_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Maximum event size. Nodes send much smaller events.
 const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A running watch of one space.
+/// A running watch of one space, or of those that match a pattern.
 ///
 /// After a broken connection it reconnects at the last position seen, retrying for 30 s by default. No event is missed
 /// or duplicated, unless the node no longer knows that position. The node then returns a problem.

@@ -13,9 +13,10 @@ use starling_api::{
     },
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     feed::{Change, FeedQuery},
+    fleet::Fleet,
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
-    member::{MemberList, Wait, Waited},
+    member::{FullMemberList, Wait, Waited},
     past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
@@ -94,6 +95,11 @@ fn node(to: &mut Writer) {
         .answers(200, "The status.", status)
         .refuses(&[INBOX]);
     to.operation(route::STATUS, "get", operation);
+    let fleet = to.schema::<Fleet>();
+    let operation = Operation::new("fleet", "List the state of every space and host.")
+        .answers(200, "Worst first.", fleet)
+        .refuses(&[INBOX]);
+    to.operation(route::FLEET, "get", operation);
     let health = to.schema::<Health>();
     let operation =
         Operation::new("health", "Liveness probe.").answers(200, "The check passed.", health.clone());
@@ -187,7 +193,7 @@ fn spaces(to: &mut Writer) {
         .answers(200, "The space, and the members that confirmed having a copy.", left)
         .refuses(&[SPACE, INBOX, &[Code::OnlyCopy]]);
     to.operation(route::SPACE, "delete", operation);
-    let members = to.schema::<MemberList>();
+    let members = to.schema::<FullMemberList>();
     let operation = Operation::new("list_members", "List members and their state as seen by this node.")
         .answers(200, "Sorted by name.", members)
         .refuses(&[SPACE, INBOX]);
@@ -393,7 +399,7 @@ fn streams(to: &mut Writer) {
     to.operation(route::BATCH, "post", operation);
     let (query, event) = (to.query::<FeedQuery>(), to.schema::<Change>());
     let operation =
-        Operation::new("watch", "Watch changes as Server-Sent Events; `id` is a position to resume from.")
+        Operation::new("watch", "Watch a space, or a pattern such as `shop-*`, as Server-Sent Events; `id` is a position to resume from.")
             .parameters(query)
             .header("Last-Event-ID", "Resume after this position.")
             .answers_as(

@@ -7,7 +7,7 @@ use starling_crdt::{
     document::Poison,
     id::{AuthorKey, DocumentName, SpaceId},
     replica::LocalRequest,
-    view::{Built, KeptOutCounts, Reader},
+    view::{Built, Reader},
 };
 use tokio::task::spawn_blocking;
 
@@ -25,22 +25,6 @@ use crate::{
 };
 
 impl Backend {
-    pub(in crate::service) async fn kept_out_counts(
-        &self,
-        space: SpaceId,
-    ) -> Result<KeptOutCounts, ServiceError> {
-        Ok(self.run_blocking(move |reader| reader.kept_out_counts(space)).await??)
-    }
-
-    /// Returns the documents of a space that have more objects than recommended. `others` are those already known.
-    pub(in crate::service) async fn large_documents(
-        &self,
-        space: SpaceId,
-        others: BTreeMap<DocumentName, usize>,
-    ) -> Result<BTreeMap<DocumentName, usize>, ServiceError> {
-        Ok(self.run_blocking(move |reader| reader.large_documents(space, &others)).await??)
-    }
-
     /// Statistics of the readers' document builds.
     pub(in crate::service) fn built(&self) -> Built {
         self.reader().built()

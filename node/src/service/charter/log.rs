@@ -3,12 +3,13 @@
 use starling_api::{
     charter::{CharterEntry, CharterPage, CharterQuery, InviteItem, InviteList},
     duration::exact,
+    member::Holder,
     space::Role,
 };
 use starling_crdt::charter::StatementKind;
 use starling_crdt::{
     admin::first_seen,
-    charter::{Charter, InviteState, OFFLINE_KEY_NAME, Prefix, RetentionPolicy, VerifiedStatement},
+    charter::{Charter, InviteState, Prefix, RetentionPolicy, VerifiedStatement},
     id::AuthorKey,
     time::WallTime,
 };
@@ -45,7 +46,7 @@ impl Service {
         let (charter, roster, now) = self.load_charter(space).await?;
         let invites = charter.log().into_iter().filter_map(|statement| charter.invite(statement.id()));
         let mut list = InviteList::default();
-        list.items = invites.map(|state| invite(state, &roster, now)).collect();
+        list.items = invites.map(|state| invite(&charter, state, &roster, now)).collect();
         Ok(list)
     }
 
@@ -58,14 +59,8 @@ impl Service {
     }
 }
 
-fn signed_by(
-    roster: &Roster,
-    issuer: AuthorKey,
-    time: WallTime,
-    kind: &str,
-    summary: String,
-) -> CharterEntry {
-    let (mut entry, issuer) = (CharterEntry::default(), roster.holder(issuer));
+fn signed_by(issuer: Holder, time: WallTime, kind: &str, summary: String) -> CharterEntry {
+    let mut entry = CharterEntry::default();
     (entry.issuer, entry.issuer_name, entry.claimed_time) = (issuer.key, issuer.name, report::time(time));
     (entry.kind, entry.summary) = (kind.to_owned(), summary);
     entry
@@ -75,7 +70,8 @@ fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
     let genesis = charter.genesis();
     let founders: Vec<_> = genesis.founders().iter().map(|key| display_name(charter, roster, *key)).collect();
     let summary = format!("created {} with admin {}", genesis.name().as_str(), founders.join(", "));
-    let mut entry = signed_by(roster, genesis.founders()[0], genesis.time(), "create", summary);
+    let mut entry =
+        signed_by(holder(charter, roster, genesis.founders()[0]), genesis.time(), "create", summary);
     (entry.statement, entry.stands) = (charter.space().to_string(), true);
     entry
 }
@@ -123,9 +119,9 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
         // Frontier parts have no effect of their own.
         _ => return None,
     };
-    let mut entry = signed_by(roster, statement.issuer, statement.time, kind, summary);
+    let mut entry = signed_by(holder(charter, roster, statement.issuer), statement.time, kind, summary);
     (entry.statement, entry.stands) = (statement.id().to_string(), charter.stands(statement.id()));
-    entry.member = member.map(|key| roster.holder(key));
+    entry.member = member.map(|key| holder(charter, roster, key));
     Some(entry)
 }
 
@@ -137,19 +133,26 @@ fn describe_policy(policy: &RetentionPolicy, who: impl Fn(AuthorKey) -> String) 
     format!("set retention to {period}, grace {grace}, kept by {keepers}{rules}")
 }
 
-fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
-    let name = match charter.is_offline_key(key) {
-        true if charter.invites().any(|state| state.invite().invite_key == key) => {
-            "(bootstrap secret)".to_owned()
-        }
-        true => OFFLINE_KEY_NAME.to_owned(),
-        false => roster.holder(key).name,
-    };
-    format!("{name} ({key:.8})")
+/// A key with its name. The names of offline keys tell the admin's from each bootstrap secret's.
+fn holder(charter: &Charter, roster: &Roster, key: AuthorKey) -> Holder {
+    if !charter.is_offline_key(key) {
+        return roster.holder(key);
+    }
+    let secret = charter.invites().find(|state| state.invite().invite_key == key);
+    let name = secret.map_or_else(
+        || "(admin key)".to_owned(),
+        |state| format!("(bootstrap secret {:.8})", state.statement()),
+    );
+    Holder { key: key.to_string(), name }
 }
 
-fn invite(state: &InviteState, roster: &Roster, now: WallTime) -> InviteItem {
-    let (mut item, invite, issuer) = (InviteItem::default(), state.invite(), roster.holder(state.issuer()));
+fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
+    format!("{} ({key:.8})", holder(charter, roster, key).name)
+}
+
+fn invite(charter: &Charter, state: &InviteState, roster: &Roster, now: WallTime) -> InviteItem {
+    let (mut item, invite, issuer) =
+        (InviteItem::default(), state.invite(), holder(charter, roster, state.issuer()));
     let states =
         [(state.is_closed(), "closed"), (state.is_used_up(), "used-up"), (state.is_expired(now), "expired")];
     item.state = states.iter().find(|(holds, _)| *holds).map_or("open", |(_, word)| word).to_owned();

@@ -2,10 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
-use starling_api::{Code, Problem};
+use starling_api::{Code, Problem, fleet};
 use starling_crdt::{
     charter::Genesis,
     id::SpaceId,
@@ -22,40 +22,52 @@ use crate::service::error::ServiceError;
 /// Minimum number of digits in an ID prefix.
 const PREFIX_DIGITS_MIN: usize = 4;
 
-/// A cache of space names. A name is part of a space's genesis, so it never changes.
+type Names = Arc<BTreeMap<SpaceId, String>>;
+
+/// A cache of space names, with the revision at which they were read. A name is part of a space's genesis, so it never
+/// changes.
 #[derive(Default)]
-pub(in crate::service) struct SpaceNames(Mutex<BTreeMap<SpaceId, String>>);
+pub(in crate::service) struct SpaceNames(Mutex<(Option<u64>, Names)>);
 
 impl SpaceNames {
-    /// Returns the spaces that are currently in the store.
+    /// Returns the spaces that are in the store. `revision` must change whenever they may have.
     pub(in crate::service) fn present(
         &self,
         store: &dyn StoreRead,
-    ) -> Result<BTreeMap<SpaceId, String>, StoreError> {
-        let rows = store.rows(Table::Spaces, KeyRange::ALL, SPACES_MAX)?;
+        revision: u64,
+    ) -> Result<Names, StoreError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut present = BTreeMap::new();
-        for (key, value) in rows {
-            let id = SpaceId::from_slice(&key)
-                .ok_or_else(|| StoreError::Corrupt("a key of the spaces is malformed".to_owned()))?;
-            let name = match known.get(&id) {
-                Some(name) => name.clone(),
-                None => {
-                    let stored: SpaceRecord = record(&value, "space record")?;
-                    let genesis: Genesis = record(&stored.genesis, "genesis")?;
-                    genesis.name().as_str().to_owned()
-                }
-            };
-            present.insert(id, name);
+        if known.0 != Some(revision) {
+            *known = (Some(revision), Arc::new(load(store, &known.1)?));
         }
-        known.clone_from(&present);
-        Ok(present)
+        Ok(known.1.clone())
     }
+}
+
+fn load(
+    store: &dyn StoreRead,
+    known: &BTreeMap<SpaceId, String>,
+) -> Result<BTreeMap<SpaceId, String>, StoreError> {
+    let mut present = BTreeMap::new();
+    for (key, value) in store.rows(Table::Spaces, KeyRange::ALL, SPACES_MAX)? {
+        let id = SpaceId::from_slice(&key)
+            .ok_or_else(|| StoreError::Corrupt("a key of the spaces is malformed".to_owned()))?;
+        let name = match known.get(&id) {
+            Some(name) => name.clone(),
+            None => {
+                let stored: SpaceRecord = record(&value, "space record")?;
+                let genesis: Genesis = record(&stored.genesis, "genesis")?;
+                genesis.name().as_str().to_owned()
+            }
+        };
+        present.insert(id, name);
+    }
+    Ok(present)
 }
 
 /// The names of the spaces in a store.
 pub fn space_names(reader: &Reader) -> Result<BTreeMap<SpaceId, String>, ServiceError> {
-    Ok(SpaceNames::default().present(reader.store())?)
+    Ok(load(reader.store(), &BTreeMap::new())?)
 }
 
 /// Finds a space by its full ID, else by its exact name, else by at least four digits of its ID.
@@ -73,7 +85,11 @@ pub fn find_space(spaces: &BTreeMap<SpaceId, String>, text: &str) -> Result<Spac
     match found.as_slice() {
         [(id, _)] => Ok(**id),
         [] => Err(Problem::new(Code::UnknownSpace, format!("this node has no space {text:?}"))
-            .with_hint("`starling space list` shows the spaces of this node")
+            .with_hint(if fleet::is_pattern(text) {
+                "this request takes one space, not a pattern"
+            } else {
+                "`starling space list` shows the spaces of this node"
+            })
             .into()),
         several => {
             let candidates = several.iter().map(|(id, name)| format!("{name} {id}")).collect();

@@ -15,6 +15,7 @@ use starling_crdt::{
 };
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
+use super::spaces::Followed;
 use crate::{
     entries::is_refresh,
     service::{ServiceError, backend::Backend, read, report},
@@ -22,19 +23,30 @@ use crate::{
 
 pub(super) struct EntryWatch {
     node: Backend,
-    space: SpaceId,
+    spaces: Followed,
     prefix: String,
     changes: Receiver<(SpaceId, String)>,
-    reported: BTreeMap<String, Arc<Entry>>,
+    reported: BTreeMap<(SpaceId, String), Arc<Entry>>,
     /// Names that may differ from `reported`.
-    pending: BTreeSet<String>,
+    pending: BTreeSet<(SpaceId, String)>,
 }
 
 impl EntryWatch {
-    pub(super) fn new(node: Backend, space: SpaceId, prefix: String) -> Self {
+    pub(super) fn new(node: Backend, spaces: Followed, prefix: String) -> Self {
         let changes = node.handle.entries().changes();
-        let reported = node.handle.entries().list(space, &prefix, None, usize::MAX).into_iter().collect();
-        Self { node, space, prefix, changes, reported, pending: BTreeSet::new() }
+        let mut watch =
+            Self { node, spaces, prefix, changes, reported: BTreeMap::new(), pending: BTreeSet::new() };
+        watch.reported = watch.live();
+        watch
+    }
+
+    fn live(&self) -> BTreeMap<(SpaceId, String), Arc<Entry>> {
+        let of_space = |space| {
+            let entries = self.node.handle.entries().list(space, &self.prefix, None, usize::MAX);
+            entries.into_iter().map(move |(name, entry)| ((space, name), entry))
+        };
+        // If the spaces cannot be read, neither can the documents, and that ends the watch.
+        self.spaces.list().into_iter().flatten().flat_map(of_space).collect()
     }
 
     /// Forgets what was reported, so that every live entry is sent again.
@@ -45,16 +57,16 @@ impl EntryWatch {
     /// Marks every live or reported entry for comparison, and discards the queued notifications.
     pub(super) fn compare_all(&mut self) {
         self.changes = self.changes.resubscribe();
-        let live = self.node.handle.entries().list(self.space, &self.prefix, None, usize::MAX);
-        self.pending.extend(live.into_iter().map(|(name, _)| name).chain(self.reported.keys().cloned()));
+        self.pending.extend(self.live().into_keys().chain(self.reported.keys().cloned()));
     }
 
     /// Records that a document event replaced the watcher's state for this name. An entry of that name is checked
     /// again, because deleting the document uncovers it.
-    pub(super) fn document_reported(&mut self, name: &str) {
-        self.reported.remove(name);
-        if self.node.handle.entries().get(self.space, name).is_some() {
-            self.pending.insert(name.to_owned());
+    pub(super) fn document_reported(&mut self, space: SpaceId, name: &str) {
+        let key = (space, name.to_owned());
+        self.reported.remove(&key);
+        if self.node.handle.entries().get(space, name).is_some() {
+            self.pending.insert(key);
         }
     }
 
@@ -64,8 +76,8 @@ impl EntryWatch {
         // page of documents.
         while self.pending.is_empty() || !self.changes.is_empty() {
             match self.changes.recv().await {
-                Ok((space, name)) if space == self.space && name.starts_with(&self.prefix) => {
-                    self.pending.insert(name);
+                Ok((space, name)) if name.starts_with(&self.prefix) && self.spaces.includes(space) => {
+                    self.pending.insert((space, name));
                 }
                 Ok(_) => {}
                 Err(RecvError::Lagged(_)) => self.compare_all(),
@@ -78,26 +90,27 @@ impl EntryWatch {
     /// Returns the next entry that appeared, changed or expired. Skips mere refreshes, and entries hidden by a
     /// document.
     pub(super) fn pop(&mut self, position: Position) -> Result<Option<Change>, ServiceError> {
-        while let Some(name) = self.pending.pop_first() {
-            let old = self.reported.remove(&name);
-            if self.node.is_stored(self.space, &read::document_name(&name)?)? {
+        while let Some(key) = self.pending.pop_first() {
+            let (old, (space, name)) = (self.reported.remove(&key), key);
+            if !self.spaces.includes(space) || self.node.is_stored(space, &read::document_name(&name)?)? {
                 continue;
             }
-            let new = self.node.handle.entries().get(self.space, &name);
-            self.reported.extend(new.clone().map(|entry| (name.clone(), entry)));
+            let new = self.node.handle.entries().get(space, &name);
+            self.reported.extend(new.clone().map(|entry| ((space, name.clone()), entry)));
             let entry = match (&old, &new) {
                 (Some(old), Some(new)) if is_refresh(old, new) => continue,
                 (_, Some(entry)) | (Some(entry), None) => entry,
                 (None, None) => continue,
             };
             let mut change = Change::from(WatchEvent {
-                space: self.space.to_string(),
+                space: space.to_string(),
                 name,
                 heads: Heads::default(),
                 author: Some(entry.author.to_string()),
                 position: report::position(position),
                 deleted: new.is_none(),
             });
+            change.space_name = self.spaces.name(space);
             change.ttl_ms = Some(report::millis(entry.ttl));
             change.value = new.map(|entry| read::parse_value(&entry.value)).transpose()?;
             return Ok(Some(change));

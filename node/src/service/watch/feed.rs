@@ -22,13 +22,9 @@ use starling_api::{
     Code,
     feed::{Change, FeedQuery, Update},
 };
-use starling_crdt::{
-    id::{Position, SpaceId},
-    store::Timeline,
-    view::Reader,
-};
+use starling_crdt::{id::Position, store::Timeline, view::Reader};
 
-use super::{Event, Watch, entries::EntryWatch, log_end};
+use super::{Event, Watch, entries::EntryWatch, log_end, spaces::Followed};
 use crate::service::{Service, ServiceError, read::parse_value, readiness::CHECK_PERIOD, refused, report};
 
 /// Larger values are left out of events, because clients limit an event's size.
@@ -47,7 +43,7 @@ pub struct Feed {
 /// The progress of a feed past changes that it does not select.
 pub(crate) struct Progress {
     reader: Reader,
-    space: SpaceId,
+    spaces: Followed,
     idle_at: Arc<AtomicU64>,
 }
 
@@ -56,7 +52,8 @@ impl Progress {
     /// it to resume, because its own position becomes too old. `None` in other spaces.
     pub(crate) fn beyond(&self, sent: Position) -> Option<Position> {
         let commit = self.idle_at.load(Ordering::Relaxed);
-        if commit <= sent.commit || self.reader.feed_start(self.space).ok()? == 0 {
+        let never_pruned = matches!(self.spaces, Followed::One(space) if !self.reader.feed_start(space).is_ok_and(|start| start > 0));
+        if commit <= sent.commit || never_pruned {
             return None;
         }
         Some(Timeline::load(self.reader.store()).ok()?.position(commit))
@@ -77,15 +74,16 @@ impl Service {
             began = Timeline::load(watch.node.store())?.position(0);
             (watch.reached, watch.behind, watch.is_from_start) = (0, true, true);
         }
-        let mut entries =
-            query.entries.then(|| EntryWatch::new(watch.node.clone(), watch.space, watch.prefix.clone()));
+        let mut entries = query
+            .entries
+            .then(|| EntryWatch::new(watch.node.clone(), watch.spaces.clone(), watch.prefix.clone()));
         if let Some(entries) = entries.as_mut().filter(|_| query.initial || since.is_some()) {
             entries.resend();
         }
         let marker = if watch.awaits_sync() { Marker::AwaitingFirstSync } else { Marker::AwaitingEntries };
         let progress = Progress {
             reader: watch.node.reader().clone(),
-            space: watch.space,
+            spaces: watch.spaces.clone(),
             idle_at: watch.idle_at.clone(),
         };
         let source = Source { watch, entries, values: query.values || query.initial, position, marker };
@@ -101,7 +99,9 @@ impl Service {
 
 impl Watch {
     fn awaits_sync(&self) -> bool {
-        self.node.host.readiness.is_unsynced(self.space) || self.node.awaits_sync(self.space).is_some()
+        let awaits =
+            |space| self.node.host.readiness.is_unsynced(space) || self.node.awaits_sync(space).is_some();
+        self.spaces.list().is_ok_and(|spaces| spaces.into_iter().any(awaits))
     }
 }
 
@@ -187,13 +187,14 @@ impl Source {
             self.position = event.change.position;
         }
         let mut change = Change::from(report::watch_event(&event.change));
+        change.space_name = self.watch.spaces.name(event.change.space);
         if let Some(entries) = &mut self.entries {
-            entries.document_reported(&change.name);
+            entries.document_reported(event.change.space, &change.name);
         }
         if self.values && !change.deleted {
             let name = event.change.document;
             let read = self.watch.node.inspect(
-                (self.watch.space, Some(name.clone())),
+                (event.change.space, Some(name.clone())),
                 BTreeMap::new(),
                 move |inspector| {
                     inspector.read(&name, None, None).map(|(value, heads)| (value.to_text(), heads))
@@ -206,6 +207,10 @@ impl Source {
                     change.value = (text.len() <= VALUE_BYTES_MAX).then(|| parse_value(&text)).transpose()?;
                 }
                 Err(error) if error.code() == Code::UnknownDocument => change.event.deleted = true,
+                // The node has left one of several spaces.
+                Err(error)
+                    if error.code() == Code::UnknownSpace
+                        && !matches!(self.watch.spaces, Followed::One(_)) => {}
                 // Skip the value. If the watch ended instead, its client would resume at this document and fail again.
                 Err(error) if matches!(error.code(), Code::StoreFailed | Code::Internal) => tracing::warn!(
                     event = "watch_value_unreadable",

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use starling_crdt::backup::{HOST_FILES_BYTES_MAX, HostFile};
+use starling_node::bootstrap::files_in;
 use starling_node::config::CONFIG_FILE;
 
 use super::{Configured, DISPLACED, TOKENS_FILE, configured, is_safe_name};
@@ -23,14 +24,18 @@ impl Collected {
     /// Reads the host's files. One that cannot be read is reported and left out, because the rest is still worth saving.
     pub(crate) fn read(directory: &Path) -> Self {
         let mut collected = Self::default();
-        for (setting, path) in candidates(directory) {
+        for Candidate { setting, path, outside_name } in candidates(directory) {
             let origin = path.display().to_string();
             let used: usize = collected.files.iter().map(|file| file.bytes.len()).sum();
-            match read(&path, directory, HOST_FILES_BYTES_MAX.saturating_sub(used)) {
+            let name = name_inside(directory, &path).unwrap_or(outside_name);
+            let bytes = match is_safe_name(&name) {
+                true => read(&path, directory, HOST_FILES_BYTES_MAX.saturating_sub(used)),
+                false => Err(io::Error::other("its name cannot be restored")),
+            };
+            match bytes {
                 Ok(bytes) => {
                     let mut file = HostFile::default();
-                    file.name = name_inside(directory, &path)
-                        .unwrap_or_else(|| format!("{}{DISPLACED}", setting.as_deref().unwrap_or("file")));
+                    file.name = name;
                     (file.bytes, file.origin, file.setting) = (bytes, origin, setting);
                     collected.files.push(file);
                 }
@@ -46,16 +51,44 @@ impl Collected {
 
 /// Returns the paths of the host's files, without reading them.
 pub(crate) fn present(directory: &Path) -> Vec<String> {
-    candidates(directory).into_iter().map(|(_, path)| path.display().to_string()).collect()
+    candidates(directory).into_iter().map(|file| file.path.display().to_string()).collect()
 }
 
-/// Returns each file's absolute path, with the setting that names it.
-fn candidates(directory: &Path) -> Vec<(Option<String>, PathBuf)> {
-    let fixed = [CONFIG_FILE, TOKENS_FILE].map(|name| directory.join(name));
-    let fixed = fixed.into_iter().filter(|path| path.symlink_metadata().is_ok()).map(|path| (None, path));
+struct Candidate {
+    /// The setting that names the file or its directory.
+    setting: Option<String>,
+    path: PathBuf,
+    /// Its name in the backup if it is outside the data directory.
+    outside_name: String,
+}
+
+/// Returns each file, with an absolute path.
+fn candidates(directory: &Path) -> Vec<Candidate> {
+    let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+    let fixed = [CONFIG_FILE, TOKENS_FILE].map(|name| Candidate {
+        setting: None,
+        path: absolute(directory.join(name)),
+        outside_name: name.to_owned(),
+    });
+    let mut files = Vec::from_iter(fixed.into_iter().filter(|file| file.path.symlink_metadata().is_ok()));
     let named = configured(directory).inspect_err(|failure| note(&failure.summary())).unwrap_or_default();
-    let named = named.into_iter().map(|Configured { setting, path }| (Some(setting), path));
-    fixed.chain(named).map(|(setting, path)| (setting, std::path::absolute(&path).unwrap_or(path))).collect()
+    for (at, Configured { setting, path }) in named.iter().enumerate() {
+        let (root, earlier) =
+            (absolute(path.clone()), named[..at].iter().filter(|other| other.setting == *setting).count());
+        let top = if earlier == 0 {
+            format!("{setting}{DISPLACED}")
+        } else {
+            format!("{setting}-{}{DISPLACED}", earlier + 1)
+        };
+        // A path that cannot be listed is reported when it is read.
+        for path in files_in(&root).unwrap_or_else(|_| vec![root.clone()]) {
+            let below = path.strip_prefix(&root).ok().filter(|below| *below != Path::new(""));
+            let outside_name =
+                below.map_or_else(|| top.clone(), |below| format!("{top}/{}", below.display()));
+            files.push(Candidate { setting: Some(setting.clone()), path, outside_name });
+        }
+    }
+    files
 }
 
 /// Returns the name under which `path` can be restored to the same place in a data directory.

@@ -15,6 +15,9 @@ use crate::commands::offline::give_to_owner;
 use crate::failure::Failure;
 use crate::output::note;
 
+/// Most restored files that are listed. Beyond it, a directory stands for its files.
+const NAMES_MAX: usize = 8;
+
 /// Writes files with safe names into the staging directory of `directory`, readable only by their owner. If another
 /// configuration file was installed in advance, it stays, and the backup's is renamed.
 pub(crate) fn write(files: &mut [HostFile], staging: &Path, directory: &Path) -> io::Result<()> {
@@ -99,7 +102,12 @@ impl Restored {
     fn list(&mut self, directory: &Path, files: &[HostFile]) {
         self.files = files.iter().map(|file| file.name.clone()).collect();
         if !files.is_empty() {
-            self.notes.push(format!("also restored: {}", Vec::from_iter(self.files.clone()).join(", ")));
+            let mut names = Vec::from_iter(self.files.iter().map(String::as_str));
+            if names.len() > NAMES_MAX {
+                names = names.into_iter().filter_map(|name| name.split_inclusive('/').next()).collect();
+                names.dedup();
+            }
+            self.notes.push(format!("also restored: {}", names.join(", ")));
         }
         let displaced = format!("{CONFIG_FILE}{DISPLACED}");
         if self.files.contains(&displaced) {
@@ -112,8 +120,15 @@ impl Restored {
     /// Reports a setting whose file is missing, or is not the restored copy.
     fn check(&mut self, directory: &Path, needed: &Configured, files: &[HostFile]) {
         let (setting, path) = (&needed.setting, needed.path.display());
-        let copy = files.iter().find(|file| file.setting.as_ref() == Some(setting));
-        let copy = copy.map(|file| directory.join(&file.name));
+        let mut copies = files.iter().filter(|file| file.setting.as_ref() == Some(setting));
+        // The copy of a directory is as far above its files as the original.
+        let exact = copies.clone().find_map(|file| {
+            let depth = Path::new(&file.origin).strip_prefix(&needed.path).ok()?.components().count();
+            Path::new(&file.name).ancestors().nth(depth)
+        });
+        let is_in_place = copies.clone().any(|file| directory.join(&file.name).starts_with(&needed.path));
+        let copy = exact.or_else(|| copies.next().filter(|_| !is_in_place).map(|file| Path::new(&file.name)));
+        let copy = copy.map(|name| directory.join(name));
         let found = needed.path.canonicalize().ok();
         if found.is_none() {
             self.missing.push(path.to_string());

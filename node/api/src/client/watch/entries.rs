@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use crate::{Position, document::WatchEvent, feed::Change};
 
-/// For each entry that was reported as live, the change that would report its expiry.
+/// For each entry that was reported as live, by space and name, the change that would report its expiry.
 #[derive(Default)]
 pub(super) struct SeenEntries {
-    live: BTreeMap<String, Change>,
-    unconfirmed: BTreeMap<String, Change>,
+    live: BTreeMap<(String, String), Change>,
+    unconfirmed: BTreeMap<(String, String), Change>,
 }
 
 impl SeenEntries {
@@ -20,12 +20,16 @@ impl SeenEntries {
     }
 
     pub(super) fn note(&mut self, change: &Change) {
-        self.unconfirmed.remove(&change.name);
+        let key = (change.space.clone(), change.name.clone());
+        self.unconfirmed.remove(&key);
         if change.ttl_ms.is_some() && !change.deleted {
             let event = WatchEvent { deleted: true, ..change.event.clone() };
-            self.live.insert(change.name.clone(), Change { event, value: None, ttl_ms: change.ttl_ms });
+            self.live.insert(
+                key,
+                Change { event, value: None, ttl_ms: change.ttl_ms, space_name: change.space_name.clone() },
+            );
         } else {
-            self.live.remove(&change.name);
+            self.live.remove(&key);
         }
     }
 

@@ -1,0 +1,182 @@
+//! The overview of a node with many spaces: one row for each site and one for each host.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use starling_api::{
+    fleet::{Fleet, Host, Site},
+    member::{Member, MemberState},
+    space::Role,
+};
+use starling_crdt::{
+    id::{AuthorKey, SpaceId},
+    presence::own_beacon_period,
+    replica::MemberReport,
+};
+
+use super::{
+    Service, ServiceError,
+    access::{Part, Target},
+    limits::STATUS_TIME_MAX,
+    monitor, report,
+};
+use crate::warnings::{FALLING_BEHIND_AFTER, SpaceSnapshot, each_host};
+
+/// The states of a site, worst first.
+const SITE_STATES: [&str; 7] = ["not-joined", "away", "behind", "suspect", "left", "empty", "ok"];
+
+/// The change counts of a connected member and of this node, when they were last seen to differ.
+#[derive(Clone, Copy)]
+struct Checkpoint {
+    at: Duration,
+    own: u64,
+    theirs: u64,
+}
+
+/// Measures lag in time. Under constant writes the counts always differ, but each side soon reaches the other's
+/// earlier count.
+#[derive(Default)]
+pub(super) struct Lags(Mutex<BTreeMap<(SpaceId, AuthorKey), Checkpoint>>);
+
+impl Lags {
+    /// Sets the lag of every connected member that is out of sync. `now` is the node's uptime.
+    pub(super) fn measure(&self, now: Duration, spaces: &mut [SpaceSnapshot]) {
+        let mut checkpoints = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let previous = std::mem::take(&mut *checkpoints);
+        for space in spaces {
+            let period = own_beacon_period(space.members.len());
+            for member in space.members.iter().filter(|member| member.connected) {
+                let Some(word) = member.last_word.as_ref().filter(|word| !word.in_sync) else { continue };
+                let (key, current) =
+                    (member.member.key, Checkpoint { at: now, own: word.own_changes, theirs: word.changes });
+                let old = previous.get(&(space.report.id, key)).copied().unwrap_or(current);
+                let (is_ahead, is_behind) = (current.own < old.theirs, current.theirs < old.own);
+                let was_pruned = current.own < old.own || current.theirs < old.theirs;
+                let checkpoint = if (is_ahead || is_behind) && !was_pruned { old } else { current };
+                checkpoints.insert((space.report.id, key), checkpoint);
+                let waited = now.saturating_sub(checkpoint.at);
+                // A member that has caught up says so within a heartbeat interval. Before that, only a report counts.
+                let is_certain = is_ahead || waited > 2 * period;
+                space.lags.insert(key, if is_certain { waited } else { waited.saturating_sub(word.age) });
+            }
+        }
+    }
+}
+
+/// The other members of these spaces, worst first.
+pub(super) fn hosts<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone) -> Vec<Host> {
+    let count = spaces.clone().count();
+    let describe = |(report, memberships): (&MemberReport, usize)| {
+        let member = report::member(report);
+        let mut host = Host::new(member.name, member.key, member.state);
+        (host.since_ms, host.spaces) = (member.since_ms, memberships as u64);
+        host.hub = memberships > 2 && memberships * 2 > count;
+        host
+    };
+    let mut hosts =
+        Vec::from_iter(each_host(spaces).into_iter().filter(|(report, _)| !report.this_node).map(describe));
+    let rank = |host: &Host| (host.state == MemberState::Alive, !host.hub, host.state == MemberState::Left);
+    hosts.sort_by(|a, b| (rank(a), &a.name).cmp(&(rank(b), &b.name)));
+    hosts
+}
+
+fn site(space: &SpaceSnapshot, mut members: Vec<Member>, hubs: &BTreeSet<&str>) -> Site {
+    members.retain(|member| member.state != MemberState::Own && !hubs.contains(member.key.as_str()));
+    let lags = space.lags.iter().filter(|(key, _)| !hubs.contains(key.to_string().as_str()));
+    let lag = lags.map(|(_, lag)| *lag).max().unwrap_or_default();
+    let has = |state| members.iter().any(|member| member.state == state);
+    let conditions = [
+        space.report.membership.is_none(),
+        has(MemberState::Away),
+        lag >= FALLING_BEHIND_AFTER,
+        has(MemberState::Suspect),
+        has(MemberState::Left),
+        members.is_empty(),
+    ];
+    let last_contact = |member: &Member| match member.state {
+        _ if member.connected => Some(0),
+        MemberState::Alive => member.age_ms,
+        // A connection may have outlasted the last heartbeat.
+        _ if member.reason.as_deref() == Some("connection_lost") => member.since_ms,
+        _ => member.age_ms,
+    };
+    let difference = |member: &Member| {
+        member.in_sync.and(member.changes).map(|theirs| theirs.abs_diff(space.report.changes))
+    };
+    let mut site = Site::default();
+    (site.space, site.name) = (space.report.id.to_string(), space.report.name.clone());
+    site.state =
+        SITE_STATES[conditions.iter().position(|holds| *holds).unwrap_or(conditions.len())].to_owned();
+    site.hosts = members.len() as u64;
+    site.hosts_alive = members.iter().filter(|member| member.state == MemberState::Alive).count() as u64;
+    site.last_contact_ms = members.iter().filter_map(last_contact).max();
+    (site.lag_changes, site.lag_ms) = (members.iter().filter_map(difference).max(), report::millis(lag));
+    (site.conflicts, site.documents, site.bytes) =
+        (space.conflicted as u64, space.report.documents, space.report.bytes);
+    site
+}
+
+impl Service {
+    /// The state of the spaces that the caller may read and of their hosts, worst first.
+    pub async fn fleet(&self) -> Result<Fleet, ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Any)?;
+        let mut spaces = monitor::within(STATUS_TIME_MAX, monitor::node_snapshot(node)).await?.spaces;
+        spaces.retain(|space| {
+            self.authorize(Role::Reader, Target::Space(space.report.id, Part::Summary)).is_ok()
+        });
+        let mut fleet = Fleet::default();
+        fleet.hosts = hosts(spaces.iter());
+        let hubs =
+            BTreeSet::from_iter(fleet.hosts.iter().filter(|host| host.hub).map(|host| host.key.as_str()));
+        let describe = |space: &SpaceSnapshot| {
+            site(space, node.describe_members(space.report.id, &space.members), &hubs)
+        };
+        fleet.sites = spaces.iter().map(describe).collect();
+        fleet.sites.sort_by_cached_key(|site| {
+            let state = SITE_STATES.iter().position(|state| *state == site.state);
+            // Among sites in contact, the age of a heartbeat and a few seconds of lag say nothing.
+            let trouble = match site.state.as_str() {
+                "behind" => Some(site.lag_ms),
+                "ok" => None,
+                _ => site.last_contact_ms,
+            };
+            (state, Reverse(trouble), Reverse(site.conflicts), site.name.clone())
+        });
+        Ok(fleet)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::warnings::tests::{member, space};
+
+    #[test]
+    fn lag_grows_only_while_one_side_does_not_reach_the_others_earlier_count() {
+        let lag_after = |counts: fn(u64) -> (u64, u64)| {
+            let lags = Lags::default();
+            let measure = |minute: u64| {
+                let mut shop = member(2, "shop");
+                let word = shop.last_word.as_mut().expect("a heartbeat");
+                ((word.own_changes, word.changes), word.in_sync, shop.connected) =
+                    (counts(minute), false, true);
+                let mut spaces = [space(vec![shop])];
+                lags.measure(Duration::from_secs(60 * minute), &mut spaces);
+                spaces[0].lags[&AuthorKey([2; 32])].as_secs() / 60
+            };
+            Vec::from_iter((0..=5).map(measure))[5]
+        };
+        assert_eq!(lag_after(|minute| (100 * minute + 9, 100 * minute)), 0, "constant writes");
+        assert_eq!(lag_after(|minute| (100 * minute + 9, 0)), 5, "it receives nothing");
+        assert_eq!(lag_after(|minute| (0, 100 * minute + 9)), 5, "it sends nothing");
+        assert_eq!(
+            lag_after(|minute| if minute == 0 { (900, 890) } else { (50 + minute, 49 + minute) }),
+            0,
+            "a prune"
+        );
+    }
+}

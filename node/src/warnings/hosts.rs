@@ -1,0 +1,138 @@
+//! Warnings about other hosts. Each is raised once, however many spaces the host is in.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use starling_api::{
+    duration,
+    status::Warning,
+    warning::{CLOCK, FALLING_BEHIND, MEMBERS_AWAY, OLD_VERSION, VERSIONS},
+};
+use starling_crdt::{
+    feature::Feature,
+    presence::State,
+    replica::{LastWord, MemberReport},
+};
+
+use super::{SpaceSnapshot, is_alive, join_names, name};
+
+/// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
+/// offset.
+const CLOCK_OFFSET_MAX_MS: u64 = starling_crdt::entry::CLOCK_SKEW_MAX.as_millis() as u64;
+
+/// Time a member must be away before a warning is raised. Most return sooner.
+pub(super) const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
+
+/// Lag of a connected host from which a warning is raised.
+pub(crate) const FALLING_BEHIND_AFTER: Duration = Duration::from_secs(2 * 60);
+
+/// Returns each member once, with the number of its spaces. Its report is the one with the best state, and among those
+/// the latest. They keep their order.
+pub(crate) fn each_host<'a>(
+    spaces: impl Iterator<Item = &'a SpaceSnapshot>,
+) -> Vec<(&'a MemberReport, usize)> {
+    let rank = |report: &MemberReport| {
+        let state =
+            [State::Alive, State::Suspect, State::Away].iter().position(|state| report.state == Some(*state));
+        (state.unwrap_or(usize::MAX), report.last_word.as_ref().map_or(Duration::MAX, |word| word.age))
+    };
+    let (mut hosts, mut positions) = (Vec::new(), BTreeMap::new());
+    for report in spaces.flat_map(|space| &space.members) {
+        let at = *positions.entry(report.member.key).or_insert_with(|| {
+            hosts.push((report, 0));
+            hosts.len() - 1
+        });
+        let (best, count) = hosts[at];
+        hosts[at] = (if rank(report) < rank(best) { report } else { best }, count + 1);
+    }
+    hosts
+}
+
+pub(super) fn warnings<'a>(
+    spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone,
+    version: &str,
+) -> Vec<Warning> {
+    let place = match Vec::from_iter(spaces.clone())[..] {
+        [only] => format!("{:?}", only.report.name),
+        _ => "this node's spaces".to_owned(),
+    };
+    let hosts = Vec::from_iter(each_host(spaces.clone()).into_iter().map(|(report, _)| report));
+    let warnings = [
+        falling_behind(spaces),
+        away(&hosts, &place),
+        clocks(&hosts),
+        old_versions(&hosts, &place),
+        versions(&hosts, &place, version),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+fn falling_behind<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot>) -> Option<Warning> {
+    let mut found = Vec::from_iter(spaces.flat_map(|space| {
+        let lag_of = move |member: &'a MemberReport| {
+            Some((*space.lags.get(&member.member.key)?, member, &space.report))
+        };
+        space.members.iter().filter_map(lag_of).filter(|(lag, ..)| *lag >= FALLING_BEHIND_AFTER)
+    }));
+    found.sort_by_key(|(lag, member, _)| (member.member.key, std::cmp::Reverse(*lag)));
+    found.dedup_by_key(|(_, member, _)| member.member.key);
+    found.sort_by_key(|(lag, ..)| std::cmp::Reverse(*lag));
+    let names = join_names(found.iter().map(|(lag, member, space)| {
+        format!("{} in {:?} for {}", name(member), space.name, duration::told(*lag))
+    }))?;
+    let (_, member, space) = found.first()?;
+    let mut warning = FALLING_BEHIND.warn(format!("connected but not catching up: {names}"));
+    warning.command = format!(
+        "starling compare {:.12} --space {:.12}",
+        member.member.key.to_string(),
+        space.id.to_string()
+    );
+    Some(warning)
+}
+
+fn away(hosts: &[&MemberReport], place: &str) -> Option<Warning> {
+    let long = |member: &&&MemberReport| {
+        member.state == Some(State::Away) && member.since.is_some_and(|since| since >= AWAY_AFTER)
+    };
+    let away = Vec::from_iter(hosts.iter().filter(long));
+    let names = join_names(away.iter().map(|member| name(member)))?;
+    Some(MEMBERS_AWAY.warn(format!("{} of {} members of {place} are away: {names}", away.len(), hosts.len())))
+}
+
+fn clocks(hosts: &[&MemberReport]) -> Option<Warning> {
+    let offset = |member: &MemberReport| member.clock_offset_ms.unwrap_or(0);
+    let far = hosts.iter().filter(|member| is_alive(member));
+    let far = far.filter(|member| offset(member).unsigned_abs() >= CLOCK_OFFSET_MAX_MS);
+    let member = far.max_by_key(|member| offset(member).unsigned_abs())?;
+    let by = duration::told(Duration::from_millis(offset(member).unsigned_abs()));
+    let way = if offset(member) > 0 { "ahead of" } else { "behind" };
+    // Include the age: idle members send few heartbeats, so the clock may have been corrected since.
+    let heard = member
+        .last_word
+        .as_ref()
+        .map(|heartbeat| format!(" when last seen {} ago", duration::told(heartbeat.age)));
+    let heard = heard.unwrap_or_default();
+    Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
+}
+
+/// Warns about members older than release 0.2. Members that are away or never sent a heartbeat count too, because they
+/// also keep newer features off.
+pub(super) fn old_versions(hosts: &[&MemberReport], place: &str) -> Option<Warning> {
+    let old = hosts.iter().filter(|member| !member.this_node).filter_map(|member| {
+        let Some(LastWord { version, .. }) = &member.last_word else {
+            // A new member's first heartbeat may still be on its way.
+            return (member.since? >= AWAY_AFTER).then(|| format!("{} (never heard from)", name(member)));
+        };
+        (!Feature::RELEASE_0_2.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
+    });
+    let (names, needed) = (join_names(old)?, Feature::RELEASE_0_2.since());
+    Some(OLD_VERSION.warn(format!("members of {place} need an upgrade to {needed}: {names}")))
+}
+
+fn versions(hosts: &[&MemberReport], place: &str, own: &str) -> Option<Warning> {
+    let others = hosts.iter().filter(|member| !member.this_node && is_alive(member)).filter_map(|member| {
+        let heartbeat = member.last_word.as_ref().filter(|heartbeat| heartbeat.version != own)?;
+        Some(format!("{} {}", name(member), heartbeat.version))
+    });
+    Some(VERSIONS.warn(format!("this node runs {own}, in {place} others run: {}", join_names(others)?)))
+}
