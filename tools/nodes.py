@@ -79,6 +79,10 @@ class Node:
         self.start()
         return self
 
+    def send(self, how: signal.Signals) -> None:
+        assert self._process, "the node was never started"
+        self._process.send_signal(how)
+
     def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
         if self._process:
             self._process.send_signal(how)

@@ -114,6 +114,24 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: []
+  - name: SiteBehind fires once for two hubs
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="falling-behind"}'
+        values: 1+0x14 0+0x5
+      - series: 'starling_warnings{job="starling",instance="b",code="falling-behind"}'
+        values: 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="StarlingSiteBehind"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: []
   - name: NotForgetting
     interval: 1m
     input_series:

@@ -35,6 +35,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not catching up"
           runbook: docs/monitoring.md#starlingreplicationlag
+      - alert: StarlingSiteBehind
+        expr: max by (job) (starling_warnings{code="falling-behind"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A host is connected, but does not catch up"
+          runbook: docs/monitoring.md#starlingsitebehind
       - alert: StarlingWritesFailing
         expr: starling_warnings{code=~"no-room|space-full|store-fault"} > 0
         for: 1m
@@ -57,7 +64,7 @@ groups:
           summary: "{{ $labels.instance }} found a cloned key or inconsistent history"
           runbook: docs/monitoring.md#starlingintegrity
       - alert: StarlingNotJoined
-        expr: starling_warnings{code=~"not-joined|revoked"} > 0
+        expr: starling_warnings{code=~"not-joined|revoked|bad-bootstrap"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
