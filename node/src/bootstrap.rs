@@ -68,7 +68,7 @@ impl Bootstrap {
                 return Err("is a ticket; pass its text to --join instead");
             }
             None if first.starts_with("-----BEGIN") => {
-                return Err("is a key, not a bootstrap secret; keep an admin key off the hosts");
+                return Err("is not a bootstrap secret but a key; keep an admin key off the hosts");
             }
             None => {
                 return Err("is not a bootstrap secret; use the file `bootstrap` from `starling space init`");

@@ -156,4 +156,9 @@ fn a_secret_of_each_format_version_works() {
         node.run(&["--space", "fixture", "put", "a", "{}"]).expect(0);
         assert_eq!(json(&node, "status")["warnings"].to_string().contains("exchanges no documents"), warns);
     }
+    let home = tempfile::tempdir().expect("a directory");
+    let secret = format!("{}/tests/starling/bootstrap-2-prefix.txt", env!("CARGO_MANIFEST_DIR"));
+    let node = Node::start(home.path(), &["--bootstrap", &secret]);
+    node.run(&["put", "sales/1", "{}"]).expect(0);
+    node.run(&["put", "a", "{}"]).expect(4);
 }

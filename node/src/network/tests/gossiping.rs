@@ -193,3 +193,29 @@ fn latency_on_loopback() {
     measure(28, TCP);
     measure(30, QUIC);
 }
+
+#[test]
+fn a_small_space_is_pushed_in_order_to_its_members_only() {
+    let (mut hub, mut shop, mut other) = (Node::new(18, TCP), Node::new(19, TCP), Node::new(20, TCP));
+    let (other_site, hub_key) = (Topic([8; 32]), hub.key());
+    hub.handle.set_topic_members(vec![(TOPIC, vec![shop.key()]), (other_site, vec![other.key()])]);
+    // The other shop would take either topic.
+    for node in [&shop, &other] {
+        node.handle.set_topic_members(vec![(TOPIC, vec![hub_key]), (other_site, vec![hub_key])]);
+    }
+    for node in [&hub, &shop, &other] {
+        [TOPIC, other_site].into_iter().for_each(|topic| node.send(Command::Subscribe { topic }));
+    }
+    connect(&mut shop, &mut hub);
+    connect(&mut other, &mut hub);
+    let payloads = Vec::from_iter((0..20).map(|n| vec![n; GOSSIP_BYTES_MAX]));
+    payloads.iter().for_each(|payload| hub.publish(TOPIC, payload));
+    for payload in &payloads {
+        let heard = shop.hear();
+        assert!(heard.payload == *payload);
+        shop.send_verdict(&heard, Verdict::Accept);
+    }
+    hub.publish(other_site, b"for the other");
+    assert_eq!(other.hear().payload, b"for the other");
+    assert!(!other.has(|event| matches!(event, Event::Follows { .. })));
+}

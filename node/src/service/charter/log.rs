@@ -3,7 +3,6 @@
 use starling_api::{
     charter::{CharterEntry, CharterPage, CharterQuery, InviteItem, InviteList},
     duration::exact,
-    member::Holder,
     space::Role,
 };
 use starling_crdt::charter::StatementKind;
@@ -46,7 +45,7 @@ impl Service {
         let (charter, roster, now) = self.load_charter(space).await?;
         let invites = charter.log().into_iter().filter_map(|statement| charter.invite(statement.id()));
         let mut list = InviteList::default();
-        list.items = invites.map(|state| invite(&charter, state, &roster, now)).collect();
+        list.items = invites.map(|state| invite(state, &roster, now)).collect();
         Ok(list)
     }
 
@@ -59,8 +58,14 @@ impl Service {
     }
 }
 
-fn signed_by(issuer: Holder, time: WallTime, kind: &str, summary: String) -> CharterEntry {
-    let mut entry = CharterEntry::default();
+fn signed_by(
+    roster: &Roster,
+    issuer: AuthorKey,
+    time: WallTime,
+    kind: &str,
+    summary: String,
+) -> CharterEntry {
+    let (mut entry, issuer) = (CharterEntry::default(), roster.holder(issuer));
     (entry.issuer, entry.issuer_name, entry.claimed_time) = (issuer.key, issuer.name, report::time(time));
     (entry.kind, entry.summary) = (kind.to_owned(), summary);
     entry
@@ -70,8 +75,7 @@ fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
     let genesis = charter.genesis();
     let founders: Vec<_> = genesis.founders().iter().map(|key| display_name(charter, roster, *key)).collect();
     let summary = format!("created {} with admin {}", genesis.name().as_str(), founders.join(", "));
-    let mut entry =
-        signed_by(holder(charter, roster, genesis.founders()[0]), genesis.time(), "create", summary);
+    let mut entry = signed_by(roster, genesis.founders()[0], genesis.time(), "create", summary);
     (entry.statement, entry.stands) = (charter.space().to_string(), true);
     entry
 }
@@ -119,9 +123,9 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
         // Frontier parts have no effect of their own.
         _ => return None,
     };
-    let mut entry = signed_by(holder(charter, roster, statement.issuer), statement.time, kind, summary);
+    let mut entry = signed_by(roster, statement.issuer, statement.time, kind, summary);
     (entry.statement, entry.stands) = (statement.id().to_string(), charter.stands(statement.id()));
-    entry.member = member.map(|key| holder(charter, roster, key));
+    entry.member = member.map(|key| roster.holder(key));
     Some(entry)
 }
 
@@ -133,26 +137,19 @@ fn describe_policy(policy: &RetentionPolicy, who: impl Fn(AuthorKey) -> String) 
     format!("set retention to {period}, grace {grace}, kept by {keepers}{rules}")
 }
 
-/// A key with its name. The names of offline keys tell the admin's from each bootstrap secret's.
-fn holder(charter: &Charter, roster: &Roster, key: AuthorKey) -> Holder {
-    if !charter.is_offline_key(key) {
-        return roster.holder(key);
-    }
-    let secret = charter.invites().find(|state| state.invite().invite_key == key);
-    let name = secret.map_or_else(
-        || "(admin key)".to_owned(),
-        |state| format!("(bootstrap secret {:.8})", state.statement()),
-    );
-    Holder { key: key.to_string(), name }
-}
-
 fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
-    format!("{} ({key:.8})", holder(charter, roster, key).name)
+    let name = match charter.is_offline_key(key) {
+        true => match charter.invites().find(|state| state.invite().invite_key == key) {
+            Some(secret) => format!("(bootstrap secret {:.8})", secret.statement().to_string()),
+            None => "(admin key)".to_owned(),
+        },
+        false => roster.holder(key).name,
+    };
+    format!("{name} ({key:.8})")
 }
 
-fn invite(charter: &Charter, state: &InviteState, roster: &Roster, now: WallTime) -> InviteItem {
-    let (mut item, invite, issuer) =
-        (InviteItem::default(), state.invite(), holder(charter, roster, state.issuer()));
+fn invite(state: &InviteState, roster: &Roster, now: WallTime) -> InviteItem {
+    let (mut item, invite, issuer) = (InviteItem::default(), state.invite(), roster.holder(state.issuer()));
     let states =
         [(state.is_closed(), "closed"), (state.is_used_up(), "used-up"), (state.is_expired(now), "expired")];
     item.state = states.iter().find(|(holds, _)| *holds).map_or("open", |(_, word)| word).to_owned();

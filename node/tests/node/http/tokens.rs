@@ -78,7 +78,7 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
 }
 
 /// Operations that any valid token may call. One that is in none of these lists must need an unlimited admin.
-const OPEN: &str = "health ready openapi list_spaces";
+const OPEN: &str = "health ready openapi list_spaces fleet";
 /// Operations that reveal no document, or only those under the token's prefix.
 const FILTERED: &str = "show_space list_members list_documents list_space_conflicts space_diff watch";
 const READS: &str = "status metrics log_level list_peers read_document list_conflicts document_history \
@@ -92,6 +92,8 @@ async fn every_route_refuses_missing_wrong_expired_and_too_narrow_tokens() {
     let expired = token(&node, "expired", Role::Admin, |token| token.expires_in_s = Some(0)).await;
     let elsewhere = token(&node, "space", Role::Admin, |token| token.space = Some("other".into())).await;
     let prefixed = token(&node, "prefix", Role::Admin, |token| token.prefix = Some("tmp/".into())).await;
+    let sites = client(&node, &elsewhere).fleet().await.expect("the fleet").sites;
+    assert_eq!(Vec::from_iter(sites.iter().map(|site| &site.name)), ["other"]);
     let limited = [
         ("other space", elsewhere, vec![OPEN]),
         ("other prefix", prefixed, vec![OPEN, FILTERED, "batch"]),
