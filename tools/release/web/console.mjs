@@ -122,5 +122,10 @@ const items = [members.find(({ state }) => state === "self"), ...Array.from({ le
 await page.route(/\/members/, (route) => route.fulfill({ json: { items } }));
 await follow("Members");
 await see("67 of 200 members unreachable", "many-members");
+
+for (const name of ["shop-1", MARKUP.slice(0, 28)]) hub.run("space", "create", name);
+await follow("Fleet");
+await see("Trouble at 1 of 3 sites", "fleet");
+assert.match(await page.locator("main tbody tr").first().innerText(), /^shops\s+(suspect|away) \(0 of 4 alive\)/);
 await browser.close();
 process.exit();
