@@ -15,8 +15,9 @@ pub mod wrong;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use starling_crdt::id::DocumentName;
+use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::store::tables::{
     DeltaRecord, FrontierRecord, SpaceIndex, SpaceRecord, delta_key, frontier_key, record,
 };
@@ -25,11 +26,14 @@ use starling_crdt::store::{KeyRange, Row, StoreRead, Table, after_prefix};
 use self::chunk::Hash;
 use self::ledger::{Actor, Ledger, RunKey};
 use self::wrong::Wrong;
+use crate::scenario::layout::{Layout, SHARED};
 use crate::world::World;
 use crate::world::queue::Time;
 
 /// Rows per store read.
 const PAGE_ROWS: usize = 1_024;
+/// An index under which no store has rows.
+const NO_SPACE: SpaceIndex = SpaceIndex(u32::MAX - 1);
 
 /// A change that was slow to reach a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +91,8 @@ pub struct Oracle {
     authors: BTreeMap<Actor, usize>,
     /// Digests of deltas with verified signatures, so that identical bytes are checked only once.
     verified: RefCell<BTreeSet<Hash>>,
-    index: Option<SpaceIndex>,
+    /// The ID of each space of the layout.
+    spaces: Vec<SpaceId>,
 }
 
 /// Reads every row whose key starts with `prefix`.
@@ -119,28 +124,39 @@ impl Oracle {
         Self { hostile, ..Self::default() }
     }
 
-    /// Records the initial chains that every node starts with.
+    /// Sets the fleet's spaces and their IDs. Without this call, it has only the shared space.
+    pub(crate) fn set_layout(&mut self, layout: Arc<Layout>, spaces: Vec<SpaceId>) {
+        (self.ledger.layout, self.spaces) = (layout, spaces);
+    }
+
+    /// Records the initial chains that the nodes start with.
     pub fn founding(&mut self, world: &World, nodes: usize) {
-        for node in 0..nodes {
-            if let Some(store) = world.node(node).reader().map(|reader| reader.store()) {
-                self.index = self.index_of(world, store);
-                for (key, _, _) in self.frontiers(store, &[]).unwrap_or_default() {
-                    self.ledger.founding.insert(key);
-                }
-                break;
-            }
+        for store in (0..nodes).filter_map(|node| world.node(node).reader()).map(|reader| reader.store()) {
+            let chains = self.frontiers(store, &[]).unwrap_or_default();
+            self.ledger.founding.extend(chains.into_iter().map(|(key, ..)| key));
         }
     }
 
-    fn index_of(&self, world: &World, store: &dyn StoreRead) -> Option<SpaceIndex> {
-        let value = store.value(Table::Spaces, &world.space().0).ok()??;
-        let space: SpaceRecord = record(&value, "space record").ok()?;
-        Some(space.index)
+    /// The index that the shared space has in every store at the start.
+    pub fn space_index(&self) -> SpaceIndex {
+        SpaceIndex(SHARED as u32)
     }
 
-    /// The index of the fleet's space in the nodes' stores.
-    pub fn space_index(&self) -> SpaceIndex {
-        self.index.unwrap_or(SpaceIndex(0))
+    /// The index of a space in one store. A node that lost its disk numbers its spaces in the order in which it joins.
+    pub(crate) fn index_of_space(&self, store: &dyn StoreRead, space: usize) -> SpaceIndex {
+        let initial = SpaceIndex(space as u32);
+        let Some(id) = self.spaces.get(space).filter(|_| self.spaces.len() > 1) else { return initial };
+        match store.value(Table::Spaces, &id.0) {
+            Ok(Some(row)) => record::<SpaceRecord>(&row, "space record").map_or(initial, |space| space.index),
+            Ok(None) => NO_SPACE,
+            // The caller's own read fails too.
+            Err(_) => initial,
+        }
+    }
+
+    /// The index of a document's space in one store.
+    pub(crate) fn index_of(&self, store: &dyn StoreRead, document: &str) -> SpaceIndex {
+        self.index_of_space(store, self.ledger.layout.space_of(document))
     }
 
     /// Reads the tip of each chain of the document with key prefix `of`, or of all documents if `of` is empty.
@@ -148,7 +164,10 @@ impl Oracle {
     /// # Errors
     /// A message if the store is unreadable or a row is malformed.
     pub fn frontiers(&self, store: &dyn StoreRead, of: &[u8]) -> Result<Vec<(RunKey, u64, Hash)>, String> {
-        let prefix = [self.space_index().all().as_slice(), of].concat();
+        let prefix = match of.strip_suffix(&[0]).unwrap_or(of) {
+            [] => Vec::new(),
+            name => [self.index_of(store, &String::from_utf8_lossy(name)).all().as_slice(), of].concat(),
+        };
         let mut found = Vec::new();
         for (key, value) in rows(store, Table::Frontiers, &prefix)? {
             let (name, actor) = frontier_key(&key).ok_or("a frontier key is malformed")?;
@@ -169,7 +188,7 @@ impl Oracle {
         after: u64,
     ) -> Result<Vec<chunk::Change>, String> {
         let name = DocumentName::new(key.0.as_str()).map_err(|error| error.to_string())?;
-        let prefix = self.space_index().actor_rows(&name, starling_crdt::id::Actor(key.1));
+        let prefix = self.index_of(store, &key.0).actor_rows(&name, starling_crdt::id::Actor(key.1));
         let mut found = Vec::new();
         for (row, value) in rows(store, Table::Deltas, &prefix)? {
             delta_key(&row).ok_or("a delta key is malformed")?;
@@ -236,7 +255,7 @@ impl Oracle {
         if seq <= known || self.ledger.is_founding(key) {
             return;
         }
-        let Some(author) = self.author(world, store, key.1) else { return };
+        let Some(author) = self.author_in(world, store, self.index_of(store, &key.0), key.1) else { return };
         // A clone has the same key as its original, but its changes are attributed to the clone.
         let is_here = world.node(node).key == world.node(author).key;
         let here = if is_here { node } else { author };
@@ -280,12 +299,22 @@ impl Oracle {
         self.verified.borrow_mut().insert(digest);
     }
 
-    /// Returns the index of the node that owns an actor.
+    /// Returns the index of the node that owns an actor of the shared space.
     pub fn author(&mut self, world: &World, store: &dyn StoreRead, actor: Actor) -> Option<usize> {
+        self.author_in(world, store, self.index_of_space(store, SHARED), actor)
+    }
+
+    fn author_in(
+        &mut self,
+        world: &World,
+        store: &dyn StoreRead,
+        space: SpaceIndex,
+        actor: Actor,
+    ) -> Option<usize> {
         if let Some(author) = self.authors.get(&actor) {
             return Some(*author);
         }
-        let key = self.space_index().incarnation(starling_crdt::id::Actor(actor));
+        let key = space.incarnation(starling_crdt::id::Actor(actor));
         let value = store.value(Table::Incarnations, &key).ok()??;
         let incarnation: starling_crdt::incarnation::Incarnation = record(&value, "incarnation").ok()?;
         let author = world.nodes_of(incarnation.author).next()?;
@@ -307,6 +336,8 @@ impl Oracle {
     pub(crate) fn cloned(&mut self, original: usize, clone: usize) {
         let held = self.ledger.holding(original).tips.iter().map(|(key, (seq, _))| (key.clone(), *seq));
         self.delivered.insert(clone, held.collect());
+        let first = self.ledger.originals.get(&original).copied().unwrap_or(original);
+        self.ledger.originals.insert(clone, first);
     }
 
     fn arrived(&mut self, now: Time, node: usize, key: &RunKey, first: u64, last: u64) {

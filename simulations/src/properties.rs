@@ -26,6 +26,7 @@ pub mod quiescence;
 pub(crate) mod recovery;
 pub(crate) mod retention;
 pub mod selffork;
+pub(crate) mod separation;
 pub mod sessions;
 
 /// Number and name of the properties of release 0.1.0. [`all`] includes later ones.
@@ -66,6 +67,7 @@ const ADDED: &[(u32, &str)] = &[
     (retention::TWIN, "equal-to-unpruned-twin"),
     (retention::UNNOTICED, "pruning-goes-unnoticed"),
     (retention::ERASURE, "erased-values-are-gone"),
+    (separation::NUMBER, "spaces-stay-separate"),
 ];
 
 /// Number and name of every property, in numeric order.

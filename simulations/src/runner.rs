@@ -28,6 +28,7 @@ mod sample;
 mod settle;
 mod sides;
 mod signed;
+mod spaces;
 mod strike;
 pub(crate) mod summarise;
 mod watch;
@@ -35,7 +36,7 @@ pub mod workload;
 mod writes;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use starling_crdt::identity::remembering;
@@ -45,8 +46,9 @@ use self::faults::PlannedFault;
 use crate::properties::{self, determinism};
 use crate::record::{RunRecord, Verdict, Violation};
 use crate::scenario::extensions::Extensions;
-use crate::scenario::{Loaded, Role, Scenario};
-use crate::world::founding::Founding;
+use crate::scenario::layout::{self, Layout};
+use crate::scenario::{Loaded, Scenario};
+use crate::world::founding::{FoundedSpace, Founding};
 use crate::world::log::EventLog;
 
 /// A run could not start.
@@ -67,6 +69,9 @@ pub struct Stage<'a> {
     /// The complete scenario text, which is saved in each run record.
     toml: String,
     founding: Founding,
+    layout: Arc<Layout>,
+    /// The initial state of each space of the layout.
+    spaces: Vec<FoundedSpace>,
 }
 
 impl<'a> Stage<'a> {
@@ -79,7 +84,7 @@ impl<'a> Stage<'a> {
         if extensions.bootstrap {
             return Err(RunError("a drill (bootstrap = true) needs `sim processes`".into()));
         }
-        Ok(Self { extensions, toml: loaded.toml.clone(), ..Self::new(&loaded.scenario)? })
+        Self::found(&loaded.scenario, extensions, loaded.toml.clone())
     }
 
     /// Like [`Stage::load`], with defaults for the keys that [`Scenario`] has no field for.
@@ -87,11 +92,15 @@ impl<'a> Stage<'a> {
     /// # Errors
     /// [`RunError`] when the core refuses it.
     pub fn new(scenario: &'a Scenario) -> Result<Self, RunError> {
-        let roles: Vec<Role> = scenario.nodes().iter().map(|node| node.group.role).collect();
-        let founding = remembering(|| Founding::new(&roles, scenario.workload.documents))
+        Self::found(scenario, Extensions::default(), toml::to_string(scenario).unwrap_or_default())
+    }
+
+    fn found(scenario: &'a Scenario, extensions: Extensions, toml: String) -> Result<Self, RunError> {
+        let layout = Layout::new(layout::spaces(scenario, &extensions))
             .map_err(|error| RunError(error.to_string()))?;
-        let toml = toml::to_string(scenario).unwrap_or_default();
-        Ok(Self { scenario, extensions: Extensions::default(), toml, founding })
+        let (founding, spaces) = remembering(|| Founding::of_spaces(&layout.spaces))
+            .map_err(|error| RunError(error.to_string()))?;
+        Ok(Self { scenario, extensions, toml, founding, layout: Arc::new(layout), spaces })
     }
 
     /// Runs one seed.

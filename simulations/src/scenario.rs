@@ -1,12 +1,13 @@
 //! Scenarios: a fleet, a workload, faults and expectations.
 //!
 //! A [`Scenario`] is a plain value, read from TOML and validated before anything runs. It is declarative: the world
-//! makes the random choices, such as a selector's nodes, from the seed. It has no fields for grants, revocations or
-//! faults across several spaces.
+//! makes the random choices, such as a selector's nodes, from the seed. Keys that were added after release 0.1.0, such
+//! as revocations and further spaces, are kept beside it in [`Loaded`].
 
 pub(crate) mod drill;
 pub(crate) mod extensions;
 mod format;
+pub(crate) mod layout;
 mod lint;
 mod shape;
 mod tree;

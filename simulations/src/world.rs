@@ -96,6 +96,8 @@ pub struct World {
     chance: Chance,
     space: SpaceId,
     fleet_screener: Screener,
+    /// The keys of the nodes that have ever subscribed to each topic.
+    subscribers: BTreeMap<Topic, BTreeSet<AuthorKey>>,
     /// Set by the first revocation. From then on each node decrypts gossip with its own key.
     keys_differ: bool,
     topic: Topic,
@@ -134,6 +136,7 @@ impl World {
             chance,
             space: setup.space,
             fleet_screener,
+            subscribers: BTreeMap::new(),
             keys_differ: false,
             topic,
             epoch_key: setup.epoch_key,
@@ -161,6 +164,11 @@ impl World {
     /// The space the fleet shares.
     pub fn space(&self) -> SpaceId {
         self.space
+    }
+
+    /// Registers the gossip key of a further space, so that its messages are validated once for all receivers.
+    pub(crate) fn add_space(&mut self, space: SpaceId, key: EpochKey) {
+        self.fleet_screener.learn_space(space, key);
     }
 
     /// The source of random streams.

@@ -4,9 +4,11 @@
 //! state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use super::chunk::{Change, Hash};
 use super::wrong::Wrong;
+use crate::scenario::layout::{Layout, SHARED};
 use crate::world::queue::Time;
 
 /// An actor ID, as stored in a frontier.
@@ -71,6 +73,13 @@ pub struct Ledger {
     pub(super) founding: BTreeSet<RunKey>,
     /// Forked chains. As with the initial chains, their changes are not tracked.
     pub(crate) forked: BTreeSet<RunKey>,
+    pub(super) layout: Arc<Layout>,
+    /// The original of each clone, whose spaces it has.
+    pub(super) originals: BTreeMap<usize, usize>,
+    /// Number of acknowledged changes in each space, excluding those lost with a disk.
+    due: BTreeMap<usize, u64>,
+    /// A hash of all heads in one space, by node and space.
+    states: BTreeMap<(usize, usize), u64>,
 }
 
 fn mixed(document: &str, heads: &[Hash]) -> u64 {
@@ -90,10 +99,48 @@ impl Ledger {
         &mut self.holdings[node]
     }
 
-    /// Returns true if a node holds at least part of every initial chain.
+    /// Returns true if a node holds at least part of every initial chain of its spaces.
     pub fn holds_founding(&self, node: usize) -> bool {
         let held = self.holdings.get(node).map(|holding| &holding.tips);
-        self.founding.iter().all(|key| held.is_some_and(|tips| tips.contains_key(key)))
+        let mut own = self.founding.iter().filter(|key| self.replicates(node, &key.0));
+        own.all(|key| held.is_some_and(|tips| tips.contains_key(key)))
+    }
+
+    fn further_spaces(&self, node: usize) -> &[usize] {
+        self.layout.further_spaces(self.originals.get(&node).copied().unwrap_or(node))
+    }
+
+    /// The spaces of which a node is a member, with the shared one first.
+    pub(crate) fn spaces_of(&self, node: usize) -> impl Iterator<Item = usize> {
+        std::iter::once(SHARED).chain(self.further_spaces(node).iter().copied())
+    }
+
+    pub(crate) fn is_member(&self, node: usize, space: usize) -> bool {
+        space == SHARED || self.further_spaces(node).binary_search(&space).is_ok()
+    }
+
+    /// Returns true if a node is a member of a document's space.
+    pub(crate) fn replicates(&self, node: usize, document: &str) -> bool {
+        self.is_member(node, self.layout.space_of(document))
+    }
+
+    /// The changes of a node's spaces that it does not hold.
+    pub(crate) fn lacking(&self, node: usize) -> impl Iterator<Item = &Entry> {
+        let tips = self.holdings.get(node).map(|holding| &holding.tips);
+        self.runs.iter().filter(move |(key, _)| self.replicates(node, &key.0)).flat_map(move |(key, run)| {
+            run.iter().skip(tips.and_then(|tips| tips.get(key)).map_or(0, |(held, _)| *held as usize))
+        })
+    }
+
+    /// The number of distinct states that `nodes` show, in the space that has the most.
+    pub(crate) fn states(&self, nodes: impl IntoIterator<Item = usize>) -> usize {
+        let mut shown: BTreeMap<usize, BTreeSet<u64>> = BTreeMap::new();
+        for node in nodes {
+            for space in self.spaces_of(node) {
+                shown.entry(space).or_default().insert(self.states.get(&(node, space)).copied().unwrap_or(0));
+            }
+        }
+        shown.values().map(BTreeSet::len).max().unwrap_or(0)
     }
 
     /// The holdings of all nodes, by node index.
@@ -172,24 +219,24 @@ impl Ledger {
         self.excused
     }
 
-    /// Number of acknowledged changes that a node lacks, excluding those lost with a disk.
+    /// Number of acknowledged changes of its spaces that a node lacks, excluding those lost with a disk.
     pub fn missing(&self, node: usize) -> u64 {
         let held = self.holdings.get(node).map_or(0, |holding| holding.acknowledged);
-        (self.acknowledged - self.excused).saturating_sub(held)
+        self.spaces_of(node).filter_map(|space| self.due.get(&space)).sum::<u64>().saturating_sub(held)
     }
 
     /// Records a node's heads for a document.
     pub fn show(&mut self, node: usize, document: &str, heads: Vec<Hash>) {
         let holding = self.holding(node);
-        if let Some(old) = holding.heads.get(document) {
-            holding.shown ^= mixed(document, old);
-        }
-        holding.shown ^= mixed(document, &heads);
-        holding.heads.insert(document.to_owned(), heads);
+        let new = mixed(document, &heads);
+        let old = holding.heads.insert(document.to_owned(), heads).map_or(0, |old| mixed(document, &old));
+        holding.shown ^= old ^ new;
+        *self.states.entry((node, self.layout.space_of(document))).or_default() ^= old ^ new;
     }
 
     /// Clears a node's holding after a restart, and returns the old one.
     pub fn forget(&mut self, node: usize) -> Holding {
+        self.states.range_mut((node, 0)..(node + 1, 0)).for_each(|(_, state)| *state = 0);
         std::mem::take(self.holding(node))
     }
 
@@ -232,6 +279,7 @@ impl Ledger {
         entry.acknowledged = Some(at);
         self.acknowledged += 1;
         self.excused += u64::from(entry.excused);
+        *self.due.entry(self.layout.space_of(document)).or_default() += u64::from(!entry.excused);
         for holding in &mut self.holdings {
             if holding.tips.get(&key).is_some_and(|(held, _)| *held >= seq) {
                 holding.acknowledged += 1;
@@ -275,6 +323,8 @@ impl Ledger {
             {
                 entry.excused = true;
                 self.excused += u64::from(entry.acknowledged.is_some());
+                *self.due.entry(self.layout.space_of(&key.0)).or_default() -=
+                    u64::from(entry.acknowledged.is_some());
             }
         }
     }
@@ -293,6 +343,7 @@ impl Ledger {
             revived += u64::from(entry.acknowledged.is_some());
         }
         self.excused -= revived;
+        *self.due.entry(self.layout.space_of(&key.0)).or_default() += revived;
         revived > 0
     }
 

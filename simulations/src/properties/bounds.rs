@@ -19,6 +19,14 @@ const DISK_BYTES_PER_CHANGE: u64 = 1_024;
 /// Fixed disk allowance in bytes: the charter, peers, stored replies, and signed deltas that are partly pending.
 const DISK_BYTES_ALWAYS: u64 = 4 * 1024 * 1024;
 
+/// Disk allowance in bytes for each member of a further space: its statements, last heartbeat and incarnations.
+const DISK_BYTES_PER_MEMBER: u64 = 4 * 1024;
+
+/// The disk allowance in bytes for the charter and the initial documents of a further space.
+pub(crate) fn space_bytes_max(members: usize, documents: usize) -> u64 {
+    DISK_BYTES_PER_MEMBER * members as u64 + DISK_BYTES_PER_CHANGE * documents as u64
+}
+
 /// A node's disk use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {

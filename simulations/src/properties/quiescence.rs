@@ -52,11 +52,15 @@ pub struct Idle {
     pub rested: u64,
 }
 
+/// Traffic limit per member of one space, in bytes per second, after `rested` idle seconds.
+pub(crate) fn idle_bytes_max(members: u64, rested: u64) -> u64 {
+    if rested >= IDLE_SECONDS { IDLE_BYTES_MAX } else { lively_bytes_max(members) }
+}
+
 /// Checks idle traffic against its limit.
 pub fn check(idle: &Idle) -> Option<Finding> {
     let rate = idle.bytes / (idle.seconds * idle.nodes).max(1);
-    let lively = lively_bytes_max(idle.nodes);
-    let most = if idle.rested >= IDLE_SECONDS { IDLE_BYTES_MAX } else { lively };
+    let most = idle_bytes_max(idle.nodes, idle.rested);
     let words = format!("idle traffic is {rate} B/s per node (limit {most})");
     (rate > most).then(|| Finding::fleet(14, words))
 }

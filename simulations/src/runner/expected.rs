@@ -1,5 +1,6 @@
 //! Evaluation of a scenario's `[expect]` limits against the run's measurements.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use super::run::Run;
@@ -42,16 +43,11 @@ impl Run<'_> {
         ]
     }
 
-    /// Acknowledged writes that at least one honest node lacks.
+    /// Acknowledged writes that at least one honest member of their space lacks.
     fn lost_writes(&self) -> usize {
-        let (ledger, nodes) = (&self.oracle.ledger, self.sound());
-        let lost = ledger.entries().filter(|(key, seq, entry)| {
-            let mut holdings = nodes.iter().filter_map(|node| ledger.holdings().get(*node));
-            entry.acknowledged.is_some()
-                && !entry.excused
-                && holdings.any(|holding| holding.tips.get(*key).is_none_or(|(held, _)| held < seq))
-        });
-        lost.count() + self.retention.lost
+        let lacking = self.sound().into_iter().flat_map(|node| self.oracle.ledger.lacking(node));
+        let lost = lacking.filter(|entry| entry.acknowledged.is_some() && !entry.excused);
+        lost.map(|entry| entry.number).collect::<BTreeSet<_>>().len() + self.retention.lost
     }
 
     /// Expectations on traffic, queues and memory.

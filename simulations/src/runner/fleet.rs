@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use starling_crdt::id::StoreId;
-use starling_crdt::store::Store;
+use starling_crdt::store::{Store, WriteBatch};
 
 use super::faults::some_of;
 use crate::scenario::extensions::{Extensions, Profile};
@@ -29,13 +29,15 @@ const SEEDS_SAMPLED: usize = 8;
 /// # Errors
 /// The store's error message if a node's store cannot be created.
 pub fn setup(scenario: &Scenario, founding: &Founding, seed: u64) -> Result<WorldSetup, String> {
-    setup_with(scenario, &Extensions::default(), founding, seed)
+    setup_with(scenario, &Extensions::default(), founding, |_| Vec::new(), seed)
 }
 
-pub(super) fn setup_with(
+/// Like [`setup`], with the added keys. `further` returns the rows of a node's further spaces.
+pub(super) fn setup_with<'a>(
     scenario: &Scenario,
     extensions: &Extensions,
     founding: &Founding,
+    further: impl Fn(usize) -> Vec<&'a WriteBatch>,
     seed: u64,
 ) -> Result<WorldSetup, String> {
     let chance = Chance::new(seed);
@@ -52,6 +54,10 @@ pub(super) fn setup_with(
         let disk = Disk::new(kind, id);
         let mut store = disk.open(id, plans.len()).map_err(|error| error.to_string())?;
         store.commit(&founding.rows).map_err(|error| error.to_string())?;
+        further(index)
+            .into_iter()
+            .try_for_each(|rows| store.commit(rows))
+            .map_err(|error| error.to_string())?;
         drop(store);
         let mut clock = Clock::default();
         clock.drift(0, plan.group.clock.drift_ppm.round() as i32);

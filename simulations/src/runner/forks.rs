@@ -87,14 +87,14 @@ impl Run<'_> {
                 self.find(
                     Breach::LostEdit
                         .at(write.node, author)
-                        .in_document(document_name(write.document).as_str()),
+                        .in_document(self.layout.name(write.document).as_str()),
                 );
             }
         }
     }
 
     fn is_recovered(&self, write: &PlannedWrite, hash: Hash) -> Option<bool> {
-        let key = self.oracle.space_index().quarantined(&document_name(write.document), ChangeHash(hash));
+        let key = self.oracle.space_index().quarantined(self.layout.name(write.document), ChangeHash(hash));
         let row = self.world.node(write.node).reader()?.store().value(Table::Quarantine, &key).ok()??;
         let row: QuarantineRecord = record(&row, "quarantine record").ok()?;
         Some(row.code? == REISSUED)

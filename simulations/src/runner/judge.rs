@@ -1,7 +1,7 @@
 //! Sweeps and final checks. A sweep inspects every honest node; one runs at the final heal and one at the end of the
 //! run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use starling_crdt::store::Table;
 
@@ -48,6 +48,7 @@ impl Run<'_> {
             self.disk_bounded(node);
         }
         self.read_all(occasion);
+        self.check_separation();
     }
 
     /// Checks one node's store for integrity, causal closure and valid signatures.
@@ -94,17 +95,13 @@ impl Run<'_> {
         self.sweep_all(Occasion::End);
         let sound = self.sound();
         let missing: Vec<(usize, u64)> = sound.iter().map(|node| (*node, self.unexcused(*node))).collect();
-        let states: BTreeSet<u64> = sound
-            .iter()
-            .filter_map(|node| self.oracle.ledger.holdings().get(*node))
-            .map(|holding| holding.shown)
-            .collect();
+        let states = self.oracle.ledger.states(sound.iter().copied());
         let all: u64 = missing.iter().map(|(_, missing)| missing).sum();
         let within = self.world.now() - self.healed.unwrap_or(0);
         self.count_check(2);
         let down = (0..self.world.nodes().len()).filter(|node| self.is_honest(*node));
         let down = down.filter(|node| !self.world.node(*node).runs()).collect();
-        let settled = properties::liveness::Settled { missing, down, states: states.len(), within };
+        let settled = properties::liveness::Settled { missing, down, states, within };
         for finding in properties::liveness::check(&settled) {
             self.find(finding);
         }
@@ -151,16 +148,12 @@ impl Run<'_> {
         if self.retention.is_on() {
             return self.unreceived(node, until);
         }
-        let Some(holding) = self.oracle.ledger.holdings().get(node) else { return 0 };
         if self.oracle.ledger.missing(node) == 0 {
             return 0;
         }
-        let lacking = self.oracle.ledger.entries().filter(|(key, seq, entry)| {
-            entry.acknowledged.is_some_and(|at| at <= until)
-                && !entry.excused
-                && holding.tips.get(*key).is_none_or(|(held, _)| held < seq)
-        });
-        lacking.count() as u64
+        let lacking = self.oracle.ledger.lacking(node);
+        lacking.filter(|entry| entry.acknowledged.is_some_and(|at| at <= until) && !entry.excused).count()
+            as u64
     }
 
     fn fates(&mut self, sound: &[usize]) {
@@ -257,16 +250,8 @@ impl Run<'_> {
 
     /// Records the data that nodes lack at the final heal, as a baseline for the traffic storm check.
     pub(super) fn note_heal(&mut self) {
-        let nodes = self.sound();
-        let holdings = self.oracle.ledger.holdings();
-        let lacks = |node: &&usize, key: &RunKey, seq: u64| {
-            let tips = holdings.get(**node).map(|holding| &holding.tips);
-            tips.and_then(|tips| tips.get(key)).is_none_or(|(held, _)| *held < seq)
-        };
-        let lacking = self.oracle.ledger.entries().map(|(key, seq, entry)| {
-            entry.bytes * nodes.iter().filter(|node| lacks(node, key, seq)).count() as u64
-        });
-        let lacking = lacking.sum();
+        let lacking = self.sound().into_iter().flat_map(|node| self.oracle.ledger.lacking(node));
+        let lacking = lacking.map(|entry| entry.bytes).sum();
         self.heal_noted =
             Some(HealNoted { at: self.world.now(), bytes: self.world.traffic().total(), lacking });
     }
@@ -281,14 +266,18 @@ impl Run<'_> {
             .ledger
             .entries()
             .filter(|(_, _, entry)| entry.born > noted.at)
-            .map(|(_, _, entry)| entry.bytes * nodes.len() as u64)
+            .map(|(key, _, entry)| {
+                entry.bytes * self.members_among(self.layout.space_of(&key.0), nodes).len() as u64
+            })
             .sum();
         let ends: usize = nodes.iter().map(|node| self.world.node(*node).connected().count()).sum();
         // A clone and its original keep taking each other's connections, so over time each has all of them.
         let clones = self.world.nodes().len() - self.plans.len();
+        let seconds = (self.world.now() - noted.at) / 1_000_000;
         let heal = quiescence::Heal {
-            bytes: self.world.traffic().total() - noted.bytes,
-            seconds: (self.world.now() - noted.at) / 1_000_000,
+            bytes: (self.world.traffic().total() - noted.bytes)
+                .saturating_sub(self.further_idle_bytes_max(0) * seconds),
+            seconds,
             nodes: nodes.len() as u64,
             lacking: noted.lacking + after,
             pairs: (ends / 2 + clones * (self.plans.len() - 1)) as u64,
@@ -306,6 +295,10 @@ impl Run<'_> {
             let Ok(rows) = oracle::rows(reader.store(), table, &[]) else { return };
             stored += rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
         }
+        let further = self.oracle.ledger.spaces_of(node).skip(1).map(|space| &self.layout.spaces[space]);
+        let initial =
+            further.map(|space| bounds::space_bytes_max(space.members.len(), space.documents().len()));
+        let stored = stored.saturating_sub(initial.sum());
         let mut disk = bounds::Disk { stored, ..bounds::Disk::default() };
         let Some(holding) = self.oracle.ledger.holdings().get(node) else { return };
         for (key, (held, _)) in &holding.tips {
@@ -320,6 +313,12 @@ impl Run<'_> {
         }
     }
 
+    /// The idle traffic that all further spaces together may add, in bytes per second, after `rested` idle seconds.
+    fn further_idle_bytes_max(&self, rested: u64) -> u64 {
+        let sizes = self.layout.spaces.iter().skip(1).map(|space| space.members.len() as u64);
+        sizes.map(|members| members * quiescence::idle_bytes_max(members, rested)).sum()
+    }
+
     fn idle(&mut self, nodes: u64) {
         let Some((from, bytes)) = self.idle_from else { return };
         let seconds = (self.world.now() - from) / 1_000_000;
@@ -332,8 +331,9 @@ impl Run<'_> {
             return;
         }
         self.count_check(14);
-        let bytes = self.world.traffic().total() - bytes;
         let rested = self.healed.map_or(0, |healed| from.saturating_sub(healed) / 1_000_000);
+        let bytes = (self.world.traffic().total() - bytes)
+            .saturating_sub(self.further_idle_bytes_max(rested) * seconds);
         let idle = quiescence::Idle { bytes, seconds, nodes, rested };
         if let Some(found) = quiescence::check(&idle) {
             self.find(found);

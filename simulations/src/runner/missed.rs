@@ -80,7 +80,10 @@ impl Run<'_> {
         for (key, seq, entry) in self.oracle.ledger.entries() {
             let Some(since_us) = entry.acknowledged.filter(|_| !entry.excused) else { continue };
             for (node, holding) in holdings.iter().enumerate() {
-                if holding.tips.get(key).is_some_and(|(held, _)| *held >= seq) || !self.is_honest(node) {
+                if holding.tips.get(key).is_some_and(|(held, _)| *held >= seq)
+                    || !self.is_honest(node)
+                    || !self.oracle.ledger.replicates(node, &key.0)
+                {
                     continue;
                 }
                 all.push(Missed {

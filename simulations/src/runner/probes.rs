@@ -11,6 +11,7 @@ use super::run::Run;
 use crate::oracle::chunk::Hash;
 use crate::properties::health::Health;
 use crate::properties::{Finding, confirmation, membership};
+use crate::scenario::layout::SHARED;
 use crate::world::queue::Time;
 
 /// Nodes are asked for their member lists in turn, each once in this many samples.
@@ -42,7 +43,12 @@ impl Run<'_> {
         self.probes.health.observe(now, nodes, self.world.healthy_connections());
         if self.probes.health.holds_since(now) {
             for node in (self.probes.samples % ROUND_SAMPLES..nodes).step_by(ROUND_SAMPLES) {
-                self.probe(node, LocalRequest::Members { space: self.founding.space }, Probe::Members);
+                // A hub is asked about its further spaces in turn, so that the probes do not fill its queue.
+                let further = self.layout.further_spaces(node);
+                let turn = (self.probes.samples / ROUND_SAMPLES).checked_rem(further.len());
+                for space in std::iter::once(SHARED).chain(turn.map(|turn| further[turn])) {
+                    self.probe(node, LocalRequest::Members { space: self.spaces[space].id }, Probe::Members);
+                }
             }
             self.probes.samples += 1;
         }
@@ -51,12 +57,13 @@ impl Run<'_> {
     /// Waits for confirmation of an acknowledged write, if the workload asks for it.
     pub(super) fn confirm(&mut self, node: usize, write: u64, document: &DocumentName, heads: &[Hash]) {
         let Some(confirm) = self.extensions.confirmation(write) else { return };
+        let space = self.layout.space_of(document.as_str());
         let (nodes, asked) = match confirm.nodes {
-            Nodes::All => (replica::Nodes::All, self.plans.len() - 1),
+            Nodes::All => (replica::Nodes::All, self.layout.spaces[space].members.len() - 1),
             Nodes::AtLeast(count) => (replica::Nodes::Count(count as usize), count as usize),
         };
         let wait = LocalRequest::Wait {
-            space: self.founding.space,
+            space: self.spaces[space].id,
             document: Some(document.clone()),
             nodes,
             timeout: confirm.timeout,

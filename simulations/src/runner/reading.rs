@@ -19,7 +19,6 @@ use crate::oracle::chunk::Hash;
 use crate::properties::durability::{self, Effect, Hidden, Place, Reading};
 use crate::properties::panics::Misbehaved;
 use crate::properties::{availability, convergence, idempotence, panics};
-use crate::world::founding::document_name;
 use crate::world::process;
 
 /// Maximum nodes at which a sweep reads every document as JSON. Larger fleets are sampled evenly.
@@ -71,7 +70,7 @@ impl Run<'_> {
     pub(super) fn note_written(&mut self, node: usize, write: &PlannedWrite, heads: &[Hash]) {
         // A write depends on all previous heads, so it is the only head afterwards.
         let (Some(place), [hash]) = (place_of(write), heads) else { return };
-        let value = write.value(self.scenario.workload.value.0);
+        let value = write.value(self.value_bytes(write));
         let may_repeat = self.loses_disk(node);
         self.clients.written.entry(write.document).or_default().push(Written {
             place,
@@ -81,24 +80,27 @@ impl Run<'_> {
         });
     }
 
-    /// Reads every document at every honest node.
+    /// Reads every document at every honest member of its space.
     pub(super) fn read_all(&mut self, occasion: Occasion) {
-        let nodes = self.sound();
-        let every = nodes.len().div_ceil(JSON_NODES_MAX).max(1);
-        let sample: BTreeSet<usize> = nodes.iter().copied().step_by(every).collect();
+        let sound = self.sound();
         let mut perhaps = self.unanswered();
         let mut asked = self.asked_values();
-        for number in 0..self.scenario.workload.documents {
-            let name = document_name(number);
-            let mut subject = Subject {
-                number,
-                causality: Causality::of(&self.oracle.ledger, name.as_str()),
-                name,
-                pasts: BTreeMap::new(),
-                perhaps: perhaps.remove(&number).unwrap_or_default(),
-                asked: asked.remove(&number).unwrap_or_default(),
-            };
-            self.read_one(&mut subject, &nodes, &sample, occasion);
+        for (space, plan) in self.layout.spaces.iter().enumerate() {
+            let nodes = self.members_among(space, &sound);
+            let every = nodes.len().div_ceil(JSON_NODES_MAX).max(1);
+            let sample: BTreeSet<usize> = nodes.iter().copied().step_by(every).collect();
+            for number in plan.documents() {
+                let name = self.layout.name(number).clone();
+                let mut subject = Subject {
+                    number,
+                    causality: Causality::of(&self.oracle.ledger, name.as_str()),
+                    name,
+                    pasts: BTreeMap::new(),
+                    perhaps: perhaps.remove(&number).unwrap_or_default(),
+                    asked: asked.remove(&number).unwrap_or_default(),
+                };
+                self.read_one(&mut subject, &nodes, &sample, occasion);
+            }
         }
     }
 
@@ -112,7 +114,7 @@ impl Run<'_> {
                 !self.clients.replies.contains_key(&write.number)
                     || self.forks.cut.contains_key(&write.number)
             }) {
-                let value = write.value(self.scenario.workload.value.0);
+                let value = write.value(self.value_bytes(write));
                 all.entry(write.document).or_default().push((place, value));
             }
         }
@@ -125,7 +127,7 @@ impl Run<'_> {
         for asked in self.clients.asked.values() {
             let write = &self.writes[asked.planned];
             if let Some(place) = place_of(write) {
-                let value = write.value(self.scenario.workload.value.0);
+                let value = write.value(self.value_bytes(write));
                 all.entry(write.document).or_default().insert((place, value));
             }
         }
@@ -202,8 +204,8 @@ impl Run<'_> {
 
     /// Reads a document as a local client would. This must succeed during any partition.
     pub(super) fn read_locally(&mut self, node: usize, number: u32) {
-        let name = document_name(number);
-        let read = self.json_at(node, &name);
+        let name = self.layout.name(number);
+        let read = self.json_at(node, name);
         let harmed = self.has_bit_rot(node) || self.harm.bare.contains(&node);
         self.count_check(13);
         let found = match read {
@@ -224,7 +226,8 @@ impl Run<'_> {
         look: impl Fn(&Document) -> T,
     ) -> Result<T, Unread> {
         let reader = self.world.node(node).reader().ok_or(Unread::NoProcess)?;
-        let view = || reader.recent(self.founding.space, name, |view, _| look(view.document()), |_| true);
+        let view =
+            || reader.recent(self.space_id(name.as_str()), name, |view, _| look(view.document()), |_| true);
         match catch_unwind(AssertUnwindSafe(view)) {
             Ok(Ok((seen, _))) => Ok(seen),
             Ok(Err(fault)) => Err(Unread::Refused(fault.to_string())),
@@ -246,7 +249,7 @@ impl Run<'_> {
         // Read the frontier from the same commit as the heads. The ledger may lag behind the node's last step.
         let tips = self.oracle.frontiers(reader.store(), &of).map_err(Unread::Refused)?;
         let records = tips.into_iter().map(|(key, seq, hash)| (key.1, seq, hash)).collect();
-        let known = reader.document(self.founding.space, &subject.name);
+        let known = reader.document(self.space_id(&document), &subject.name);
         let known = known.map_err(|fault| Unread::Refused(fault.to_string()))?;
         let heads = known.heads.iter().map(|head| head.0).collect();
         Ok(convergence::Shown { node, document, records, heads, json: None })
@@ -296,7 +299,7 @@ impl Run<'_> {
     }
 
     fn has_reason(&self, store: &dyn StoreRead, name: &DocumentName, hash: Hash) -> bool {
-        let key = self.oracle.space_index().quarantined(name, ChangeHash(hash));
+        let key = self.oracle.index_of(store, name.as_str()).quarantined(name, ChangeHash(hash));
         let value = store.value(Table::Quarantine, &key).ok().flatten();
         let kept = value.and_then(|value| record::<QuarantineRecord>(&value, "quarantine record").ok());
         kept.is_some_and(|kept| !kept.reason.is_empty())

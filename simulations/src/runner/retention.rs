@@ -131,7 +131,12 @@ impl Run<'_> {
         let [period, grace] = [retention.period, retention.grace].map(|span| Duration::from_micros(span.0));
         let policy = RetentionPolicy::new(period, grace, keepers.collect(), Vec::new()).ok();
         let founder = self.plans.iter().position(|plan| plan.group.role != Role::Reader).unwrap_or(0);
-        if policy.and_then(|policy| self.world.administer(founder, |plan| plan.retention(policy))).is_none() {
+        if policy
+            .and_then(|policy| {
+                self.world.administer(self.founding.space, founder, |plan| plan.retention(policy))
+            })
+            .is_none()
+        {
             self.findings
                 .undecided
                 .push("the retention was not set: its node was down or refused".to_owned());
@@ -142,7 +147,9 @@ impl Run<'_> {
         let erase = &self.extensions.erase[event];
         let (admin, document) = (erase.by.candidates(self.scenario)[0], erase.document as usize);
         let (erased, key) = (Erased::Document(document_name(erase.document)), self.world.node(admin).key);
-        let Some(statement) = self.world.administer(admin, |planner| planner.erase(&erased, key)) else {
+        let Some(statement) =
+            self.world.administer(self.founding.space, admin, |planner| planner.erase(&erased, key))
+        else {
             let why = format!("erase {event} did not happen: its node was down or refused");
             return self.findings.undecided.push(why);
         };

@@ -15,9 +15,11 @@ use crate::oracle::chunk::Hash;
 use crate::properties::Finding;
 use crate::properties::authority::{Breach, REVOCATION};
 use crate::record::{FaultRecord, FaultSpan};
+use crate::scenario::layout::SHARED;
 use crate::world::queue::{SECOND, Time};
 
 pub(super) struct Revocation {
+    space: usize,
     statement: StatementId,
     at: Time,
     admin: usize,
@@ -35,25 +37,35 @@ impl Run<'_> {
         }
     }
 
+    /// Revokes a member in every space that it shares with the admin.
     pub(super) fn revoke(&mut self, event: usize) {
         let revoke = &self.extensions.revoke[event];
         let [admin, member] = [&revoke.by, &revoke.member].map(|node| node.candidates(self.scenario)[0]);
         self.inspect_store(admin, None);
-        let Some(statement) = self.world.revoke(admin, member) else {
-            return self
-                .findings
-                .undecided
-                .push(format!("revoke {event} did not happen: its node was down or refused"));
-        };
         let ledger = &self.oracle.ledger;
-        let written = ledger.entries().filter(|(_, _, entry)| entry.author == member);
+        let spaces: Vec<usize> =
+            ledger.spaces_of(member).filter(|space| ledger.is_member(admin, *space)).collect();
+        for space in spaces {
+            let Some(revocation) = self.revoke_in(space, admin, member) else {
+                let words = format!("revoke {event} did not happen: its node was down or refused");
+                return self.findings.undecided.push(words);
+            };
+            self.revocations.push(revocation);
+        }
+    }
+
+    fn revoke_in(&mut self, space: usize, admin: usize, member: usize) -> Option<Revocation> {
+        let statement = self.world.revoke(self.spaces[space].id, admin, member)?;
+        let ledger = &self.oracle.ledger;
+        let written = ledger
+            .entries()
+            .filter(|(key, _, entry)| entry.author == member && self.layout.space_of(&key.0) == space);
         let written = written.map(|(key, _, entry)| (key.0.clone(), entry.hash));
         let shown = written.filter(|(name, hash)| {
             ledger.holds(admin, name, hash) && !self.is_quarantined(admin, name, *hash)
         });
         let (at, known) = (self.world.now(), vec![None; self.plans.len()]);
-        let revocation = Revocation { statement, at, admin, member, accepted: shown.collect(), known };
-        self.revocations.push(revocation);
+        Some(Revocation { space, statement, at, admin, member, accepted: shown.collect(), known })
     }
 
     /// The revocations as actions of the run record. One that stands lasts to the end.
@@ -66,7 +78,7 @@ impl Run<'_> {
             let span = FaultSpan { from_us: revocation.at, to_us, nodes: vec![revocation.member as u32] };
             FaultRecord::action("revoke", format!("revoke {member} at {admin}{note}"), span)
         };
-        self.revocations.iter().map(record).collect()
+        self.revocations.iter().filter(|revocation| revocation.space == SHARED).map(record).collect()
     }
 
     /// A node that is to be revoked keeps writing, to a field that the workload's checks ignore.
@@ -76,10 +88,7 @@ impl Run<'_> {
             .revoke
             .iter()
             .any(|revoke| revoke.member.candidates(self.scenario) == [write.node]);
-        if is_target
-            && let LocalRequest::Write(mut request) =
-                write.request(self.founding.space, self.scenario.workload.value.0)
-        {
+        if is_target && let LocalRequest::Write(mut request) = self.request(write) {
             let pointer = Pointer::root().child("map").child("untrusted");
             request.edit = Edit::Set { pointer, value: Json::String(write.number.to_string()) };
             self.world.submit(write.node, LocalRequest::Write(request));
@@ -89,11 +98,13 @@ impl Run<'_> {
     /// Records which nodes currently hold each revocation.
     pub(super) fn note_informed(&mut self) {
         for revocation in &mut self.revocations {
-            let key = self.oracle.space_index().statement(revocation.statement);
-            for (node, known) in revocation.known.iter_mut().enumerate() {
-                if let Some(Ok(row)) =
-                    self.world.node(node).reader().map(|reader| reader.store().value(Table::Statements, &key))
-                {
+            for &node in self.layout.spaces[revocation.space].members.keys() {
+                let Some(store) = self.world.node(node).reader().map(|reader| reader.store()) else {
+                    continue;
+                };
+                let key = self.oracle.index_of_space(store, revocation.space).statement(revocation.statement);
+                if let Ok(row) = store.value(Table::Statements, &key) {
+                    let known = &mut revocation.known[node];
                     *known = row.map(|_| known.unwrap_or(self.world.now()));
                 }
             }
@@ -108,7 +119,10 @@ impl Run<'_> {
             .filter(|(_, _, entry)| entry.born >= asked_at)
             .flat_map(|(_, _, entry)| entry.dependencies.clone())
             .collect();
-        let knew = |revocation: &&Revocation| revocation.known[node].is_some_and(|since| since <= asked_at);
+        let space = self.layout.space_of(document);
+        let knew = |revocation: &&Revocation| {
+            revocation.space == space && revocation.known[node].is_some_and(|since| since <= asked_at)
+        };
         let known: Vec<_> = self.revocations.iter().filter(knew).collect();
         let breached = known.iter().find(|revocation| {
             self.has_late(revocation, document, &base) && self.is_in_force(node, revocation)
@@ -124,6 +138,7 @@ impl Run<'_> {
         let nodes: Vec<usize> = self.sound().into_iter().filter(|node| *node < self.plans.len()).collect();
         let mut findings = Vec::new();
         for revocation in &self.revocations {
+            let nodes = self.members_among(revocation.space, &nodes);
             let known = nodes.iter().map(|node| revocation.known[*node]);
             if known.clone().all(|since| since.is_none()) {
                 self.findings.undecided.push("a revocation reached no honest node".to_owned());
@@ -148,7 +163,11 @@ impl Run<'_> {
             .iter()
             .find(|(name, heads)| self.has_late(revocation, name, heads));
         let accepted_by_all = |change: &&(String, Hash)| {
-            self.revocations.iter().all(|other| other.member != member || other.accepted.contains(*change))
+            let mut rivals = self
+                .revocations
+                .iter()
+                .filter(|other| (other.space, other.member) == (revocation.space, member));
+            rivals.all(|other| other.accepted.contains(*change))
         };
         let dropped = revocation
             .accepted
@@ -157,6 +176,7 @@ impl Run<'_> {
             .find(|(name, hash)| self.is_quarantined(node, name, *hash));
         let leaked = ledger.entries().find(|(key, _, entry)| {
             entry.author == node
+                && self.layout.space_of(&key.0) == revocation.space
                 && entry.born > known_everywhere.saturating_add(SECOND)
                 && ledger.holds(member, &key.0, &entry.hash)
         });
@@ -168,13 +188,17 @@ impl Run<'_> {
 
     fn has_late(&self, revocation: &Revocation, document: &str, changes: &[Hash]) -> bool {
         let mut changes = changes.iter().filter_map(|hash| self.oracle.ledger.change(document, hash));
-        changes.any(|(key, _, entry)| {
-            entry.author == revocation.member && !revocation.accepted.contains(&(key.0.clone(), entry.hash))
-        })
+        self.layout.space_of(document) == revocation.space
+            && changes.any(|(key, _, entry)| {
+                entry.author == revocation.member
+                    && !revocation.accepted.contains(&(key.0.clone(), entry.hash))
+            })
     }
 
     /// Returns false if another revocation has overridden this one. The charter model checks those rules.
     fn is_in_force(&self, node: usize, revocation: &Revocation) -> bool {
-        self.world.charter(node).is_some_and(|charter| charter.stands(revocation.statement))
+        self.world
+            .charter(self.spaces[revocation.space].id, node)
+            .is_some_and(|charter| charter.stands(revocation.statement))
     }
 }

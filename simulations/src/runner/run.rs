@@ -1,6 +1,7 @@
 //! The state and main loop of one run, which advances the world and executes scheduled actions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
 use super::act::StagedFault;
@@ -24,10 +25,11 @@ use crate::oracle::Oracle;
 use crate::properties::{self, quiescence};
 use crate::record::{Band, RunRecord, SAMPLES_MAX, Waited};
 use crate::scenario::extensions::Extensions;
+use crate::scenario::layout::Layout;
 use crate::scenario::{NodePlan, Scenario};
 use crate::world::disk::Disk;
 use crate::world::event::Seen;
-use crate::world::founding::Founding;
+use crate::world::founding::{FoundedSpace, Founding};
 use crate::world::log::EventLog;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 use crate::world::{Progress, World};
@@ -143,6 +145,8 @@ pub(super) struct Run<'a> {
     /// The nodes as the scenario defines them, without clones.
     pub(super) plans: Vec<NodePlan<'a>>,
     pub(super) founding: &'a Founding,
+    pub(super) layout: &'a Layout,
+    pub(super) spaces: &'a [FoundedSpace],
     pub(super) seed: u64,
     pub(super) world: World,
     pub(super) oracle: Oracle,
@@ -195,8 +199,10 @@ impl<'a> Run<'a> {
         log: Option<EventLog>,
     ) -> Result<Self, String> {
         let began = Instant::now();
-        let Stage { scenario, extensions, founding, .. } = stage;
-        let mut world = World::new(fleet::setup_with(scenario, extensions, founding, seed)?);
+        let Stage { scenario, extensions, founding, layout, spaces, .. } = stage;
+        let further = |node| layout.further_spaces(node).iter().map(|space| &spaces[*space].rows).collect();
+        let mut world = World::new(fleet::setup_with(scenario, extensions, founding, further, seed)?);
+        spaces.iter().for_each(|space| world.add_space(space.id, space.ticket.epoch_key.clone()));
         world.put_behind_nat(extensions.behind_nat(scenario));
         if let Some(log) = log {
             world.log_to(log);
@@ -215,10 +221,12 @@ impl<'a> Run<'a> {
             extensions,
             plans,
             founding,
+            layout,
+            spaces,
             seed,
             oracle: Oracle::watching(hostile),
             agenda: Vec::new(),
-            writes: workload::plan(scenario, seed),
+            writes: workload::plan_spaces(scenario, extensions, &layout.spaces, seed),
             faults: faults.into_iter().map(StagedFault::from).collect(),
             bands: Vec::new(),
             handles: BTreeMap::new(),
@@ -248,6 +256,7 @@ impl<'a> Run<'a> {
             began,
             world,
         };
+        run.oracle.set_layout(Arc::clone(layout), spaces.iter().map(|space| space.id).collect());
         run.begin(nodes);
         run.plan_races(extensions.workload.races);
         Ok(run)

@@ -1,7 +1,5 @@
 //! Periodic sampling of metrics for the report, and the checks that run with each sample.
 
-use std::collections::BTreeSet;
-
 use super::run::Run;
 use crate::properties::bounds;
 use crate::record::{Bytes, Divergence, Lag, Resources};
@@ -29,7 +27,7 @@ impl Run<'_> {
         self.sides_agree();
         self.probe_members();
         self.samples.lag.at_us.push(at_us);
-        let (mut states, mut missing_all) = (BTreeSet::new(), 0);
+        let mut missing_all = 0;
         let mut resources =
             Resources { at_us, frames: self.world.frames_under_way(), ..Resources::default() };
         for node in 0..self.world.nodes().len() {
@@ -40,7 +38,6 @@ impl Run<'_> {
                 line.push(if runs { missing as i64 } else { -1 });
             }
             if self.is_honest(node) && runs {
-                states.insert(self.oracle.ledger.holdings().get(node).map_or(0, |holding| holding.shown));
                 missing_all += missing;
                 self.note_use(node, &mut resources);
             }
@@ -48,7 +45,7 @@ impl Run<'_> {
         let traffic = self.world.traffic();
         let (useful, redundant, control) = (traffic.useful, traffic.redundant, traffic.control);
         self.samples.bytes.push(Bytes { at_us, useful, redundant, control });
-        let states = states.len() as u64;
+        let states = self.oracle.ledger.states(self.sound()) as u64;
         self.samples.divergence.push(Divergence { at_us, states, missing: missing_all });
         self.samples.resources.push(resources);
     }

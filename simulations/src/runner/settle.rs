@@ -35,17 +35,10 @@ impl Run<'_> {
         }
     }
 
-    /// Returns true if all honest nodes are running and show the same heads.
+    /// Returns true if all honest nodes are running, and the members of each space show the same heads.
     pub(super) fn is_converged(&self) -> bool {
-        let holdings = self.oracle.ledger.holdings();
-        let mut honest = (0..self.world.nodes().len()).filter(|node| self.is_honest(*node));
-        let mut shown = None;
-        honest.all(|node| {
-            let Some(holding) = holdings.get(node).filter(|_| self.world.node(node).runs()) else {
-                return false;
-            };
-            *shown.get_or_insert(holding.shown) == holding.shown
-        })
+        let honest = (0..self.world.nodes().len()).filter(|node| self.is_honest(*node));
+        honest.clone().all(|node| self.world.node(node).runs()) && self.oracle.ledger.states(honest) <= 1
     }
 
     pub(super) fn heal(&mut self) {

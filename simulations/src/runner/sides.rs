@@ -66,12 +66,10 @@ impl Run<'_> {
         if self.oracle.ledger.missing(node) == 0 {
             return;
         }
-        let Some(holding) = self.oracle.ledger.holdings().get(node) else { return };
-        let overdue = self.oracle.ledger.entries().filter(|(key, seq, entry)| {
+        let overdue = self.oracle.ledger.lacking(node).filter(|entry| {
             entry.acknowledged.is_some_and(|at| span.contains(&at))
                 && !entry.excused
                 && side.contains(&entry.author)
-                && holding.tips.get(*key).is_none_or(|(held, _)| held < seq)
         });
         let overdue = overdue.count() as u64;
         if let Some(found) = liveness::check_side(node, overdue) {

@@ -14,7 +14,6 @@ use crate::oracle::wrong::Wrong;
 use crate::oracle::{self, chunk};
 use crate::properties::Finding;
 use crate::properties::authenticity::{self, Signed, Taken};
-use crate::scenario::Role;
 
 impl Run<'_> {
     /// Checks a changed document's signatures while any node is hostile, so that a violation is detected close to its
@@ -36,13 +35,13 @@ impl Run<'_> {
 
     /// Reports the stored deltas of a chain that lack a valid signature from an authorised author.
     pub(super) fn unsigned(&self, node: usize, store: &dyn StoreRead, key: &RunKey) -> Vec<Finding> {
-        let index = self.oracle.space_index();
+        let index = self.oracle.index_of(store, &key.0);
         let actor = Actor(key.1);
         let Ok(name) = DocumentName::new(key.0.as_str()) else { return Vec::new() };
         let Ok(rows) = oracle::rows(store, Table::Deltas, &index.actor_rows(&name, actor)) else {
             return Vec::new();
         };
-        let Some(author) = self.author_in(store, actor) else {
+        let Some(author) = self.author_in(store, &key.0, actor) else {
             return vec![
                 Finding::at(5, node, "shows changes of an actor without an author").in_document(&key.0),
             ];
@@ -66,9 +65,9 @@ impl Run<'_> {
         found
     }
 
-    /// The author that a node's store names for an actor.
-    fn author_in(&self, store: &dyn StoreRead, actor: Actor) -> Option<AuthorKey> {
-        let key = self.oracle.space_index().incarnation(actor);
+    /// The author that a node's store names for an actor of a document's space.
+    fn author_in(&self, store: &dyn StoreRead, document: &str, actor: Actor) -> Option<AuthorKey> {
+        let key = self.oracle.index_of(store, document).incarnation(actor);
         let certificate = store.value(Table::Incarnations, &key).ok().flatten()?;
         record::<Incarnation>(&certificate, "incarnation").ok().map(|incarnation| incarnation.author)
     }
@@ -86,12 +85,13 @@ impl Run<'_> {
         let changes: Vec<chunk::Change> = chunks.map(chunk::read).collect::<Option<_>>()?;
         let last = changes.last()?;
         let place = self.world.nodes_of(author).next();
+        let members = &self.layout.spaces[self.layout.space_of(&key.0)].members;
         let may_write =
-            place.and_then(|place| self.plans.get(place)).is_some_and(|plan| plan.group.role != Role::Reader);
+            place.and_then(|place| members.get(&place)).is_some_and(|rights| rights.may_write(&key.0));
         Some(Signed {
             taken,
             node,
-            space: self.founding.space.0,
+            space: self.space_id(&key.0).0,
             document: key.0.clone(),
             actor: key.1,
             last_seq: last.seq,
@@ -139,12 +139,12 @@ impl Run<'_> {
         (author, seq): (usize, u64),
     ) -> Vec<Finding> {
         let Ok(name) = DocumentName::new(document) else { return Vec::new() };
-        let prefix = self.oracle.space_index().document_rows(&name);
+        let prefix = self.oracle.index_of(store, document).document_rows(&name);
         let rows = oracle::rows(store, Table::Forks, &prefix).unwrap_or_default();
         let mut found = Vec::new();
         for (row, value) in rows {
             let Some((actor, proven)) = delta_key(&row) else { continue };
-            let Some(key) = self.author_in(store, actor) else { continue };
+            let Some(key) = self.author_in(store, document, actor) else { continue };
             if proven != seq || key != self.world.node(author).key {
                 continue;
             }

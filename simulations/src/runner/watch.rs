@@ -1,6 +1,6 @@
 //! Dispatches the world's observations to the oracle and the property checks.
 
-use starling_crdt::replica::{LocalRequest, Note};
+use starling_crdt::replica::Note;
 use starling_crdt::store::StoreError;
 
 use super::run::{Agenda, Run};
@@ -9,7 +9,6 @@ use crate::oracle::ledger::Holding;
 use crate::oracle::wrong::Wrong;
 use crate::properties;
 use crate::world::event::{Observation, Seen};
-use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};
 
 /// Delay before restarting a node that panicked, spun or could not open its store.
@@ -129,10 +128,11 @@ impl Run<'_> {
     }
 
     fn show_all(&mut self, node: usize) {
-        for document in 0..self.scenario.workload.documents {
-            let name = document_name(document);
+        let spaces: Vec<usize> = self.oracle.ledger.spaces_of(node).collect();
+        for document in spaces.into_iter().flat_map(|space| self.layout.spaces[space].documents()) {
+            let name = self.layout.name(document);
             let Some(reader) = self.world.node(node).reader() else { return };
-            if let Ok(known) = reader.document(self.founding.space, &name) {
+            if let Ok(known) = reader.document(self.space_id(name.as_str()), name) {
                 let heads = known.heads.iter().map(|head| head.0).collect();
                 self.oracle.ledger.show(node, name.as_str(), heads);
             }
@@ -243,15 +243,10 @@ impl Run<'_> {
         self.put(at, Agenda::Start(node));
     }
 
-    /// Starts a process unless a fault keeps it down. A node with an empty disk rejoins the space.
+    /// Starts a process unless a fault keeps it down. A node with an empty disk rejoins its spaces.
     pub(super) fn start(&mut self, node: usize) {
-        if !self.is_held_down(node) && self.world.start(node) && self.oracle_sees_no_space(node) {
-            let ticket = Box::new(self.founding.ticket.clone());
-            self.world.submit(node, LocalRequest::Join { ticket });
+        if !self.is_held_down(node) && self.world.start(node) {
+            self.rejoin(node);
         }
-    }
-
-    fn oracle_sees_no_space(&self, node: usize) -> bool {
-        self.world.node(node).reader().is_some_and(|reader| reader.space(self.founding.space).is_err())
     }
 }

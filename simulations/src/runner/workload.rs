@@ -1,13 +1,17 @@
 //! Workload generation. All writes are planned before the run, from the scenario and the seed alone.
 
+use std::collections::BTreeMap;
+
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::SpaceId;
+use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::replica::{Condition, LocalRequest, Write};
 
 use super::faults::some_of;
+use crate::scenario::extensions::Extensions;
+use crate::scenario::layout::{self, SpacePlan};
 use crate::scenario::workload::WRITES_MAX;
-use crate::scenario::{Behaviour, Role, Scenario};
-use crate::world::chance::{Chance, Purpose};
+use crate::scenario::{Behaviour, Scenario, Span, Workload};
+use crate::world::chance::{Chance, Draws, Purpose};
 use crate::world::founding::document_name;
 use crate::world::link::ppm;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
@@ -49,20 +53,74 @@ pub enum PlannedEdit {
     Counter(i64),
 }
 
+/// A node that writes, and the number of the first document that it writes in one space.
+#[derive(Clone, Copy)]
+struct Writer {
+    node: usize,
+    first_document: u32,
+}
+
 /// Plans all writes of a run, in time order.
 pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
-    let workload = &scenario.workload;
-    let chance = Chance::new(seed);
-    let writers = writers(scenario, &chance);
-    let until = workload.until.unwrap_or(scenario.duration).0.min(scenario.duration.0);
+    let extensions = Extensions::default();
+    plan_spaces(scenario, &extensions, &layout::spaces(scenario, &extensions), seed)
+}
+
+/// Plans the writes of all spaces, in time order. Each workload has its own random streams.
+pub(super) fn plan_spaces(
+    scenario: &Scenario,
+    extensions: &Extensions,
+    spaces: &[SpacePlan],
+    seed: u64,
+) -> Vec<PlannedWrite> {
+    let (chance, mut all) = (Chance::new(seed), Vec::new());
+    for (stream, spaces) in (0..).zip(spaces.chunk_by(|one, other| one.table == other.table)) {
+        let workload = spaces[0].workload(scenario, extensions);
+        let writers = selected(scenario, workload, spaces, &mut chance.stream(Purpose::Workload, 1, stream));
+        let numbered = all.iter().map(|write: &PlannedWrite| write.number).max().unwrap_or(0);
+        let writes =
+            plan_workload(workload, scenario.duration, &writers, chance.stream(Purpose::Workload, 0, stream));
+        all.extend(writes.into_iter().map(|write| PlannedWrite { number: numbered + write.number, ..write }));
+    }
+    all.sort_by_key(|write| (write.at, write.number, write.repeats));
+    all
+}
+
+/// The honest nodes that a workload selects, once for each of `spaces` in which they can write.
+fn selected(
+    scenario: &Scenario,
+    workload: &Workload,
+    spaces: &[SpacePlan],
+    draws: &mut Draws,
+) -> Vec<Writer> {
+    let in_spaces = |node: usize| {
+        let firsts = spaces.iter().filter_map(move |space| space.first_document_of(node));
+        firsts.map(move |first_document| Writer { node, first_document })
+    };
+    let (plans, mut nodes) = (scenario.nodes(), workload.writers.candidates(scenario));
+    nodes.retain(|node| {
+        plans[*node].group.behaviour == Behaviour::Honest && in_spaces(*node).next().is_some()
+    });
+    some_of(&mut nodes, &workload.writers, draws);
+    nodes.into_iter().flat_map(in_spaces).collect()
+}
+
+fn plan_workload(
+    workload: &Workload,
+    duration: Span,
+    writers: &[Writer],
+    mut draws: Draws,
+) -> Vec<PlannedWrite> {
+    let until = workload.until.unwrap_or(duration).0.min(duration.0);
     if writers.is_empty() || workload.documents == 0 || workload.rate <= 0.0 {
         return Vec::new();
     }
+    let mut rivals: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
+    writers.iter().for_each(|writer| rivals.entry(writer.first_document).or_default().push(writer.node));
     let mean = (1e6 / workload.rate).max(1.0) as Time;
     let weights = weights(workload.documents, workload.skew);
     let mix = workload.mix;
     let kinds = [mix.map, mix.list, mix.text, mix.counter].map(u64::from);
-    let mut draws = chance.stream(Purpose::Workload, 0, 0);
     let (mut at, mut number, mut all) = (workload.from.0, 0, Vec::new());
     loop {
         at += draws.exponential(mean).max(1);
@@ -71,8 +129,8 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
             break;
         }
         number += 1;
-        let node = *draws.pick(&writers).unwrap_or(&writers[0]);
-        let document = chosen(&weights, draws.next());
+        let Writer { node, first_document } = *draws.pick(writers).unwrap_or(&writers[0]);
+        let document = first_document + chosen(&weights, draws.next());
         let what = match weighted(&kinds, &mut draws) {
             0 => PlannedEdit::Map(draws.below(MEMBERS)),
             1 => PlannedEdit::List,
@@ -85,7 +143,7 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
             all.push(PlannedWrite { at, repeats: true, ..write.clone() });
         }
         if draws.happens(ppm(workload.conflicts)) {
-            let node = *draws.pick(&writers).unwrap_or(&writers[0]);
+            let node = *draws.pick(&rivals[&first_document]).unwrap_or(&node);
             number += 1;
             let at = at + draws.below(CONFLICT_WITHIN);
             all.push(PlannedWrite { at, node, number, ..write.clone() });
@@ -93,20 +151,15 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
         all.push(write);
     }
     all.retain(|write| write.at < until + RETRY_WITHIN);
-    all.sort_by_key(|write| (write.at, write.number, write.repeats));
     all
 }
 
-/// The selected honest nodes that have write access. A random selection uses its own random stream.
+/// The nodes that write in the shared space.
 pub(super) fn writers(scenario: &Scenario, chance: &Chance) -> Vec<usize> {
-    let (nodes, selected) = (scenario.nodes(), &scenario.workload.writers);
-    let mut writers = selected.candidates(scenario);
-    writers.retain(|node| {
-        let group = nodes[*node].group;
-        group.role != Role::Reader && group.behaviour == Behaviour::Honest
-    });
-    some_of(&mut writers, selected, &mut chance.stream(Purpose::Workload, 1, 0));
-    writers
+    let shared = layout::spaces(scenario, &Extensions::default());
+    let writers =
+        selected(scenario, &scenario.workload, &shared, &mut chance.stream(Purpose::Workload, 1, 0));
+    writers.into_iter().map(|writer| writer.node).collect()
 }
 
 /// Cumulative Zipf weights of the documents, scaled to a total of 2^32.
@@ -133,7 +186,7 @@ fn chosen(weights: &[u64], draw: u64) -> u32 {
     weights.partition_point(|sum| *sum <= draw).min(weights.len() - 1) as u32
 }
 
-fn weighted(weights: &[u64; 4], draws: &mut crate::world::chance::Draws) -> usize {
+fn weighted(weights: &[u64; 4], draws: &mut Draws) -> usize {
     let mut left = draws.below(weights.iter().sum::<u64>().max(1));
     for (index, weight) in weights.iter().enumerate() {
         if left < *weight {
@@ -160,6 +213,11 @@ impl PlannedWrite {
 
     /// Builds the request, with a value of about `bytes` bytes.
     pub fn request(&self, space: SpaceId, bytes: u64) -> LocalRequest {
+        self.request_to(space, document_name(self.document), bytes)
+    }
+
+    /// Like [`Self::request`], for a document that may have a prefix or be in a further space.
+    pub(super) fn request_to(&self, space: SpaceId, document: DocumentName, bytes: u64) -> LocalRequest {
         let value = self.value(bytes);
         let pointer = |text: &str| text.parse().expect("a pointer of plain words");
         let edit = match self.what {
@@ -175,7 +233,7 @@ impl PlannedWrite {
         };
         LocalRequest::Write(Box::new(Write {
             space,
-            document: document_name(self.document),
+            document,
             edit,
             condition: Condition::default(),
             request_id: Some(self.request_id()),

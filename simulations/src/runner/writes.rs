@@ -9,7 +9,6 @@ use super::run::Run;
 use super::workload::{PlannedEdit, PlannedWrite};
 use crate::properties;
 use crate::record::Writes;
-use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};
 
 /// One in this many writes is preceded by a read of its document, as in a read-modify-write.
@@ -62,7 +61,7 @@ impl Run<'_> {
         if !harmed && write.number.is_multiple_of(READ_EVERY) && self.has_recovered(node) {
             self.read_locally(node, write.document);
         }
-        let request = write.request(self.founding.space, self.scenario.workload.value.0);
+        let request = self.request(&write);
         if let PlannedEdit::Counter(by) = write.what
             && !write.repeats
         {
@@ -96,7 +95,7 @@ impl Run<'_> {
                 self.clients.counts.acknowledged += 1;
                 self.clients.fair.1 += u64::from(fair);
                 let heads: Vec<[u8; 32]> = written.heads.iter().map(|head| head.0).collect();
-                self.check_write_base(node, asked_at, document_name(write.document).as_str(), &heads);
+                self.check_write_base(node, asked_at, self.layout.name(write.document).as_str(), &heads);
                 self.acknowledged(at, node, &write, heads, written.changed);
                 None
             }
@@ -120,7 +119,7 @@ impl Run<'_> {
         heads: Vec<[u8; 32]>,
         changed: bool,
     ) {
-        let name = document_name(write.document);
+        let name = self.layout.name(write.document);
         let first = self.clients.replies.get(&write.number).cloned();
         if let Some(first) = first {
             self.count_check(9);
@@ -143,7 +142,7 @@ impl Run<'_> {
             return;
         }
         self.note_written(node, write, &heads);
-        self.confirm(node, write.number, &name, &heads);
+        self.confirm(node, write.number, name, &heads);
         let mut is_held = !heads.is_empty();
         for head in &heads {
             self.oracle.ledger.acknowledge(name.as_str(), head, at);

@@ -13,7 +13,7 @@ use toml::Value;
 
 use super::drill::Action;
 use super::shape::{Field, Shape};
-use super::{Preset, Scenario, Selector, Span};
+use super::{Preset, Role, Scenario, Selector, Span};
 
 /// The added keys of a scenario. It is read from the whole file and ignores all other keys.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -23,6 +23,8 @@ pub(crate) struct Extensions {
     #[serde(rename = "group")]
     groups: Vec<Group>,
     pub(crate) workload: Workload,
+    #[serde(rename = "space")]
+    pub(crate) spaces: Vec<Space>,
     pub(crate) revoke: Vec<Revoke>,
     pub(crate) equivocate: Vec<Equivocate>,
     pub(crate) retention: Option<Retention>,
@@ -41,6 +43,24 @@ pub(crate) struct Extensions {
 pub(crate) struct Random {
     pub(crate) actions: usize,
     pub(crate) forgets: bool,
+}
+
+/// A `[[space]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Space {
+    pub(super) name: String,
+    pub(super) per: Option<Selector>,
+    pub(super) members: Vec<Members>,
+    pub(crate) workload: super::Workload,
+}
+
+/// Members of a `[[space]]` that have the same rights.
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Members {
+    pub(super) nodes: Selector,
+    #[serde(default)]
+    pub(super) role: Role,
+    pub(super) prefix: Option<String>,
 }
 
 /// A `[[revoke]]`.
@@ -115,6 +135,7 @@ pub(crate) struct Workload {
 #[serde(default)]
 struct Group {
     nat: bool,
+    prefix: Option<String>,
 }
 
 /// The nodes' `--profile`, which sets how soon they close a silent connection.
@@ -146,6 +167,16 @@ impl Extensions {
         } else {
             Profile::Wan
         })
+    }
+
+    /// The write prefix of the group with this index in the shared space, as written.
+    pub(super) fn prefix(&self, group: usize) -> Option<&str> {
+        self.groups.get(group)?.prefix.as_deref()
+    }
+
+    /// Returns true if any group has a write prefix in the shared space.
+    pub(super) fn has_prefixes(&self) -> bool {
+        self.groups.iter().any(|group| group.prefix.is_some())
     }
 
     /// For each node, whether it can dial but cannot be dialled.

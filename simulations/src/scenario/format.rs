@@ -3,6 +3,7 @@
 mod actions;
 mod faults;
 mod network;
+mod spaces;
 
 use super::drill::ACTIONS_MAX;
 use super::shape::{Shape, added, may, must};
@@ -11,9 +12,13 @@ use actions::ACTION;
 use faults::FAULT;
 pub(crate) use faults::FAULT_KINDS;
 use network::{NETWORK, TOPOLOGY};
+use spaces::SPACE;
 
 /// A fraction.
 const SHARE: Shape = Shape::Number(0.0, 1.0);
+
+/// A member's role.
+const ROLE: Shape = Shape::Choice(&["reader", "writer", "admin"]);
 
 /// A count of nodes.
 pub(super) const NODES: Shape = Shape::Whole(1, NODES_MAX as i64);
@@ -54,6 +59,7 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     may("network", NETWORK, "Link properties."),
     may("topology", TOPOLOGY, "Which addresses each node knows at the start."),
     may("workload", WORKLOAD, "What is written."),
+    added("space", Shape::List(&SPACE), "Further spaces, each with its own members and workload."),
     may("fault", Shape::List(&FAULT), "What goes wrong, and when."),
     added("revoke", Shape::List(&REVOKE), "Revocations of members."),
     added("equivocate", Shape::List(&EQUIVOCATE), "Forks: an author signs rival changes."),
@@ -68,7 +74,12 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
 const GROUP: Shape = Shape::Table(&[
     must("name", Shape::Text, "Its name; nodes are called name-0, name-1, …."),
     must("count", NODES, "How many nodes."),
-    may("role", Shape::Choice(&["reader", "writer", "admin"]), "Their role in the space. Default writer."),
+    may("role", ROLE, "Their role in the shared space. Default writer."),
+    added(
+        "prefix",
+        Shape::Text,
+        "Limits their writes there to names with this prefix. {node} is the node's name.",
+    ),
     may("region", Shape::Choice(REGION_NAMES), "Their wan-8 region. Default: spread over all regions."),
     added(
         "nat",

@@ -1,11 +1,12 @@
 //! Semantic checks of a whole scenario, such as unknown names, faults that can never fire and missing expectations.
 
+mod spaces;
+mod workload;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use starling_api::member::Nodes;
 use starling_crdt::charter::{Label, RetentionPolicy};
-use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
 
 use super::extensions::Extensions;
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
@@ -13,12 +14,8 @@ use super::fleet::{DiskKind, Role};
 use super::network::{Latency, Topology};
 use super::shape::suggestion;
 use super::tree::{Complaint, Node};
-use super::workload::WRITES_MAX;
 use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
 use crate::world::founding::identity;
-
-/// Bytes of a change reserved for everything except its value.
-const CHANGE_OVERHEAD_BYTES: u64 = 48 * 1024;
 
 /// Returns every error in a scenario whose keys, types and ranges are valid.
 pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
@@ -31,11 +28,11 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     let names = scenario.nodes().into_iter().map(|node| node.name);
     let groups = scenario.groups.iter().map(|group| group.name.clone());
     let known = groups.chain(names).collect();
-    let mut lint = Lint { scenario, extensions, tree, known, found: Vec::new() };
+    let mut lint = Lint { scenario, extensions, tree, known, writes: 0.0, found: Vec::new() };
     lint.fleet();
     lint.network();
-    lint.workload();
-    lint.confirm();
+    lint.shared_workload();
+    lint.spaces();
     for (index, fault) in scenario.faults.iter().enumerate() {
         lint.fault(index, fault);
     }
@@ -52,6 +49,8 @@ struct Lint<'a> {
     extensions: &'a Extensions,
     tree: &'a Node,
     known: BTreeSet<String>,
+    /// Expected number of writes in the workloads checked so far.
+    writes: f64,
     found: Vec<Complaint>,
 }
 
@@ -212,64 +211,6 @@ impl Lint<'_> {
         };
         if wrong {
             self.complain(path, "\"min\" must not exceed \"max\" or \"mean\"");
-        }
-    }
-
-    fn workload(&mut self) {
-        let workload = &self.scenario.workload;
-        self.selector(&workload.writers, &["workload", "writers"]);
-        let nodes = self.scenario.nodes();
-        let chosen = workload.writers.candidates(self.scenario);
-        if !chosen.iter().any(|index| nodes[*index].group.role != Role::Reader) {
-            self.complain(&["workload", "writers"], "none of these nodes can write: all are readers");
-        }
-        let until = workload.until.unwrap_or(self.scenario.duration);
-        if workload.from >= until || until > self.scenario.duration {
-            let words = "\"until\" must be after \"from\" and within the duration";
-            self.complain(&["workload"], words);
-        }
-        let seconds = until.min(self.scenario.duration).0.saturating_sub(workload.from.0) as f64 / 1e6;
-        let writes = workload.rate * seconds * (1.0 + workload.conflicts + workload.retries);
-        if writes > WRITES_MAX as f64 {
-            let words = format!(
-                "{writes:.0} writes exceed the limit of {WRITES_MAX}: lower \"rate\" or set \"until\""
-            );
-            self.complain(&["workload", "rate"], words);
-        }
-        let mix = workload.mix;
-        if u64::from(mix.map) + u64::from(mix.list) + u64::from(mix.text) + u64::from(mix.counter) == 0 {
-            self.complain(&["workload", "mix"], "at least one weight must be greater than zero");
-        }
-        // Replacing a text costs one operation for each character of the old and the new text.
-        let longest =
-            if mix.text > 0 { CHANGE_OPS_MAX / 2 } else { CHANGE_BYTES_MAX as u64 - CHANGE_OVERHEAD_BYTES };
-        if workload.value.0 > longest {
-            let words = format!("a value of {} is too large: the limit is {longest}B", workload.value);
-            self.complain(&["workload", "value"], words);
-        }
-    }
-
-    fn confirm(&mut self) {
-        let workload = &self.extensions.workload;
-        let others = self.scenario.nodes().len().saturating_sub(1);
-        match workload.confirm {
-            Some(Nodes::AtLeast(count)) if count as usize > others => {
-                self.complain(
-                    &["workload", "confirm"],
-                    format!("a writer has only {others} other nodes to confirm its writes"),
-                );
-            }
-            None if workload.confirm_timeout.is_some() || workload.confirm_share.is_some() => {
-                self.complain(&["workload"], "confirm_timeout and confirm_share need \"confirm\"");
-            }
-            _ => {}
-        }
-        let longest = self.scenario.drain.min(Span::seconds(600));
-        if workload.confirm_timeout.is_some_and(|timeout| !(Span::millis(1)..=longest).contains(&timeout)) {
-            self.complain(
-                &["workload", "confirm_timeout"],
-                format!("the timeout must be between 1ms and {longest}"),
-            );
         }
     }
 

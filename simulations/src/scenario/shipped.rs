@@ -31,6 +31,7 @@ embed![
     "ship-offline-for-a-week",
     "three-sites-staged-heal",
     "hub-and-shops",
+    "sites",
     "rolling-restart",
     "power-cut",
     "restored-from-backup",

@@ -22,7 +22,7 @@ const KEPT: [&str; 10] = [
 /// Keys for which a lower value is a simpler scenario.
 const HALVED: [&str; 6] = ["at", "documents", "duration", "for", "rate", "until"];
 /// Keys that hold names of nodes.
-const SELECTORS: [&str; 7] = ["from", "of", "on", "pairs", "sides", "to", "writers"];
+const SELECTORS: [&str; 9] = ["from", "nodes", "of", "on", "pairs", "per", "sides", "to", "writers"];
 
 /// Keys and list indexes from the top of the file.
 type Path = Vec<String>;

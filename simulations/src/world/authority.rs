@@ -6,24 +6,24 @@ use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::document::{Commit, Document, Edit, Json};
 use starling_crdt::gossip::{ScreenedDelta, ScreenedFrame};
 use starling_crdt::history::{changes_up_to, frontier};
-use starling_crdt::id::{DocumentName, StatementId};
+use starling_crdt::id::{DocumentName, SpaceId, StatementId};
 use starling_crdt::incarnation::VerifiedIncarnation;
 use starling_crdt::replica::{Input, MessageToken};
 
 use super::World;
 
 impl World {
-    pub(crate) fn charter(&self, node: usize) -> Option<Charter> {
+    pub(crate) fn charter(&self, space: SpaceId, node: usize) -> Option<Charter> {
         let reader = self.nodes[node].reader()?;
-        Charter::load(reader.store(), &reader.space(self.space).ok()?).ok()
+        Charter::load(reader.store(), &reader.space(space).ok()?).ok()
     }
 
     /// Does what `starling revoke --keep-invite` does. Returns the revocation, unless the node is down or refuses.
-    pub(crate) fn revoke(&mut self, admin: usize, member: usize) -> Option<StatementId> {
+    pub(crate) fn revoke(&mut self, space: SpaceId, admin: usize, member: usize) -> Option<StatementId> {
         let mut removal = Removal::default();
         removal.members.insert(self.nodes[member].key);
         removal.keep_invites = true;
-        let revocation = self.administer(admin, |planner| planner.remove(&removal))?;
+        let revocation = self.administer(space, admin, |planner| planner.remove(&removal))?;
         self.keys_differ = true;
         Some(revocation)
     }
@@ -47,7 +47,7 @@ impl World {
             identity,
             self.space,
             (fork as u128).to_be_bytes(),
-            self.charter(author)?.tips(),
+            self.charter(self.space, author)?.tips(),
         );
         let commit = Commit { actor: incarnation.actor(), time_seconds: 0, message: None };
         let mut changes = Vec::new();

@@ -1,10 +1,12 @@
-//! Fleet bootstrap: creates the shared space before a run starts.
+//! Fleet bootstrap: creates the spaces before a run starts.
 //!
-//! A founder creates the space, issues invites, admits every node and writes the initial documents, all through the
-//! real replica. Every node starts with a copy of the resulting rows, as if it had joined and synced earlier, so a run
+//! A founder creates each space, issues invites, admits every member and writes the initial documents, all through the
+//! real replica. Every member starts with a copy of the resulting rows, as if it had joined and synced earlier, so a run
 //! spends no time on setup.
 
-use starling_crdt::charter::{JoinRequest, Label, Role as Right, Ticket};
+use std::collections::BTreeMap;
+
+use starling_crdt::charter::{JoinRequest, Label, Prefix, Role as Right, Ticket};
 use starling_crdt::codec;
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::exchange::Request;
@@ -15,15 +17,21 @@ use starling_crdt::replica::{
     Condition, Effect, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write,
 };
 use starling_crdt::seal::EpochKey;
-use starling_crdt::store::{KeyRange, MemoryStore, Table, WriteBatch};
+use starling_crdt::store::tables::{META_KEY, MetaRecord, SpaceIndex, SpaceRecord, record};
+use starling_crdt::store::{KeyRange, MemoryStore, StoreError, StoreRead, Table, WriteBatch};
 
 use super::chance::{Chance, Purpose};
 use super::clock::Clock;
 use super::disk::rows_of;
 use crate::scenario::Role;
+use crate::scenario::layout::{SHARED, SpacePlan};
 
 /// Seed for the fleet's keys and other state shared by all runs of a scenario.
 const FLEET_SEED: u64 = 0x5ca1_ab1e;
+
+/// The counter from which a space's gossip key is derived. Invites for a role use lower ones, and those for one node
+/// higher ones.
+const EPOCH_KEY_SECRET: u64 = 99;
 
 /// The initial content of every document.
 pub const DOCUMENT_FIRST: &str = r#"{"map":{},"list":[],"text":{"$text":""},"counter":{"$counter":0}}"#;
@@ -39,6 +47,17 @@ pub struct Founding {
     pub rows: WriteBatch,
     /// A writer's ticket, for nodes that join during the run.
     pub ticket: Ticket,
+}
+
+/// The initial state of one space.
+pub(crate) struct FoundedSpace {
+    pub(crate) id: SpaceId,
+    /// The rows that every member starts with. The space's number in the layout is also its index in their stores.
+    pub(crate) rows: WriteBatch,
+    /// A writer's ticket.
+    pub(crate) ticket: Ticket,
+    /// The tickets of the members that have fewer rights than that.
+    restricted: BTreeMap<usize, Ticket>,
 }
 
 /// Fleet bootstrap failed, which indicates a defect in the simulator or the core.
@@ -108,10 +127,16 @@ impl Founder {
         reply.ok_or_else(|| failed("no reply"))?.map_err(failed)
     }
 
-    fn invite(&mut self, space: SpaceId, role: Right) -> Result<Ticket, FoundingError> {
-        let secret =
-            Identity::from_seed(&Chance::new(FLEET_SEED).bytes(Purpose::Identity, u64::MAX, role as u64));
-        let invite = LocalRequest::Invite { space, role, prefix: None, uses: None, expires_in: None, secret };
+    fn invite(
+        &mut self,
+        space: SpaceId,
+        role: Right,
+        prefix: Option<&str>,
+        secret: [u8; 32],
+    ) -> Result<Ticket, FoundingError> {
+        let (prefix, secret) =
+            (prefix.map(Prefix::new).transpose().map_err(failed)?, Identity::from_seed(&secret));
+        let invite = LocalRequest::Invite { space, role, prefix, uses: None, expires_in: None, secret };
         match self.ask(invite)? {
             Reply::Ticket(ticket) => Ok(*ticket),
             other => Err(failed(other)),
@@ -126,11 +151,11 @@ impl Founder {
         self.step(Input::Asked { peer: node.key(), id: index as u64, request }).map(drop)
     }
 
-    fn write_first(&mut self, space: SpaceId, document: u32) -> Result<(), FoundingError> {
+    fn write_first(&mut self, space: SpaceId, document: DocumentName) -> Result<(), FoundingError> {
         let value = Json::parse(DOCUMENT_FIRST).map_err(failed)?;
         let write = Write {
             space,
-            document: document_name(document),
+            document,
             edit: Edit::Put { value, base: None },
             condition: Condition::default(),
             request_id: None,
@@ -153,33 +178,95 @@ impl Founding {
     /// # Errors
     /// [`FoundingError`] if the core refuses any step.
     pub fn new(roles: &[Role], documents: u32) -> Result<Self, FoundingError> {
-        let identities: Vec<Identity> = (0..roles.len()).map(identity).collect();
-        let place = roles.iter().position(|role| *role != Role::Reader).unwrap_or(0);
-        let own = identities.get(place).ok_or_else(|| failed("no nodes"))?.clone();
-        let store = MemoryStore::new(StoreId([0xf0; 16]));
-        let mut founder = Founder::new(own, store.clone())?;
-        let epoch_key = EpochKey::from_bytes(Chance::new(FLEET_SEED).bytes(Purpose::Identity, u64::MAX, 99));
-        let create = LocalRequest::CreateSpace { name: label("fleet")?, nonce: [7; 16], epoch_key };
-        let Reply::Space(space) = founder.ask(create)? else { return Err(failed("no space")) };
-        let ticket = founder.invite(space, Right::Writer)?;
-        let readers = founder.invite(space, Right::Reader)?;
-        let admins = founder.invite(space, Right::Admin)?;
-        let joining = identities.iter().zip(roles).enumerate().filter(|(index, _)| *index != place);
-        for (index, (identity, role)) in joining {
-            let ticket = match role {
-                Role::Reader => &readers,
-                Role::Writer => &ticket,
-                Role::Admin => &admins,
-            };
-            founder.witness(index, identity, ticket)?;
-        }
-        (0..documents).try_for_each(|document| founder.write_first(space, document))?;
-        let joined = founder.members(space)?;
-        if joined != roles.len() {
-            return Err(failed(format!("{joined} of {} nodes joined", roles.len())));
-        }
-        Ok(Self { space, identities, rows: shared_rows(&store)?, ticket })
+        Self::of_spaces(&[SpacePlan::shared(roles, documents)]).map(|(founding, _)| founding)
     }
+
+    /// Creates every space of a layout. The `Founding` describes the shared one.
+    pub(crate) fn of_spaces(plans: &[SpacePlan]) -> Result<(Self, Vec<FoundedSpace>), FoundingError> {
+        let identities: Vec<Identity> = (0..plans[SHARED].members.len()).map(identity).collect();
+        let (mut spaces, mut counters) = (Vec::new(), MetaRecord::default());
+        for (number, plan) in plans.iter().enumerate() {
+            let store = MemoryStore::new(StoreId([0xf0; 16]));
+            spaces.push(FoundedSpace::new(number, plan, &identities, &store)?);
+            // A store has one set of counters, which must be ahead of the rows of all its spaces.
+            let row = store.value(Table::Meta, META_KEY).map_err(failed)?.unwrap_or_default();
+            let own: MetaRecord = record(&row, "meta record").map_err(failed)?;
+            counters = MetaRecord {
+                commit: counters.commit.max(own.commit),
+                arrival: counters.arrival.max(own.arrival),
+                checked: counters.checked.max(own.checked),
+            };
+        }
+        let shared = &mut spaces[SHARED];
+        shared.rows.put(Table::Meta, META_KEY.to_vec(), codec::encode(&counters));
+        let founding =
+            Self { space: shared.id, identities, rows: shared.rows.clone(), ticket: shared.ticket.clone() };
+        Ok((founding, spaces))
+    }
+}
+
+impl FoundedSpace {
+    /// Creates the space with this number in an empty `store`.
+    fn new(
+        number: usize,
+        plan: &SpacePlan,
+        identities: &[Identity],
+        store: &MemoryStore,
+    ) -> Result<Self, FoundingError> {
+        let secret =
+            |counter| Chance::new(FLEET_SEED).bytes(Purpose::Identity, u64::MAX - number as u64, counter);
+        let place = plan.founder().unwrap_or(0);
+        let own = identities.get(place).ok_or_else(|| failed("no nodes"))?.clone();
+        let mut founder = Founder::new(own, store.clone())?;
+        let epoch_key = EpochKey::from_bytes(secret(EPOCH_KEY_SECRET));
+        let create = LocalRequest::CreateSpace { name: label(&plan.name)?, nonce: [7; 16], epoch_key };
+        let Reply::Space(id) = founder.ask(create)? else { return Err(failed("no space")) };
+        let mut invite = |role: Right| founder.invite(id, role, None, secret(role as u64));
+        let (ticket, readers, admins) =
+            (invite(Right::Writer)?, invite(Right::Reader)?, invite(Right::Admin)?);
+        let mut restricted = BTreeMap::new();
+        for (&node, rights) in plan.members.iter().filter(|(node, _)| **node != place) {
+            let own = match (rights.role, rights.prefix.as_deref()) {
+                (Role::Admin, _) => &admins,
+                (Role::Writer, None) => &ticket,
+                (Role::Writer, prefix) => {
+                    let secret = secret(EPOCH_KEY_SECRET + 1 + node as u64);
+                    restricted.entry(node).or_insert(founder.invite(id, Right::Writer, prefix, secret)?)
+                }
+                (Role::Reader, _) => restricted.entry(node).or_insert(readers.clone()),
+            };
+            founder.witness(node, &identities[node], own)?;
+        }
+        plan.document_names().try_for_each(|name| founder.write_first(id, name.map_err(failed)?))?;
+        let joined = founder.members(id)?;
+        if joined != plan.members.len() {
+            return Err(failed(format!("{joined} of {} nodes joined", plan.members.len())));
+        }
+        let rows = match number {
+            SHARED => shared_rows(store)?,
+            _ => rows_at(store, SpaceIndex(number as u32)).map_err(failed)?,
+        };
+        Ok(Self { id, rows, ticket, restricted })
+    }
+
+    /// The ticket with which a member joins again after it has lost its disk.
+    pub(crate) fn ticket_of(&self, node: usize) -> &Ticket {
+        self.restricted.get(&node).unwrap_or(&self.ticket)
+    }
+}
+
+/// The rows of a store's only space, moved to `index` so that they can be added to another store.
+fn rows_at(store: &MemoryStore, index: SpaceIndex) -> Result<WriteBatch, StoreError> {
+    let (mut rows, prefix) = (WriteBatch::default(), index.all());
+    for (id, value) in store.rows(Table::Spaces, KeyRange::ALL, usize::MAX)? {
+        rows.put(Table::Spaces, id, codec::encode(&SpaceRecord { index, ..record(&value, "space record")? }));
+    }
+    for table in Table::OF_SPACES {
+        for (key, value) in store.rows(table, KeyRange::ALL, usize::MAX)? {
+            rows.put(table, [&prefix, &key[prefix.len()..]].concat(), value);
+        }
+    }
+    Ok(rows)
 }
 
 /// The founder's rows without its peer table, which is local to that node.

@@ -8,6 +8,8 @@
 //! - lazy gossip: a node offers the messages of its last three heartbeats to up to six neighbours outside its mesh,
 //!   which request those they lack.
 //!
+//! A message and its offers reach only the neighbours that subscribe to its topic.
+//!
 //! It omits scoring, peer exchange, opportunistic grafting, backoff after a prune, and the bytes of grafts and prunes.
 //! Grafts and prunes take effect at both ends immediately. An offer of messages that the receiver already has costs
 //! bytes but no event.
@@ -15,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use starling_crdt::delta::VerifiedDelta;
-use starling_crdt::id::Topic;
+use starling_crdt::id::{AuthorKey, Topic};
 use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{self, MessageToken, Verdict};
 
@@ -68,6 +70,31 @@ impl Neighbourhood {
 }
 
 impl World {
+    pub(super) fn subscribe(&mut self, node: usize, topic: Topic) {
+        self.subscribers.entry(topic).or_default().insert(self.nodes[node].key);
+        if let Some(process) = self.nodes[node].process.as_mut() {
+            process.gossip.topics.insert(topic);
+        }
+    }
+
+    /// The keys of the nodes that have ever subscribed to a message's topic.
+    fn audience(&self, number: u32) -> Option<&BTreeSet<AuthorKey>> {
+        self.subscribers.get(&self.messages.get(number)?.topic)
+    }
+
+    /// A node's connections that may lead to a subscriber of a message's topic, in the order of the peers' keys.
+    fn connections_for(&self, node: usize, number: u32) -> Vec<u64> {
+        let Some((process, audience)) = self.nodes[node].process.as_ref().zip(self.audience(number)) else {
+            return Vec::new();
+        };
+        // A hub has a thousand connections, and most of its topics have three subscribers.
+        if audience.len() < process.links.len() {
+            audience.iter().filter_map(|key| process.links.get(key)).copied().collect()
+        } else {
+            process.links.values().copied().collect()
+        }
+    }
+
     /// Publishes a message to all neighbours, unless the node has already seen it.
     pub(super) fn publish(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
         let own =
@@ -81,9 +108,7 @@ impl World {
         self.messages.see(number, node);
         process.gossip.recent.push_back((number, now));
         self.beat_soon(node);
-        let Some(process) = self.nodes[node].process.as_ref() else { return };
-        let everyone: Vec<u64> = process.links.values().copied().collect();
-        for connection in everyone {
+        for connection in self.connections_for(node, number) {
             self.send_gossip(node, connection, number);
         }
     }
@@ -161,7 +186,7 @@ impl World {
             return;
         }
         process.gossip.recent.push_back((number, now));
-        let links: Vec<u64> = process.links.values().copied().collect();
+        let links = self.connections_for(node, number);
         let source = self.standing(node, self.nodes[from].key);
         self.beat_soon(node);
         for connection in links.into_iter().filter(|connection| Some(*connection) != source) {
@@ -276,8 +301,11 @@ impl World {
             outside.truncate(LAZY);
         }
         for (connection, other) in outside {
-            self.traffic.count_control(ID_BYTES * recent.len() as u64);
-            self.offer(node, connection, other, recent);
+            let key = self.nodes[other].key;
+            let is_shared = |number: &u32| self.audience(*number).is_some_and(|keys| keys.contains(&key));
+            let shared: Vec<u32> = recent.iter().copied().filter(is_shared).collect();
+            self.traffic.count_control(ID_BYTES * shared.len() as u64);
+            self.offer(node, connection, other, &shared);
         }
     }
 

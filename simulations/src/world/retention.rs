@@ -1,7 +1,7 @@
 //! Administers retention as an operator would, and reports what the nodes prune.
 
 use starling_crdt::admin::{Plan, PlanError, Planner};
-use starling_crdt::id::{DocumentName, StatementId};
+use starling_crdt::id::{DocumentName, SpaceId, StatementId};
 use starling_crdt::replica::{Action, Command, Event, Incident, RequestTicket};
 
 use super::World;
@@ -34,11 +34,15 @@ impl World {
         Reports { keys: process.replica.store().take_keys(), ..std::mem::take(&mut process.reports) }
     }
 
-    /// Submits a command as a local client. Returns its ticket, or `None` if the node is down.
+    /// Submits a command in the shared space. Returns its ticket, or `None` if the node is down.
     pub(crate) fn command(&mut self, node: usize, command: Command) -> Option<u64> {
+        self.command_in(self.space, node, command)
+    }
+
+    fn command_in(&mut self, space: SpaceId, node: usize, command: Command) -> Option<u64> {
         self.nodes[node].process.as_ref()?;
         self.tickets += 1;
-        let (ticket, space) = (RequestTicket(self.tickets), self.space);
+        let ticket = RequestTicket(self.tickets);
         self.deliver(node, Event::Command { ticket, space, command }, 1);
         Some(ticket.0)
     }
@@ -46,15 +50,16 @@ impl World {
     /// Makes a plan on an admin's node and issues it. Returns its last statement, unless the node is down or refuses.
     pub(crate) fn administer(
         &mut self,
+        space: SpaceId,
         admin: usize,
         plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
     ) -> Option<StatementId> {
         let node = &self.nodes[admin];
         let (reader, time) = (node.reader()?, node.clock.now(self.now).wall);
-        let planner = Planner::new(reader.store(), &reader.space(self.space).ok()?, node.key, time).ok()?;
+        let planner = Planner::new(reader.store(), &reader.space(space).ok()?, node.key, time).ok()?;
         let drafts = plan(&planner).ok()?.drafts;
         let statement = drafts.last()?.id();
-        self.command(admin, Command::Issue(drafts)).map(|_| statement)
+        self.command_in(space, admin, Command::Issue(drafts)).map(|_| statement)
     }
 
     /// Readmits the hidden changes of one document.

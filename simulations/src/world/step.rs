@@ -179,11 +179,7 @@ impl World {
                 Effect::Reply { ticket, reply } => {
                     self.observe(Observation::Replied { node, ticket: ticket.0, reply });
                 }
-                Effect::Subscribe(topic) => {
-                    if let Some(process) = self.nodes[node].process.as_mut() {
-                        process.gossip.topics.insert(topic);
-                    }
-                }
+                Effect::Subscribe(topic) => self.subscribe(node, topic),
                 Effect::Unsubscribe(topic) => {
                     if let Some(process) = self.nodes[node].process.as_mut() {
                         process.gossip.topics.remove(&topic);
@@ -205,7 +201,11 @@ impl World {
                 Effect::Changed(change) => self.observe(Observation::Changed { node, change }),
                 Effect::Build { space, document } => self.build(node, space, document),
                 Effect::Offence { peer, .. } => self.observe(Observation::Offence { node, peer }),
-                Effect::MemberChanged { change, .. } => self.observe(Observation::Member { node, change }),
+                Effect::MemberChanged { space, change } if space == self.space => {
+                    self.observe(Observation::Member { node, change });
+                }
+                // Failure detection is measured in the shared space, which has every pair of nodes exactly once.
+                Effect::MemberChanged { .. } => {}
                 Effect::Count { what: Counted::FetchedBytes, by } => {
                     // Fetched bytes count as useful if the step admitted any change.
                     let (useful, redundant) = if admitted { (by, 0) } else { (0, by) };

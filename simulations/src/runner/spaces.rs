@@ -1,0 +1,88 @@
+//! The spaces of a run: finds the space of a document, rejoins lost spaces and checks property 35.
+
+use starling_crdt::id::SpaceId;
+use starling_crdt::replica::LocalRequest;
+
+use super::run::Run;
+use super::workload::PlannedWrite;
+use crate::properties::separation;
+
+impl Run<'_> {
+    /// The ID of the space that holds a document.
+    pub(super) fn space_id(&self, document: &str) -> SpaceId {
+        self.spaces[self.layout.space_of(document)].id
+    }
+
+    /// The size of a write's value, which the workload of its space sets.
+    pub(super) fn value_bytes(&self, write: &PlannedWrite) -> u64 {
+        let space = self.layout.space_of(self.layout.name(write.document).as_str());
+        self.layout.spaces[space].workload(self.scenario, self.extensions).value.0
+    }
+
+    /// Builds the request for a planned write.
+    pub(super) fn request(&self, write: &PlannedWrite) -> LocalRequest {
+        let name = self.layout.name(write.document);
+        write.request_to(self.space_id(name.as_str()), name.clone(), self.value_bytes(write))
+    }
+
+    /// The members of a space among `nodes`.
+    pub(super) fn members_among(&self, space: usize, nodes: &[usize]) -> Vec<usize> {
+        nodes.iter().copied().filter(|node| self.oracle.ledger.is_member(*node, space)).collect()
+    }
+
+    /// Lets a node join each of its spaces that its store lacks.
+    pub(super) fn rejoin(&mut self, node: usize) {
+        let Some(reader) = self.world.node(node).reader() else { return };
+        let own = self.oracle.ledger.spaces_of(node).map(|space| &self.spaces[space]);
+        let lost: Vec<_> = own.filter(|space| reader.space(space.id).is_err()).collect();
+        for space in lost {
+            let ticket = Box::new(space.ticket_of(self.world.stands_at(node)).clone());
+            self.world.submit(node, LocalRequest::Join { ticket });
+        }
+    }
+
+    /// Checks that no running node stores anything of a space that it is not in. Hostile and revoked nodes count too:
+    /// they could store it only if a member had sent it.
+    pub(super) fn check_separation(&mut self) {
+        if self.spaces.len() == 1 {
+            return;
+        }
+        for node in 0..self.world.nodes().len() {
+            let Some(reader) = self.world.node(node).reader().filter(|_| !self.has_bit_rot(node)) else {
+                continue;
+            };
+            let ledger = &self.oracle.ledger;
+            let own = ledger.spaces_of(node).map(|space| self.spaces[space].id).collect();
+            // An unreadable store is the subject of other properties.
+            if let Ok(found) =
+                separation::check(node, reader.store(), &own, |name| ledger.replicates(node, name))
+            {
+                self.count_check(separation::NUMBER);
+                found.into_iter().for_each(|found| self.find(found));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::record::Verdict;
+    use crate::runner::Stage;
+    use crate::scenario::load_text;
+
+    #[test]
+    fn a_shop_that_starts_with_the_rows_of_another_violates_separation() {
+        let text = "extends = 'sites'\nrevoke = []\n[[group]]\nname = 'shop'\ncount = 6";
+        let loaded = load_text("t", text, None).unwrap_or_else(|found| panic!("{found:#?}"));
+        let mut stage = Stage::load(&loaded).unwrap();
+        let foreign = stage.spaces[2].rows.clone();
+        for (table, key, value) in foreign.iter() {
+            stage.spaces[1].rows.put(table, key.to_vec(), value.unwrap().to_vec());
+        }
+        let record = stage.run_once(1).unwrap();
+        let found = record.violations.iter().filter(|found| found.name == "spaces-stay-separate");
+        let nodes: Vec<_> =
+            found.map(|found| record.nodes[found.node.unwrap() as usize].name.as_str()).collect();
+        assert_eq!((record.verdict, nodes), (Verdict::Violated, vec!["shop-0"]));
+    }
+}
