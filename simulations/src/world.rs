@@ -93,6 +93,8 @@ pub struct World {
     now: Time,
     queue: Queue<Event>,
     nodes: Vec<Node>,
+    /// The key and index of every node.
+    by_key: BTreeSet<(AuthorKey, usize)>,
     chance: Chance,
     space: SpaceId,
     fleet_screener: Screener,
@@ -128,10 +130,11 @@ impl World {
         let topic = fleet_screener.learn_space(setup.space, setup.epoch_key.clone());
         let chance = Chance::new(setup.seed);
         let fleet = setup.nodes.len();
-        let nodes = setup.nodes.into_iter().map(Node::new).collect();
+        let nodes: Vec<Node> = setup.nodes.into_iter().map(Node::new).collect();
         Self {
             now: 0,
             queue: Queue::default(),
+            by_key: nodes.iter().map(|node| node.key).zip(0..).collect(),
             nodes,
             chance,
             space: setup.space,
@@ -234,7 +237,7 @@ impl World {
 
     /// The nodes that use a key, including clones.
     pub fn nodes_of(&self, key: AuthorKey) -> impl Iterator<Item = usize> + '_ {
-        self.nodes.iter().enumerate().filter(move |(_, node)| node.key == key).map(|(index, _)| index)
+        self.by_key.range((key, 0)..=(key, usize::MAX)).map(|(_, node)| *node)
     }
 
     /// Takes the pending observations and installs `emptied` as the next buffer. Nearly every event is observed, so the

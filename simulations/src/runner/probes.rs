@@ -16,6 +16,8 @@ use crate::world::queue::Time;
 
 /// Nodes are asked for their member lists in turn, each once in this many samples.
 const ROUND_SAMPLES: usize = 16;
+/// Maximum nodes asked per sample. A larger fleet has longer rounds, because each reply lists every member.
+const ASKED_PER_SAMPLE_MAX: usize = 8;
 
 /// The fleet's health, and the requests that await a reply.
 #[derive(Default)]
@@ -42,10 +44,11 @@ impl Run<'_> {
         }
         self.probes.health.observe(now, nodes, self.world.healthy_connections());
         if self.probes.health.holds_since(now) {
-            for node in (self.probes.samples % ROUND_SAMPLES..nodes).step_by(ROUND_SAMPLES) {
+            let round = ROUND_SAMPLES.max(nodes.div_ceil(ASKED_PER_SAMPLE_MAX));
+            for node in (self.probes.samples % round..nodes).step_by(round) {
                 // A hub is asked about its further spaces in turn, so that the probes do not fill its queue.
                 let further = self.layout.further_spaces(node);
-                let turn = (self.probes.samples / ROUND_SAMPLES).checked_rem(further.len());
+                let turn = (self.probes.samples / round).checked_rem(further.len());
                 for space in std::iter::once(SHARED).chain(turn.map(|turn| further[turn])) {
                     self.probe(node, LocalRequest::Members { space: self.spaces[space].id }, Probe::Members);
                 }

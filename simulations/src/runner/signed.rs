@@ -19,7 +19,8 @@ impl Run<'_> {
     /// Checks a changed document's signatures while any node is hostile, so that a violation is detected close to its
     /// cause. Otherwise only sweeps check signatures.
     pub(super) fn check_signatures(&mut self, node: usize, document: &str) {
-        if !self.is_honest(node) || self.world.nodes().iter().all(|node| node.hostile.is_none()) {
+        let is_hostile = |node: &usize| self.world.node(*node).hostile.is_some();
+        if !self.is_honest(node) || !self.oracle.hostile.iter().any(is_hostile) {
             return;
         }
         let Some(reader) = self.world.node(node).reader() else { return };

@@ -174,6 +174,7 @@ impl World {
             hostile: None,
         });
         self.trace.introduce(copy.key, &copy.name);
+        self.by_key.insert((copy.key, place));
         self.nodes.push(copy);
         self.reach.add_twin_of(node);
         Some(place)
