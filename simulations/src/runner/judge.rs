@@ -133,7 +133,9 @@ impl Run<'_> {
         if sound.is_empty() {
             self.findings.undecided.push("no honest node was left to check".to_owned());
         }
-        if self.scenario.workload.rate > 0.0 && self.clients.counts.acknowledged == 0 {
+        let mut workloads =
+            self.layout.spaces.iter().map(|space| space.workload(self.scenario, self.extensions));
+        if workloads.any(|workload| workload.rate > 0.0) && self.clients.counts.acknowledged == 0 {
             self.findings.undecided.push("no write was acknowledged".to_owned());
         }
     }

@@ -31,6 +31,8 @@ fn words() -> Vec<String> {
     for path in [
         "",
         "/properties/group/items",
+        "/properties/space/items",
+        "/properties/space/items/properties/members/items",
         "/properties/network",
         "/properties/workload",
         "/properties/random",

@@ -12,3 +12,4 @@ mod guide;
 mod membership;
 mod regressions;
 mod retention;
+mod spaces;

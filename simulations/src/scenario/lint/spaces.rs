@@ -63,9 +63,11 @@ impl Lint<'_> {
             let path = |key| ["space", index, "members", place.as_str(), key];
             self.fixed_selector(&entry.nodes, &path("nodes"));
             self.prefix(entry.role, entry.prefix.as_deref(), &path("prefix"));
-            if !entry.nodes.candidates(self.scenario).into_iter().all(|node| members.insert(node)) {
+            let nodes = entry.nodes.candidates(self.scenario);
+            if nodes.iter().any(|node| members.contains(node)) {
                 self.complain(&path("nodes"), "a node is listed twice in this space");
             }
+            members.extend(nodes);
         }
         if let Some(per) = &space.per {
             self.fixed_selector(per, &path("per"));
@@ -145,6 +147,12 @@ impl Lint<'_> {
                 self.complain_of(space, &[key], words);
             }
         }
+        for copies in spaces.chunk_by(|one, other| one.table == other.table) {
+            if copies.iter().all(|space| space.documents().is_empty()) {
+                let words = "none of these nodes is a member that can write".into();
+                self.complain_of(&copies[0], &["workload", "writers"], words);
+            }
+        }
     }
 
     /// The key and the description of a space's first fault. `revocations` are pairs of an admin and a member.
@@ -166,8 +174,6 @@ impl Lint<'_> {
         };
         if let Err(error) = Label::new(name.as_str()) {
             Some(("name", format!("{name:?} is an invalid name: {error}")))
-        } else if space.documents().is_empty() {
-            Some(("workload", format!("none of the writers is a member of {name:?} that can write")))
         } else if matches!(self.extensions.workload.confirm, Some(Nodes::AtLeast(count)) if count as usize > others)
         {
             Some((
@@ -213,11 +219,7 @@ mod tests {
             ("per = \"shop\"", "per = { of = [\"shop\"], random = 2 }", "cannot be drawn at random"),
             (shops, "{ nodes = \"shop-0\" }", "must also be in \"members\""),
             (shops, "{ nodes = \"all\" }", "listed twice"),
-            (
-                shops,
-                "{ nodes = \"shop\", role = \"reader\" }",
-                "none of the writers is a member of \"shop-0\"",
-            ),
+            (shops, "{ nodes = \"shop\", role = \"reader\" }", "is a member that can write"),
             (hubs, "{ nodes = \"hub\", role = \"reader\" }", "a space needs a founder"),
             (
                 hubs,
