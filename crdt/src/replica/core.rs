@@ -167,7 +167,7 @@ impl Core {
             }
             space.refresh_key(&mut self.rng, &self.screener);
         }
-        *self.spaces = spaces;
+        self.spaces.replace(spaces);
         self.purge.reload(store)?;
         self.spaces.reserve_indexes(self.purge.indexes());
         (self.commit, self.arrival) = (meta.commit, meta.arrival);

@@ -90,7 +90,11 @@ impl Core {
             Input::Asked { peer, id, request } => return self.on_request(step, peer, id, request),
             Input::Answered { peer, id, answer } => return self.on_response(step, peer, id, answer),
             Input::PeerUp { peer, address, inbound } => self.peer_up(step, peer, address, inbound),
-            Input::Dialled { target, peer } => self.peers.on_dialled(step.now, &mut self.rng, peer, target),
+            Input::Dialled { target, peer } => {
+                // A first sync may be waiting for a seed.
+                self.spaces.wake_all();
+                self.peers.on_dialled(step.now, &mut self.rng, peer, target);
+            }
             Input::PeerDown { peer } => self.peer_down(step, peer),
             Input::DialFailed { target } => {
                 self.peers.on_dial_failed(step.now.monotonic, &mut self.rng, &target)
@@ -210,6 +214,8 @@ impl Core {
             return step.effects.push(Effect::Disconnect { peer, reason: "this_node" });
         }
         let now = step.now.monotonic;
+        // The peer may be due a gossip key.
+        self.spaces.wake_all();
         self.notices.open(peer);
         self.server.on_peer_up(now, peer);
         self.peers.on_route(now, &mut self.rng, peer, &address, inbound);

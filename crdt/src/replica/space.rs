@@ -130,6 +130,23 @@ pub(super) fn stored_incarnation(
 }
 
 impl Space {
+    /// Returns the time of the next timer, unless the space has work that a tick must look at before then.
+    pub(super) fn idle_until(&self, now: Moment) -> Option<Moment> {
+        let has_work = self.ticket.is_some()
+            || !self.forks.is_empty()
+            || self.routes.has_unanswered()
+            || self.presence.has_news();
+        let timers = [
+            self.presence.next_wakeup(),
+            self.views.next_wakeup(),
+            self.review.wakeup(now),
+            self.forks.wakeup(),
+            self.retention.wakeup(now),
+        ];
+        Some(timers.into_iter().flatten().fold(Moment(u64::MAX), Moment::min))
+            .filter(|due| !has_work && *due > now)
+    }
+
     /// Creates an empty space.
     pub(super) fn new(
         genesis: Genesis,

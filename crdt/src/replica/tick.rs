@@ -11,6 +11,7 @@ impl Core {
     /// Runs all work that is due.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
+        self.spaces.begin_tick(now);
         step.attempt(|step| self.admit_unblocked(step));
         self.sweep_tick(step);
         self.rekey_tick(step);
@@ -49,17 +50,22 @@ impl Core {
         // Documents loaded in this step count as used, so none that it still needs is evicted.
         self.documents.drop_idle(now);
         step.attempt(|step| self.request_ids.tick(step));
+        // Heartbeats and gossip keys need another tick once the store is certain again.
+        if !self.commit_uncertain {
+            self.spaces.end_tick(now);
+        }
     }
 
     /// Returns the earliest time at which a component has work due.
     pub(super) fn next_wakeup(&self) -> Moment {
-        let presence = self.spaces.values().filter_map(|space| space.presence.next_wakeup());
+        let presence = self.spaces.awake().filter_map(|space| space.presence.next_wakeup());
         presence
+            .chain(self.spaces.next_timer())
             .chain(self.peers.wakeup(&self.spaces))
             .chain(self.anti_entropy.wakeup(&self.spaces).filter(|_| !self.spaces.is_empty()))
             .chain(self.waits.wakeup(self.anti_entropy.peers()))
-            .chain(self.spaces.values().filter_map(|space| space.views.next_wakeup()))
-            .chain(self.spaces.values().any(|space| space.routes.has_unanswered()).then_some(self.now))
+            .chain(self.spaces.awake().filter_map(|space| space.views.next_wakeup()))
+            .chain(self.spaces.awake().any(|space| space.routes.has_unanswered()).then_some(self.now))
             .chain(self.comparisons.wakeup())
             .chain(self.entries.wakeup())
             .chain(self.compaction.wakeup(self.now, self.arrival, &self.anti_entropy))

@@ -58,7 +58,7 @@ impl Core {
         step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());
         self.screener.learn_space(id, space.key.current().clone());
         step.effects.push(Effect::Subscribe(space.topic));
-        self.spaces.insert(id, space);
+        self.spaces.insert(space);
         self.peers.members_changed();
         let connected =
             self.anti_entropy.peers().iter().filter(|(_, peer)| peer.has_sent).map(|(key, _)| *key);

@@ -156,7 +156,7 @@ impl Core {
 
     pub(crate) fn forks_wakeup(&self) -> Option<Moment> {
         self.spaces
-            .values()
+            .awake()
             .filter_map(|space| space.forks.wakeup())
             .min()
             .map(|due| self.anti_entropy.after_backoff(due))
@@ -166,7 +166,7 @@ impl Core {
     pub(crate) fn forks_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         let now = self.now;
         let forked: Vec<_> =
-            self.spaces.values().filter(|space| !space.forks.is_empty()).map(|space| space.id).collect();
+            self.spaces.awake().filter(|space| !space.forks.is_empty()).map(|space| space.id).collect();
         for id in forked {
             self.send_proofs(step, id)?;
             let Some(space) = self.spaces.get_mut(&id) else { continue };

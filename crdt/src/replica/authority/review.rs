@@ -101,7 +101,7 @@ impl Core {
     }
 
     pub(crate) fn sweep_wakeup(&self) -> Option<Moment> {
-        let due = self.spaces.values().filter_map(|space| space.review.wakeup(self.now)).min();
+        let due = self.spaces.awake().filter_map(|space| space.review.wakeup(self.now)).min();
         due.map(|due| self.anti_entropy.after_backoff(due))
     }
 
@@ -110,8 +110,9 @@ impl Core {
         if self.sweep_wakeup().is_none_or(|due| due > now) {
             return;
         }
-        let is_due = |space: &&mut Space| space.review.wakeup(now).is_some_and(|due| due <= now);
-        let Some(space) = self.spaces.values_mut().find(is_due) else { return };
+        let is_due = |space: &&Space| space.review.wakeup(now).is_some_and(|due| due <= now);
+        let due = self.spaces.awake().find(is_due).map(|space| space.id);
+        let Some(space) = due.and_then(|id| self.spaces.get_mut(&id)) else { return };
         let scanned = if space.review.queue.is_empty() { space.scan(&step.transaction) } else { Ok(()) };
         let id = space.id;
         if let Err(error) = scanned.and(self.review_queued(step, id)) {

@@ -228,7 +228,7 @@ impl Core {
 
     /// Stores rotated gossip keys and sends them to members.
     pub(crate) fn rekey_tick(&mut self, step: &mut Step<'_>) {
-        for space in self.spaces.values_mut() {
+        self.spaces.each_awake(|space| {
             if !self.commit_uncertain {
                 space.key.store(step, space.index);
             }
@@ -240,7 +240,7 @@ impl Core {
                     &mut self.notices,
                 );
             }
-        }
+        });
     }
 
     /// Handles a gossip key received from a member.

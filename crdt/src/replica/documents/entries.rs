@@ -95,7 +95,7 @@ impl Entries {
     }
 
     pub(crate) fn tick(&mut self, now: Now, spaces: &Spaces, outbox: &mut Outbox) {
-        for (id, entries) in &mut self.0 {
+        for (id, entries) in self.0.iter_mut().filter(|(_, entries)| !entries.is_idle()) {
             if let Some(space) = spaces.get(id) {
                 entries.tick(now, space, outbox);
             }
@@ -104,8 +104,11 @@ impl Entries {
 
     /// Reports the entries that changed since the last call, whether or not the step's commit succeeded.
     pub(crate) fn report(&mut self, spaces: &Spaces, actions: &mut Vec<Action>) {
+        // Both maps are sorted, so one pass finds the spaces that were left.
+        let mut held = spaces.keys().peekable();
         self.0.retain(|space, entries| {
-            let is_held = spaces.contains_key(space);
+            while held.next_if(|id| *id < space).is_some() {}
+            let is_held = held.peek() == Some(&space);
             if !is_held {
                 entries.table.retain(|_| false);
             }

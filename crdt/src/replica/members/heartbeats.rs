@@ -3,7 +3,6 @@
 //! The failure detector itself is each space's [`crate::presence::Presence`].
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use rand_chacha::ChaCha8Rng;
 
@@ -50,10 +49,8 @@ impl Membership<'_> {
     /// Advances failure detection and sends the heartbeats that are due.
     pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
-        let mut from = Bound::Unbounded;
-        while let Some((space, space_state)) = self.spaces.range_mut((from, Bound::Unbounded)).next() {
-            let space = *space;
-            from = Bound::Excluded(space);
+        for space in Vec::from_iter(self.spaces.awake().map(|space| space.id)) {
+            let Some(space_state) = self.spaces.for_tick(&space) else { continue };
             let changes = space_state.presence.tick(now);
             // A node sends no heartbeats until a member has approved its join, and then sends one immediately.
             let belongs = space_state.presence.belongs();

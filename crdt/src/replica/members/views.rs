@@ -15,7 +15,7 @@ use crate::replica::step::Step;
 
 impl Membership<'_> {
     pub(crate) fn send_membership_views(&mut self, step: &Step<'_>) {
-        for space in self.spaces.values_mut() {
+        self.spaces.each_awake(|space| {
             for peer in space.views.take_fetched(step.now.monotonic) {
                 if space.charter.is_member(peer) {
                     self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
@@ -25,7 +25,7 @@ impl Membership<'_> {
             if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
                 self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
             }
-        }
+        });
     }
 
     pub(crate) fn receive_membership_view(

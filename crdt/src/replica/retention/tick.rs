@@ -75,7 +75,7 @@ impl Schedule {
 }
 
 impl Retention {
-    fn wakeup(&self, now: Moment) -> Option<Moment> {
+    pub(crate) fn wakeup(&self, now: Moment) -> Option<Moment> {
         let Schedule { is_dirty, retry_at, has_news, announce_at, sign_at, .. } = self.schedule;
         let is_idle = matches!(self.work.stage, Stage::Idle) && retry_at.is_none();
         let timers = [
@@ -271,7 +271,7 @@ impl Space {
 
 impl Core {
     pub(crate) fn retention_wakeup(&self) -> Option<Moment> {
-        let due = self.spaces.values().filter_map(|space| space.retention.wakeup(self.now)).min();
+        let due = self.spaces.awake().filter_map(|space| space.retention.wakeup(self.now)).min();
         due.map(|due| self.anti_entropy.after_backoff(due))
     }
 
@@ -281,7 +281,7 @@ impl Core {
             return;
         }
         let is_due = |space: &&Space| space.retention.wakeup(now).is_some_and(|due| due <= now);
-        for id in Vec::from_iter(self.spaces.values().filter(is_due).map(|space| space.id)) {
+        for id in Vec::from_iter(self.spaces.awake().filter(is_due).map(|space| space.id)) {
             if let Err(error) = self.tend(step, id) {
                 step.note(Note::StoreFault { error });
                 self.spaces.entry(id).and_modify(|space| {

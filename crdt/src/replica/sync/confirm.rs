@@ -48,8 +48,9 @@ impl Core {
     /// Acknowledges the requests received in the previous step. Called before any input is handled, so that an
     /// acknowledgement describes committed state whichever step sends it.
     pub(crate) fn acknowledge_requests(&mut self, step: &mut Step<'_>) {
-        while let Some(space) = self.spaces.values_mut().find(|space| space.routes.has_unanswered()) {
-            let id = space.id;
+        let asked = self.spaces.awake().filter(|space| space.routes.has_unanswered());
+        for id in Vec::from_iter(asked.map(|space| space.id)) {
+            let Some(space) = self.spaces.get_mut(&id) else { continue };
             for request in space.routes.take_unanswered() {
                 if let Err(error) = self.acknowledge(step, id, &request) {
                     step.note(Note::StoreFault { error });

@@ -147,7 +147,7 @@ pub(crate) fn tick(
         }
     }
     let mut must_greet = Vec::new();
-    for space in spaces.values_mut() {
+    spaces.each_awake(|space| {
         let state = &mut space.first_sync;
         if state.is_awaited() && !state.has_reached_seed && reached_seeds().next().is_some() {
             (state.has_reached_seed, state.must_greet) = (true, true);
@@ -156,6 +156,6 @@ pub(crate) fn tick(
             step.actions.push(Action::Synced(space.id));
         }
         must_greet.extend(std::mem::take(&mut state.must_greet).then_some(space.id));
-    }
+    });
     must_greet
 }

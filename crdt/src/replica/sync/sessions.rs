@@ -303,7 +303,7 @@ impl AntiEntropy {
 
 /// Returns true if this node has a join that no member has approved yet.
 fn is_joining(spaces: &Spaces) -> bool {
-    spaces.values().any(|space| space.ticket.is_some())
+    spaces.awake().any(|space| space.ticket.is_some())
 }
 
 impl<'a> Sessions<'a> {
@@ -380,10 +380,7 @@ impl<'a> Sessions<'a> {
     /// Resets every peer's idle backoff if local state has changed, because gossip may have failed to deliver the
     /// change.
     pub(crate) fn reset_idle_backoff(&mut self, now: Moment) {
-        let fingerprint_sum = self.context.spaces.values().fold(0, |sum: u64, space| {
-            let statements = u64::from_be_bytes(space.charter.fingerprint());
-            sum.wrapping_add(statements).wrapping_add(space.items.fingerprint())
-        });
+        let fingerprint_sum = self.context.spaces.fingerprint();
         if std::mem::replace(&mut self.state.last_fingerprint, fingerprint_sum) == fingerprint_sum {
             return;
         }

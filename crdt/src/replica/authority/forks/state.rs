@@ -92,7 +92,7 @@ impl Forks {
         self.recovering.remove_entry(&document).map(|(document, (_, losers))| (document, losers))
     }
 
-    pub(super) fn wakeup(&self) -> Option<Moment> {
+    pub(crate) fn wakeup(&self) -> Option<Moment> {
         self.recovering.values().map(|(at, _)| *at).min()
     }
 }

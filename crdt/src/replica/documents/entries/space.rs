@@ -24,6 +24,8 @@ const PAGE_BYTES: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(super) struct SpaceEntries {
+    /// Set while a neighbour may be due a reply or a page.
+    is_asked: bool,
     pub(super) table: Table,
     neighbours: BTreeMap<AuthorKey, Neighbour>,
     /// The fingerprint of the charter that the table was last checked against.
@@ -59,6 +61,7 @@ impl SpaceEntries {
             let difference = std::array::from_fn(|bucket| ours[bucket] ^ theirs[bucket]);
             neighbour.transfer.get_or_insert(Transfer { difference, after: None });
             neighbour.wants_reply |= !is_reply;
+            self.is_asked = true;
         }
     }
 
@@ -68,6 +71,11 @@ impl SpaceEntries {
         for neighbour in self.neighbours.values_mut() {
             neighbour.digest_at = neighbour.digest_at.min(now + PERIOD_MIN);
         }
+    }
+
+    /// Returns true if there is nothing to expire or to send.
+    pub(super) fn is_idle(&self) -> bool {
+        self.table.is_empty() && !self.is_asked
     }
 
     pub(super) fn tick(&mut self, now: Now, space: &Space, outbox: &mut Outbox) {
@@ -89,6 +97,7 @@ impl SpaceEntries {
                 outbox.push(*peer, notice);
             }
         }
+        self.is_asked = self.neighbours.values().any(|neighbour| neighbour.transfer.is_some());
     }
 
     pub(super) fn next_wakeup(&self) -> Option<Moment> {

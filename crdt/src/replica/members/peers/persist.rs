@@ -95,7 +95,7 @@ impl Peers {
     }
 
     fn has_unstored(&self, spaces: &Spaces) -> bool {
-        self.connect.has_changed() || spaces.values().any(|space| space.presence.has_news())
+        self.connect.has_changed() || spaces.awake().any(|space| space.presence.has_news())
     }
 
     /// Stores the peers that changed since the last write.
@@ -115,7 +115,10 @@ impl Peers {
 
 /// Stores member states and this node's heartbeat counter.
 fn store_members(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody) {
-    for space in spaces.values_mut() {
+    if everybody == Everybody::Too {
+        spaces.wake_all();
+    }
+    spaces.each_awake(|space| {
         for (member, seen) in space.presence.take_news(step.now, everybody) {
             let key = space.index.sighting(member);
             match seen {
@@ -123,7 +126,7 @@ fn store_members(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody)
                 None => step.transaction.remove(Table::Sightings, key),
             }
         }
-    }
+    });
     let counter = spaces.values().map(|space| space.presence.own_counter()).max();
     if let Some(counter) = counter.filter(|_| !step.transaction.is_empty()) {
         step.transaction.put(Table::Meta, HEARTBEAT_KEY.to_vec(), &counter);
