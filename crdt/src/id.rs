@@ -83,6 +83,7 @@ macro_rules! byte_id {
         pub struct $name(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; $len]);
 
         impl Ord for $name {
+            #[inline]
             fn cmp(&self, other: &Self) -> Ordering {
                 order(&self.0, &other.0)
             }
