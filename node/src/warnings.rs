@@ -156,10 +156,9 @@ impl NodeSnapshot {
             warnings.extend(filling_documents(space));
         }
         warnings.extend(self.bad_secrets.iter().map(|fault| BAD_BOOTSTRAP.warn(fault.as_str())));
-        warnings.extend(hosts::warnings(
-            self.spaces.iter().filter(|space| revoked(&space.report).is_none()),
-            self.version,
-        ));
+        let current = self.spaces.iter().filter(|space| revoked(&space.report).is_none());
+        warnings.extend(hosts::partly_revoked(current.clone(), self.time));
+        warnings.extend(hosts::warnings(current, self.version));
         // The sort is stable, so spaces keep their order within a kind.
         warnings.sort_by_key(|warning| warning::place(&warning.code));
         warnings.chunk_by(|a, b| a.code == b.code).flat_map(folded).collect()

@@ -30,10 +30,9 @@ class Host(Node):
     """A node in its own network namespace, with a directory of bootstrap secrets. A shop is behind NAT."""
 
     def __init__(self, binary: str, root: Path, name: str, number: int, secrets: Path | None) -> None:
-        flags = ["--name", name, "--profile", "wan"]
+        flags = ["--name", name, "--profile", "wan", *(f"--join=198.18.{hub}.2" for hub in range(1, HUBS + 1))]
         if secrets:
             flags += ["--bootstrap", str(secrets)]
-            flags += [f"--join=198.18.{hub}.2" for hub in range(1, HUBS + 1)]
         super().__init__(binary, root / name, flags, wrapper=["ip", "netns", "exec", name], timeout=GIVE_UP_SECONDS)
         self.address = network.add_host(name, number, nat=number > HUBS)
 
@@ -97,11 +96,11 @@ class Benchmark:
         (root / "hubs").mkdir()
         shutil.copy(root / "prices/bootstrap", root / "hubs/prices")
         self.sites = 0
-        self.add_sites(1)
         self.hubs = [Host(binary, root, f"hub-{n}", n, root / "hubs") for n in range(1, HUBS + 1)]
         self.shops: list[Host] = []
         for hub in self.hubs:
             hub.boot()
+        self.retention = ["--retention", "30d", *(f"--keeper={hub.query('id')['key']}" for hub in self.hubs)]
 
     def report(self, what: str, value: float, limit: float = math.inf) -> None:
         self.missed |= value > limit
@@ -110,17 +109,19 @@ class Benchmark:
     def offline(self, *args: str) -> None:
         subprocess.run([self.binary, "space", *args], cwd=self.root, capture_output=True, check=True)
 
-    def add_sites(self, total: int) -> None:
+    def add_sites(self, total: int, without_retention: int = 0) -> None:
         for n in range(self.sites + 1, total + 1):
-            self.offline("init", f"shop-{n}", "--out", f"hubs/shop-{n}", *self.admin_key)
+            retention = [] if n == without_retention else self.retention
+            self.offline("init", f"shop-{n}", "--out", f"hubs/shop-{n}", *self.admin_key, *retention)
         self.sites = total
+        self.reload()
 
     def reload(self) -> None:
         """Makes the hubs read their directory again, and waits until they are in sync in every space."""
         began = time.monotonic()
         for hub in self.hubs:
             hub.send(signal.SIGHUP)
-        seconds_until(self.hubs, lambda hub: hub.has(f"/v1/spaces/shop-{self.sites}"))
+        seconds_until(self.hubs, lambda hub: len(hub.call("GET", "/v1/spaces")["items"]) > self.sites)
         for hub in self.hubs:
             hub.run("--space", "*", "wait", "--nodes", "2", "--timeout", f"{GIVE_UP_SECONDS}s")
         self.report(f"the hubs share {self.sites} sites after SIGHUP (s)", time.monotonic() - began)
@@ -222,10 +223,10 @@ def main() -> int:
         args.keep.mkdir(parents=True)
     with tempfile.TemporaryDirectory() as scratch:
         benchmark = Benchmark(args.binary, (args.keep or Path(scratch)).resolve(), args.window)
+        benchmark.add_sites(1)
         benchmark.add_shops(1)
         benchmark.idle("1 site, 1 shop")
-        benchmark.add_sites(args.sites)
-        benchmark.reload()
+        benchmark.add_sites(args.sites, without_retention=args.shops + 1)
         benchmark.idle(f"{args.sites} sites, 1 shop")
         benchmark.add_shops(args.shops)
         if args.old:

@@ -17,6 +17,9 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint, note};
 
+/// Most open invites that get a line each. A shared space has one for each site.
+const INVITES_NAMED_MAX: usize = 8;
+
 /// Remove members from the space.
 ///
 /// The changes that this node has from them stay. Any others are quarantined on every node, unless a remaining member
@@ -192,7 +195,13 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
             out.id(id)
         ));
     }
-    for id in &change.open_invites {
+    if change.open_invites.len() > INVITES_NAMED_MAX {
+        lines.push(format!(
+            "{} other invites stay open, and `starling invite list` shows them; close any whose ticket or secret the host had",
+            change.open_invites.len()
+        ));
+    }
+    for id in change.open_invites.iter().filter(|_| change.open_invites.len() <= INVITES_NAMED_MAX) {
         lines.push(format!(
             "invite {0} stays open: anyone with its ticket can join under a new key; if the host had it, run \
              `starling invite close {0}`",

@@ -198,6 +198,15 @@ fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
             Some(format!("{}: {}{since}, in {}", host.name, host.state, counted(host.spaces, "space"))),
         )])?;
     }
+    let spaces = full.status.spaces.len() as u64;
+    for hub in
+        full.hosts.iter().filter(|host| host.hub && host.state == MemberState::Alive && host.spaces < spaces)
+    {
+        out.fields([(
+            "host",
+            Some(format!("{}: alive, but in only {} of {spaces} spaces", hub.name, hub.spaces)),
+        )])?;
+    }
     let more = absent.len().saturating_sub(HOSTS_LISTED_MAX);
     out.fields([("host", (more > 0).then(|| format!("and {more} more; `starling ui` shows all sites")))])
 }

@@ -154,6 +154,12 @@ fn the_guide_keeps_shops_apart_through_a_lost_hub_and_a_theft() {
     chain.shell("shop-7", "grep -rqa only-in-shop-8 hosts/shop-7").expect(1);
     chain.shell("shop-8", "grep -rqa only-in-shop-8 hosts/shop-8").expect(0);
     chain.follow("Add a shop", "shop-9");
+
+    let grant = "starling --space shop-9 invite --admin-key";
+    chain.follow("Replace the admin key", "");
+    chain.shell("office", &format!("{grant} prices/admin.pem")).expect(4);
+    chain.shell("office", &format!("{grant} admin-2.pem")).expect(0);
+    assert!(chain.home.path().join("hubs-2/shop-9").is_file());
 }
 
 /// A node with the spaces `prices`, `shop-1` and `shop-2`, each with the document `a`.
@@ -313,6 +319,8 @@ fn rights_lag_and_other_spaces_are_shown_truthfully() {
     assert!(hub.run(&words("--space shop-1 members")).expect(0).stdout.contains("till\twriter of a, b/\t"));
     let revoked = hub.run(&words("--space shop-1 revoke till --yes")).expect(0);
     assert!(revoked.stderr.contains("till is also in 1 other space: prices"), "{}", revoked.stderr);
+    let status = hub.run(&["status"]).expect(0).stdout;
+    assert!(status.contains(r#"till is revoked in "shop-1", but still a member of "prices""#), "{status}");
 
     until("the hub is heard", TIMEOUT, || till.run(&words("--space prices members")).stdout.contains(" ago"));
     hub.run(&words("--space prices put b {} --confirm 1 --timeout 50s")).expect(0);
@@ -331,4 +339,5 @@ fn rights_lag_and_other_spaces_are_shown_truthfully() {
             .starts_with("prices\trevoked till")
     );
     assert!(!hub.run(&words("--space * members")).expect(0).stdout.contains("till"));
+    assert!(!hub.run(&["status"]).expect(0).stdout.contains("partly-revoked"));
 }

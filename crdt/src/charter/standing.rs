@@ -6,6 +6,7 @@ use super::authority::TitleId;
 use super::{Accepted, Charter, MissingTips, Role, StatementKind, VerifiedStatement};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::time::WallTime;
 
 /// The basis of an incarnation's right to write: its author's titles that were live in the statements it cites. A
 /// warrant is immutable, and valid only for the `Charter` value that created it.
@@ -117,6 +118,17 @@ impl Charter {
     pub fn removals(&self) -> BTreeSet<StatementId> {
         let standing = self.authority.removals().filter(|at| self.authority.stands(*at));
         standing.map(|at| self.graph.statement(at).id()).collect()
+    }
+
+    /// The keys that a standing revocation left without any right, each with the time that it claims.
+    pub(crate) fn revoked_keys(&self) -> impl Iterator<Item = (AuthorKey, WallTime)> {
+        let standing = self.authority.removals().filter(|at| self.authority.stands(*at));
+        standing.map(|at| self.graph.statement(at)).filter_map(|statement| match statement.kind() {
+            StatementKind::Revoke(revoke) if self.is_removed(revoke.member) => {
+                Some((revoke.member, statement.time))
+            }
+            _ => None,
+        })
     }
 
     /// Returns true if `key` was once admitted and has no right left.

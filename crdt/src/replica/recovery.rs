@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::charter::Struck;
 use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::time::WallTime;
 
 /// The reason why a node's copy of a space may be out of date. The default is a node that has just joined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,6 +30,8 @@ pub struct Recovery {
     pub is_own_seed: bool,
     /// The space has no other node and no open invite.
     pub is_alone: bool,
+    /// The keys that are revoked in the whole space, each with the time that its revocation claims.
+    pub revoked: Vec<(AuthorKey, WallTime)>,
 }
 
 /// Hidden work or a reversed decision.

@@ -96,6 +96,7 @@ impl Reporter<'_> {
             is_own_seed: self.peers.policy().seeds().any(|(_, peer)| peer == Some(self.own)),
             is_alone: space.charter.nodes().all(|member| member.key == self.own)
                 && space.charter.invites().all(InviteState::is_closed),
+            revoked: space.charter.revoked_keys().collect(),
         })
     }
 

@@ -77,9 +77,9 @@ pub struct Host {
     /// Milliseconds since it entered this state.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub since_ms: Option<u64>,
-    /// Number of this node's spaces of which it is a member.
+    /// Number of this node's spaces of which it is a member. If it is alive, those in which it is away or has left do not count.
     pub spaces: u64,
-    /// True if that is more than two, and more than half of them.
+    /// True if it is a member of more than two, and of more than half of them.
     pub hub: bool,
 }
 

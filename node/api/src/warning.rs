@@ -93,6 +93,11 @@ warnings! {
         "The author is malicious or its identity is running twice. Both branches are quarantined, with \
          the changes that depend on them.",
         "starling forks";
+    PARTLY_REVOKED "partly-revoked"
+        "A host that was revoked in one space in the last 30 days is still a member of another.",
+        "It can still read and write there. This node may lack that revocation, for example after a restore. If the \
+         host should stay, wait for the warning to end.",
+        "starling revoke KEY --all-spaces";
     STRUCK "struck"
         "A revocation, a closed invite or a membership was struck by a removal that did not know of it.",
         "A revoked host has its access back, or a member has lost its own. Repeat the decision, or accept the \

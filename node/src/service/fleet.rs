@@ -14,7 +14,7 @@ use starling_api::{
 };
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
-    presence::own_beacon_period,
+    presence::{State, own_beacon_period},
     replica::MemberReport,
 };
 
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::warnings::{FALLING_BEHIND_AFTER, SpaceSnapshot, each_host};
 
-/// The states of a site, worst first.
+/// The states of a site, in order of precedence.
 const SITE_STATES: [&str; 7] = ["not-joined", "away", "behind", "suspect", "left", "empty", "ok"];
 
 /// The change counts of a connected member and of this node, when they were last seen to differ.
@@ -70,10 +70,17 @@ impl Lags {
 /// The other members of these spaces, worst first.
 pub(super) fn hosts<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone) -> Vec<Host> {
     let count = spaces.clone().count();
+    let mut absences = BTreeMap::<AuthorKey, usize>::new();
+    for report in spaces.clone().flat_map(|space| &space.members) {
+        *absences.entry(report.member.key).or_default() +=
+            usize::from(matches!(report.state, Some(State::Away | State::Left)));
+    }
     let describe = |(report, memberships): (&MemberReport, usize)| {
         let member = report::member(report);
+        // A restored hub is still a member of the spaces that it has lost.
+        let lost = absences.get(&report.member.key).filter(|_| member.state == MemberState::Alive);
         let mut host = Host::new(member.name, member.key, member.state);
-        (host.since_ms, host.spaces) = (member.since_ms, memberships as u64);
+        (host.since_ms, host.spaces) = (member.since_ms, (memberships - lost.unwrap_or(&0)) as u64);
         host.hub = memberships > 2 && memberships * 2 > count;
         host
     };
@@ -144,7 +151,8 @@ impl Service {
                 "ok" => None,
                 _ => site.last_contact_ms,
             };
-            (state, Reverse(trouble), Reverse(site.conflicts), site.name.clone())
+            // A site without a host is no trouble.
+            (site.state == "empty", state, Reverse(trouble), Reverse(site.conflicts), site.name.clone())
         });
         Ok(fleet)
     }

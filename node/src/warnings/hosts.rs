@@ -6,12 +6,13 @@ use std::time::Duration;
 use starling_api::{
     duration,
     status::Warning,
-    warning::{CLOCK, FALLING_BEHIND, MEMBERS_AWAY, OLD_VERSION, VERSIONS},
+    warning::{CLOCK, FALLING_BEHIND, MEMBERS_AWAY, OLD_VERSION, PARTLY_REVOKED, VERSIONS},
 };
 use starling_crdt::{
     feature::Feature,
     presence::State,
     replica::{LastWord, MemberReport},
+    time::WallTime,
 };
 
 use super::{SpaceSnapshot, is_alive, join_names, name};
@@ -25,6 +26,9 @@ pub(super) const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// Lag of a connected host from which a warning is raised.
 pub(crate) const FALLING_BEHIND_AFTER: Duration = Duration::from_secs(2 * 60);
+
+/// Age of a revocation, in milliseconds, from which the host's other memberships count as intended.
+const PARTLY_REVOKED_MS: i64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// Returns each member once, with the number of its spaces. Its report is the one with the best state, and among those
 /// the latest. They keep their order.
@@ -65,6 +69,29 @@ pub(super) fn warnings<'a>(
         versions(&hosts, &place, version),
     ];
     warnings.into_iter().flatten().collect()
+}
+
+/// Only the hubs hold a site's revocation, so a new or restored hub may know only the one in the shared space.
+pub(super) fn partly_revoked<'a>(
+    spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone,
+    now: WallTime,
+) -> Vec<Warning> {
+    let mut revoked = BTreeMap::from_iter(spaces.clone().flat_map(|space| {
+        let keys = space.recovery.report.revoked.iter();
+        keys.filter(|(_, at)| now.0.saturating_sub(at.0) < PARTLY_REVOKED_MS)
+            .map(|(key, _)| (*key, &space.report.name))
+    }));
+    let members =
+        spaces.flat_map(|space| space.members.iter().map(move |member| (member, &space.report.name)));
+    let warn = |(member, space): (&MemberReport, &String)| {
+        let (key, host) = (member.member.key, name(member));
+        let other = revoked.remove(&key)?;
+        let mut warning =
+            PARTLY_REVOKED.warn(format!("{host} is revoked in {other:?}, but still a member of {space:?}"));
+        warning.command = format!("starling revoke {:.12} --all-spaces", key.to_string());
+        Some(warning)
+    };
+    members.filter_map(warn).collect()
 }
 
 fn falling_behind<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot>) -> Option<Warning> {

@@ -12,18 +12,20 @@ use starling_api::charter::CharterExport;
 use starling_api::retention::{ExpiryRule, SetRetention};
 use starling_api::space::{CreateInvite, Invite, Role};
 use starling_crdt::feature::Feature;
+use starling_crdt::identity::Identity;
 use starling_node::bootstrap::{Bootstrap, Issuer};
 use starling_node::identity;
 use starling_node::service::would_stall;
 use tempfile::NamedTempFile;
 
 use super::admin_key::{AdminKey, AdminKeyArgs};
+use crate::across;
 use crate::args::{Global, duration};
 use crate::commands::invite::warn_of_reader_prefix;
 use crate::commands::retention::{expiry_rule, short_periods};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint, note};
+use crate::output::{Layout, Output, hint, note};
 
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
@@ -98,8 +100,11 @@ pub(crate) struct BootstrapArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RotateAdminArgs {
     /// The file to create for the new key.
-    #[arg(long, value_name = "FILE")]
-    out: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "to")]
+    out: Option<PathBuf>,
+    /// Use this existing key as the new one. `--space` may then be a pattern.
+    #[arg(long, value_name = "FILE", conflicts_with = "out")]
+    to: Option<PathBuf>,
     /// Proceed although members on an older release will stall until they are upgraded.
     #[arg(long)]
     force: bool,
@@ -110,13 +115,17 @@ pub(crate) struct RotateAdminArgs {
     key: AdminKeyArgs,
 }
 
-pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
-    let admin = match &args.admin_key {
-        Some(path) => AdminKey::load(path)?.0,
+fn load_or_generate(path: Option<&Path>) -> Result<Identity, Failure> {
+    match path {
+        Some(path) => Ok(AdminKey::load(path)?.0),
         None => {
-            identity::generate().map_err(|error| Failure::failed("cannot create a key").caused_by(&error))?
+            identity::generate().map_err(|error| Failure::failed("cannot create a key").caused_by(&error))
         }
-    };
+    }
+}
+
+pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
+    let admin = load_or_generate(args.admin_key.as_deref())?;
     let mut issuer = Issuer::found(&args.name, &admin)?;
     if let Some(period) = args.retention {
         if args.right.role == SecretRole::Reader || args.right.prefix.is_some() {
@@ -204,6 +213,16 @@ pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Outpu
 }
 
 pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &mut Output) -> Outcome {
+    match args.to {
+        Some(_) => {
+            across::run(global, out, Layout::List, async |global, out| rotate_in_one(global, args, out).await)
+                .await
+        }
+        None => rotate_in_one(global, args, out).await,
+    }
+}
+
+async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output) -> Outcome {
     let (old, session) = (required(&args.key)?, Session::open(global)?);
     let space = session.space().await?;
     let export =
@@ -215,16 +234,20 @@ pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &
     if !outdated.is_empty() {
         return Err(would_stall(outdated.into_iter().map(|member| member.name)).into());
     }
-    let new =
-        identity::generate().map_err(|error| Failure::failed("cannot create a key").caused_by(&error))?;
+    let new = load_or_generate(args.to.as_deref())?;
+    if new.key() == old.0.key() {
+        return Err(Failure::usage("--to and --admin-key are the same key").next("pass the new key to --to"));
+    }
     let mut issuer = Issuer::from_export(&export, &old.0)?;
     let closed = Vec::from_iter(issuer.rotate(&new)?.iter().map(ToString::to_string));
     // The file comes first: without it, the rotation would leave the space without an admin.
-    Staged::new(&args.out, &new.to_file())?.publish()?;
-    let file = args.out.display().to_string();
+    if let Some(path) = &args.out {
+        Staged::new(path, &new.to_file())?.publish()?;
+    }
+    let file = String::from_iter(args.out.iter().chain(&args.to).map(|path| path.display().to_string()));
     session.client.submit(&space, issuer.issued()).await.map_err(|error| {
         Failure::from(error).next(format!(
-            "keep {file} if `starling charter` shows the rotation; otherwise delete it and try again"
+            "keep {file}; unless `starling charter` shows the rotation, try again with `--to {file}`"
         ))
     })?;
     if out.is_json() {
@@ -236,9 +259,11 @@ pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &
     out.fields([("key", Some(new.key().to_string())), ("file", Some(file.clone()))])?;
     out.flush()?;
     closed.iter().for_each(|invite| note(&format!("invite {invite:.12} no longer works")));
-    hint(&format!(
-        "next: back up {file}, and issue a new secret with `starling space bootstrap --admin-key {file}`"
-    ));
+    if args.out.is_some() {
+        hint(&format!(
+            "next: back up {file}, and issue a new secret with `starling space bootstrap --admin-key {file}`"
+        ));
+    }
     Ok(Exit::Done)
 }
 
