@@ -10,6 +10,7 @@ pub mod causal;
 pub mod chunk;
 pub(crate) mod contents;
 pub mod ledger;
+pub(crate) mod separation;
 #[doc(alias = "anomaly")]
 pub mod wrong;
 

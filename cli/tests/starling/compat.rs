@@ -120,6 +120,9 @@ fn a_config_file_means_the_same() {
 fn scenarios_and_a_saved_run_open() {
     for release in releases() {
         run(["sim", "lint", &file(&release, "every-fault.toml")]).expect(0);
+        if release.path().join("spaces.toml").exists() {
+            run(["sim", "lint", &file(&release, "spaces.toml")]).expect(0);
+        }
         assert_simulation_opens(release.path(), "scenario.toml", "run.json");
     }
 }

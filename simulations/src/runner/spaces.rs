@@ -5,7 +5,8 @@ use starling_crdt::replica::LocalRequest;
 
 use super::run::Run;
 use super::workload::PlannedWrite;
-use crate::properties::separation;
+use crate::oracle::separation;
+use crate::properties::separation::NUMBER;
 
 impl Run<'_> {
     /// The ID of the space that holds a document.
@@ -57,7 +58,7 @@ impl Run<'_> {
             if let Ok(found) =
                 separation::check(node, reader.store(), &own, |name| ledger.replicates(node, name))
             {
-                self.count_check(separation::NUMBER);
+                self.count_check(NUMBER);
                 found.into_iter().for_each(|found| self.find(found));
             }
         }

@@ -113,6 +113,7 @@ fn simulations(out: &Path) {
     fs::copy(sources.join("scenarios/prune-long-absence.toml"), out.join("retention.toml")).unwrap();
     fs::write(out.join("revocation.toml"), include_str!("revocation.toml")).unwrap();
     fs::write(out.join("fork.toml"), include_str!("fork.toml")).unwrap();
+    fs::write(out.join("spaces.toml"), include_str!("spaces.toml")).unwrap();
     for (scenario, saved_run) in [
         ("scenario.toml", "run.json"),
         ("revocation.toml", "revocation-run.json"),
@@ -127,8 +128,9 @@ fn simulations(out: &Path) {
 
 /// The recorded scenarios use each section of the format, and each key of a group and of the workload.
 fn assert_scenario_keys(out: &Path) {
-    let texts = ["every-fault.toml", "revocation.toml", "fork.toml", "drill.toml", "retention.toml"]
-        .map(|name| fs::read_to_string(out.join(name)).unwrap());
+    let texts =
+        ["every-fault.toml", "revocation.toml", "fork.toml", "drill.toml", "retention.toml", "spaces.toml"]
+            .map(|name| fs::read_to_string(out.join(name)).unwrap());
     let lines = texts.iter().flat_map(|text| text.lines());
     let used: Vec<&str> =
         lines.filter_map(|line| line.trim_start_matches('[').split([' ', ']']).next()).collect();
