@@ -201,9 +201,8 @@ class Benchmark:
         for shop in self.shops:
             shop.stop()
             stored = shop.stored()
-            for other in self.shops:
-                traces = marker(other.name).encode(), bytes.fromhex(ids[other.name])
-                wrong += sum((trace in stored) != (other is shop) for trace in traces)
+            wrong += sum((marker(other.name).encode() in stored) != (other is shop) for other in self.shops)
+            wrong += sum((bytes.fromhex(id_) in stored) != (name in (shop.name, "prices")) for name, id_ in ids.items())
         self.report("traces of another site in a shop's files, or own ones missing", wrong, 0)
 
 

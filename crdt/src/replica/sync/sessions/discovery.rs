@@ -22,7 +22,7 @@ const FEW_SPACES_MAX: usize = 8;
 /// Ends the `Hello` of a node with more spaces than that.
 const HAS_MANY: Greeting = Greeting { tag: *b"many-spaces\0\0\0\0\0", statements: [0; 8], items: 0 };
 
-/// What one connection has shown about the peer's spaces.
+/// The peer's spaces, as far as one connection has revealed them.
 #[derive(Default)]
 pub(crate) struct Discovery {
     /// Number of spaces of which the peer is a member.
