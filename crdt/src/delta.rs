@@ -14,7 +14,7 @@ use crate::bounded::decode_list;
 use crate::chunk::{ChangeChunk, ChunkError};
 use crate::codec::Signable;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::identity::{BadSignature, Identity, Signature, verify};
+use crate::identity::{BadSignature, Identity, Signature, verify, verify_frequent};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, SEQUENCE_MAX};
 use crate::planted::is_planted;
@@ -208,7 +208,7 @@ impl VerifiedDelta {
         }
         let signable = Delta::signable(delta.space, &delta.document, delta.actor, last_seq, hash_of(last));
         if !is_planted("skip-signature-check") {
-            verify(incarnation.author(), &signable, &delta.signature)?;
+            verify_frequent(incarnation.author(), &signable, &delta.signature)?;
         }
         let chunks = parse_chain(&delta, parse)?;
         Ok(Self { delta, author: incarnation.author(), chunks })

@@ -7,6 +7,7 @@
 //! The shell chooses the key file's location and permissions.
 
 mod memo;
+mod tables;
 
 use std::fmt;
 
@@ -52,11 +53,25 @@ pub struct BadSignature;
 /// # Errors
 /// [`BadSignature`] when it did not, or when `key` is not a point of prime order.
 pub fn verify(key: AuthorKey, signable: &Signable, signature: &Signature) -> Result<(), BadSignature> {
-    memo::verdict(&key, signable, signature, || {
-        let key = VerifyingKey::from_bytes(&key.0).map_err(|_| BadSignature)?;
-        let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        key.verify_strict(signable.as_slice(), &signature).map_err(|_| BadSignature)
+    memo::verdict(&key, signable, signature, || verify_strict(key, signable, signature))
+}
+
+/// Like [`verify`], with the same verdicts, but faster for a key that is checked often.
+pub(crate) fn verify_frequent(
+    key: AuthorKey,
+    signable: &Signable,
+    signature: &Signature,
+) -> Result<(), BadSignature> {
+    memo::verdict(&key, signable, signature, || match tables::accepts(key, signable.as_slice(), signature) {
+        true => Ok(()),
+        false => verify_strict(key, signable, signature),
     })
+}
+
+fn verify_strict(key: AuthorKey, signable: &Signable, signature: &Signature) -> Result<(), BadSignature> {
+    let key = VerifyingKey::from_bytes(&key.0).map_err(|_| BadSignature)?;
+    let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
+    key.verify_strict(signable.as_slice(), &signature).map_err(|_| BadSignature)
 }
 
 /// An invalid identity file.

@@ -1,0 +1,234 @@
+//! Faster signature checks for authors that sign many deltas, with precomputed multiples of their keys.
+//!
+//! A check computes `s·B − k·A` and compares it with `R`, as `verify_strict` does. With tables for the base point `B` and
+//! the key `A`, that needs no point doublings and takes a third of the time. This path only ever accepts: a signature that
+//! it does not accept goes to `verify_strict`. All inputs are public, so it need not run in constant time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+
+use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
+use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
+use curve25519_dalek::scalar::Scalar;
+use sha2::{Digest, Sha512};
+
+use super::Signature;
+use crate::id::AuthorKey;
+
+/// Bits per digit. The base point's table takes 640 KiB, and a key's 128 KiB.
+const BASE_DIGIT_BITS: usize = 8;
+const KEY_DIGIT_BITS: usize = 5;
+/// A scalar has 253 bits. One more takes the carry of signed digits.
+const SCALAR_BITS: usize = 254;
+
+/// Checks after which the counts start again, and keys that were rarely used lose their tables.
+const PERIOD_CHECKS: u32 = 2_048;
+/// Checks in one period from which a key has a table. Building one costs about three checks.
+const FREQUENT_CHECKS: u32 = 16;
+/// Most tables of keys.
+const TABLES_MAX: usize = 32;
+
+static BASE: LazyLock<Multiples> = LazyLock::new(|| Multiples::of(ED25519_BASEPOINT_POINT, BASE_DIGIT_BITS));
+static FREQUENT: Mutex<FrequentKeys> = Mutex::new(FrequentKeys::new());
+
+/// Returns true if the key has a table and the signature is valid. False means that it is still unchecked.
+pub(super) fn accepts(key: AuthorKey, message: &[u8], signature: &Signature) -> bool {
+    let table = FREQUENT.lock().unwrap_or_else(PoisonError::into_inner).table(key);
+    table.is_some_and(|table| table.accepts(message, signature))
+}
+
+/// For each digit position `i`, a point's multiples `d · 2^(i · digit_bits)` for `d` from 1 to half the radix.
+struct Multiples {
+    digit_bits: usize,
+    points: Vec<EdwardsPoint>,
+}
+
+impl Multiples {
+    fn of(mut unit: EdwardsPoint, digit_bits: usize) -> Self {
+        let (digits, half) = (SCALAR_BITS.div_ceil(digit_bits), 1 << (digit_bits - 1));
+        let mut points = Vec::with_capacity(digits * half);
+        for _ in 0..digits {
+            let mut multiple = EdwardsPoint::default();
+            for _ in 0..half {
+                multiple += unit;
+                points.push(multiple);
+            }
+            unit = multiple + multiple;
+        }
+        Self { digit_bits, points }
+    }
+
+    /// Adds `scalar` times the point to `sum`.
+    fn add_product(&self, sum: &mut EdwardsPoint, scalar: &Scalar) {
+        let (radix, mut carry) = (1 << self.digit_bits, 0);
+        let byte = |at: usize| scalar.as_bytes().get(at).copied().map_or(0, usize::from);
+        for (position, multiples) in self.points.chunks(radix / 2).enumerate() {
+            let bit = position * self.digit_bits;
+            let digit = ((byte(bit / 8) | byte(bit / 8 + 1) << 8) >> (bit % 8)) % radix + carry;
+            // A digit above half the radix counts as `digit - radix`, and carries one.
+            carry = usize::from(digit > radix / 2);
+            match digit % radix {
+                0 => {}
+                _ if carry == 0 => *sum += &multiples[digit - 1],
+                _ => *sum -= &multiples[radix - digit - 1],
+            }
+        }
+    }
+}
+
+/// A key, and the multiples of its negation.
+struct KeyTable {
+    key: AuthorKey,
+    negated: Multiples,
+}
+
+impl KeyTable {
+    /// Returns `None` for a key with which `verify_strict` accepts nothing.
+    fn of(key: AuthorKey) -> Option<Self> {
+        let point = CompressedEdwardsY(key.0).decompress().filter(|point| !point.is_small_order())?;
+        Some(Self { key, negated: Multiples::of(-point, KEY_DIGIT_BITS) })
+    }
+
+    fn accepts(&self, message: &[u8], signature: &Signature) -> bool {
+        let ([r, s], _) = signature.0.as_chunks::<32>() else { return false };
+        let Some(s) = Scalar::from_canonical_bytes(*s).into_option() else { return false };
+        let hash = Sha512::new().chain_update(r).chain_update(self.key.0).chain_update(message).finalize();
+        let mut expected = EdwardsPoint::default();
+        BASE.add_product(&mut expected, &s);
+        self.negated.add_product(&mut expected, &Scalar::from_bytes_mod_order_wide(&hash.into()));
+        // If the encodings are equal, `expected` is the point `R`.
+        expected.compress().0 == *r && !expected.is_small_order()
+    }
+}
+
+/// The keys of the current period's checks, and the tables of the frequent ones.
+struct FrequentKeys {
+    checks: u32,
+    counts: BTreeMap<AuthorKey, u32>,
+    tables: BTreeMap<AuthorKey, Arc<KeyTable>>,
+}
+
+impl FrequentKeys {
+    const fn new() -> Self {
+        Self { checks: 0, counts: BTreeMap::new(), tables: BTreeMap::new() }
+    }
+
+    /// Counts a check, and returns the key's table if it has one.
+    fn table(&mut self, key: AuthorKey) -> Option<Arc<KeyTable>> {
+        if self.checks == PERIOD_CHECKS {
+            let counts = std::mem::take(&mut self.counts);
+            self.tables.retain(|key, _| counts.get(key).is_some_and(|count| *count >= FREQUENT_CHECKS));
+            self.checks = 0;
+        }
+        let count = self.counts.entry(key).or_default();
+        (self.checks, *count) = (self.checks + 1, *count + 1);
+        if *count == FREQUENT_CHECKS && self.tables.len() < TABLES_MAX && !self.tables.contains_key(&key) {
+            self.tables.extend(KeyTable::of(key).map(|table| (key, Arc::new(table))));
+        }
+        self.tables.get(&key).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curve25519_dalek::constants::EIGHT_TORSION;
+    use ed25519_dalek::VerifyingKey;
+
+    use super::*;
+    use crate::identity::Identity;
+
+    fn scalar(seed: impl AsRef<[u8]>) -> Scalar {
+        Scalar::from_bytes_mod_order_wide(&Sha512::digest(seed).into())
+    }
+
+    /// Asserts that both checks agree, and returns their verdict.
+    fn verdict(key: AuthorKey, table: Option<&KeyTable>, message: &[u8], signature: [u8; 64]) -> bool {
+        let strict = VerifyingKey::from_bytes(&key.0)
+            .and_then(|key| key.verify_strict(message, &ed25519_dalek::Signature::from_bytes(&signature)));
+        assert_eq!(table.is_some_and(|table| table.accepts(message, &Signature(signature))), strict.is_ok());
+        strict.is_ok()
+    }
+
+    /// Signs with a chosen nonce point, whose part in the prime-order group is `nonce` times the base point.
+    fn sign(
+        key: AuthorKey,
+        secret: Scalar,
+        (nonce, point): (Scalar, EdwardsPoint),
+        message: &[u8],
+    ) -> [u8; 64] {
+        let r = point.compress().0;
+        let s = nonce + scalar([&r, &key.0, message].concat()) * secret;
+        [r, s.to_bytes()].concat().try_into().expect("64 bytes")
+    }
+
+    #[test]
+    fn products_equal_the_library_s() {
+        let point = EdwardsPoint::mul_base(&scalar("point")) + EIGHT_TORSION[1];
+        let repeated =
+            |byte| Scalar::from_bytes_mod_order(std::array::from_fn(|at| if at < 31 { byte } else { 15 }));
+        let scalars = [Scalar::ZERO, Scalar::ONE, -Scalar::ONE].into_iter();
+        let scalars =
+            scalars.chain([0x7f, 0x80, 0x81, 0xff].map(repeated)).chain((0..40).map(|seed| scalar([seed])));
+        let tables = [KEY_DIGIT_BITS, BASE_DIGIT_BITS].map(|bits| Multiples::of(point, bits));
+        for scalar in scalars {
+            for table in &tables {
+                let mut product = EdwardsPoint::default();
+                table.add_product(&mut product, &scalar);
+                assert_eq!(product, point * scalar, "{scalar:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn altered_signatures_get_the_strict_verdict() {
+        let (secret, nonce) = (scalar("secret"), scalar("nonce"));
+        let key = AuthorKey(EdwardsPoint::mul_base(&secret).compress().0);
+        let (table, good) =
+            (KeyTable::of(key), sign(key, secret, (nonce, EdwardsPoint::mul_base(&nonce)), b"m"));
+        assert!(verdict(key, table.as_ref(), b"m", good) && !verdict(key, table.as_ref(), b"n", good));
+        for bit in 0..512 {
+            let mut altered = good;
+            altered[bit / 8] ^= 1 << (bit % 8);
+            assert!(!verdict(key, table.as_ref(), b"m", altered), "{bit}");
+        }
+        // Adding the group's order to `s` keeps the equation true.
+        let (mut unreduced, mut carry) = (good, 1);
+        for (byte, order_less_one) in unreduced[32..].iter_mut().zip((-Scalar::ONE).to_bytes()) {
+            [*byte, carry] = (u16::from(*byte) + u16::from(order_less_one) + u16::from(carry)).to_le_bytes();
+        }
+        assert!(!verdict(key, table.as_ref(), b"m", unreduced));
+    }
+
+    #[test]
+    fn points_of_small_or_mixed_order_get_the_strict_verdict() {
+        let mut accepted = 0;
+        for secret in [Scalar::ZERO, scalar("secret")] {
+            for key_torsion in EIGHT_TORSION {
+                let key = AuthorKey((EdwardsPoint::mul_base(&secret) + key_torsion).compress().0);
+                let table = KeyTable::of(key);
+                for (nonce, torsion) in
+                    [Scalar::ZERO, scalar("nonce")].iter().flat_map(|n| EIGHT_TORSION.map(|t| (*n, t)))
+                {
+                    let signature =
+                        sign(key, secret, (nonce, EdwardsPoint::mul_base(&nonce) + torsion), b"m");
+                    let is_valid = verdict(key, table.as_ref(), b"m", signature);
+                    assert!(!is_valid || (secret != Scalar::ZERO && nonce != Scalar::ZERO));
+                    accepted += u32::from(is_valid);
+                }
+            }
+        }
+        assert!(accepted > 1, "only the ordinary signature was accepted");
+    }
+
+    #[test]
+    fn only_frequent_keys_have_tables() {
+        let keys = Vec::from_iter((0..=TABLES_MAX as u8).map(|seed| Identity::from_seed(&[seed; 32]).key()));
+        let mut frequent = FrequentKeys::new();
+        for round in 1..=FREQUENT_CHECKS {
+            let with_table = keys.iter().filter(|key| frequent.table(**key).is_some()).count();
+            assert_eq!(with_table, if round < FREQUENT_CHECKS { 0 } else { TABLES_MAX });
+        }
+        (0..3 * PERIOD_CHECKS).for_each(|_| drop(frequent.table(keys[TABLES_MAX])));
+        assert_eq!(Vec::from_iter(frequent.tables.into_keys()), [keys[TABLES_MAX]]);
+    }
+}
