@@ -8,11 +8,14 @@
 //! the newest incomplete. The free list is not checked against the trees. It is stored in pages that are verified, and
 //! redb rebuilds it after a crash.
 
+mod on_read;
+
 use std::collections::BTreeMap;
 
 use redb::StorageBackend;
 use starling_crdt::store::StoreError;
 
+pub(crate) use self::on_read::ReadCheck;
 use crate::fault::OpenFailure;
 use crate::header::has_magic;
 use crate::pages::{
@@ -45,7 +48,7 @@ pub(crate) struct ScanResult {
 pub(crate) fn inspect(
     backend: &dyn StorageBackend,
     start: u64,
-    identity: &str,
+    identity: &'static str,
 ) -> Result<Option<ScanResult>, OpenFailure> {
     let Some(header) = Header::read(backend, start).map_err(OpenFailure::Disk)? else {
         // redb might open it, and then no page would have been checked.
@@ -96,17 +99,22 @@ enum TreeKind {
     Rows,
 }
 
+/// The trees that verified pages have led to.
+struct Trees {
+    start: u64,
+    regions: Regions,
+    identity: &'static str,
+    trees: Vec<Tree>,
+    scan_result: ScanResult,
+}
+
 struct Walk<'a> {
     backend: &'a dyn StorageBackend,
-    start: u64,
-    /// Bytes from `start` to the end of the file.
+    /// Bytes from the first page to the end of the file.
     len: u64,
-    regions: Regions,
-    identity: &'a str,
-    trees: Vec<Tree>,
+    trees: Trees,
     /// Remaining page budget. A valid file references each page only once.
     pages_left: u64,
-    scan_result: ScanResult,
 }
 
 impl<'a> Walk<'a> {
@@ -114,28 +122,16 @@ impl<'a> Walk<'a> {
         backend: &'a dyn StorageBackend,
         start: u64,
         regions: Regions,
-        identity: &'a str,
+        identity: &'static str,
     ) -> std::io::Result<Self> {
         let len = backend.len()?.saturating_sub(start);
-        let pages_left = len / PAGE_BYTES;
-        let (trees, scan_result) = (Vec::new(), ScanResult::default());
-        Ok(Self { backend, start, len, regions, identity, trees, pages_left, scan_result })
+        Ok(Self { backend, len, trees: Trees::new(start, regions, identity), pages_left: len / PAGE_BYTES })
     }
 
     fn commit(mut self, commit: &Commit) -> Result<ScanResult, OpenFailure> {
-        let roots =
-            [("its list of tables", TreeKind::Tables), ("redb's own list of tables", TreeKind::SystemTables)];
-        let mut pages = Vec::new();
-        for ((name, kind), root) in roots.into_iter().zip(commit.roots) {
-            self.trees.push(Tree { name: name.to_owned(), widths: Widths::default(), kind });
-            pages.extend(root.map(|root| self.pending_page(root, self.trees.len() - 1)));
-        }
-        self.verify_level(pages, 0)?;
-        Ok(self.scan_result)
-    }
-
-    fn pending_page(&self, Link { at, bytes, checksum }: Link, tree: usize) -> PendingPage {
-        PendingPage { at, bytes, checksum, tree }
+        let roots = self.trees.roots(commit);
+        self.verify_level(roots, 0)?;
+        Ok(self.trees.scan_result)
     }
 
     /// Verifies the pages and all their descendants.
@@ -155,7 +151,7 @@ impl<'a> Walk<'a> {
             pages = later;
             for page in now {
                 let from = (page.at - now[0].at) as usize;
-                self.page(page, &buffer[from..from + page.bytes as usize], &mut next_level)?;
+                self.trees.page(page, &buffer[from..from + page.bytes as usize], &mut next_level)?;
             }
             if next_level.len() >= PAGES_MAX {
                 self.verify_level(std::mem::take(&mut next_level), depth + 1)?;
@@ -173,25 +169,47 @@ impl<'a> Walk<'a> {
                 break;
             }
             if now > self.len {
-                let what = format!("{}: a page is beyond the end of the file", self.describe_location(page));
+                let what =
+                    format!("{}: a page is beyond the end of the file", self.trees.describe_location(page));
                 return Err(StoreError::Corrupt(what).into());
             }
             (end, count) = (end.max(now), count + 1);
         }
         buffer.resize((end - from) as usize, 0);
-        self.backend.read(self.start + from, buffer).map_err(OpenFailure::Disk)?;
+        self.backend.read(self.trees.start + from, buffer).map_err(OpenFailure::Disk)?;
         Ok(count)
     }
+}
 
+impl Trees {
+    fn new(start: u64, regions: Regions, identity: &'static str) -> Self {
+        Self { start, regions, identity, trees: Vec::new(), scan_result: ScanResult::default() }
+    }
+
+    fn roots(&mut self, commit: &Commit) -> Vec<PendingPage> {
+        let roots =
+            [("its list of tables", TreeKind::Tables), ("redb's own list of tables", TreeKind::SystemTables)];
+        let mut pages = Vec::new();
+        for ((name, kind), root) in roots.into_iter().zip(commit.roots) {
+            self.trees.push(Tree { name: name.to_owned(), widths: Widths::default(), kind });
+            pages.extend(root.map(|root| self.pending_page(root, self.trees.len() - 1)));
+        }
+        pages
+    }
+
+    fn pending_page(&self, Link { at, bytes, checksum }: Link, tree: usize) -> PendingPage {
+        PendingPage { at, bytes, checksum, tree }
+    }
+
+    /// Verifies a page, and adds the pages that it refers to.
     fn page(
         &mut self,
         page: &PendingPage,
         bytes: &[u8],
         next_level: &mut Vec<PendingPage>,
-    ) -> Result<(), OpenFailure> {
-        let damaged = |walk: &Self| {
-            let what = format!("{}: page checksum mismatch", walk.describe_location(page));
-            OpenFailure::Store(StoreError::Corrupt(what))
+    ) -> Result<(), StoreError> {
+        let damaged = |trees: &Self| {
+            StoreError::Corrupt(format!("{}: page checksum mismatch", trees.describe_location(page)))
         };
         let Tree { widths, kind, .. } = self.trees[page.tree];
         let opened = Page::parse(bytes, widths).filter(|opened| opened.matches_checksum(&page.checksum));

@@ -22,6 +22,9 @@ pub(crate) fn store_error(error: impl Into<redb::Error>) -> StoreError {
 
 /// Converts an I/O error into a `StoreError`.
 pub(crate) fn io_error(error: &IoError) -> StoreError {
+    if let Some(found) = error.get_ref().and_then(|inner| inner.downcast_ref::<StoreError>()) {
+        return found.clone();
+    }
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => StoreError::Full,
         _ => StoreError::Io(error.to_string()),

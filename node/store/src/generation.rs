@@ -11,7 +11,7 @@ use redb::{Builder, Database, StorageBackend};
 use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
-use crate::check;
+use crate::check::{self, ReadCheck};
 use crate::checkpoint::{Checkpointer, Takeover};
 use crate::fault::{OpenFailure, catch_panic};
 use crate::header::creation_was_interrupted;
@@ -107,8 +107,28 @@ impl Generation {
             OnDamage::Refuse => Layout::read(medium.backend())?,
             OnDamage::ReplayPrefix => Layout::find(medium.backend())?,
         };
-        let handle = Handle::overlay(medium, layout).map_err(OpenFailure::Disk)?;
+        let handle = Handle::overlay(medium, layout, None).map_err(OpenFailure::Disk)?;
         Self::create(handle, OpenSettings { missing: WhenMissing::Refuse, ..settings }, false)
+    }
+
+    /// Like [`Self::read_only`], and verifies each page when it is read. Returns `None` if the medium was not closed
+    /// cleanly.
+    pub(crate) fn checking_reads(
+        medium: &Arc<Medium>,
+        settings: OpenSettings,
+    ) -> Result<Option<Self>, OpenFailure> {
+        lock(medium.backend())?;
+        let layout = Layout::read(medium.backend())?;
+        let check = ReadCheck::of(medium.backend(), layout.pages_start(), IDENTITY_NAME)
+            .map_err(OpenFailure::Disk)?;
+        let open = |check| {
+            Self::create(
+                Handle::overlay(medium, layout, Some(check)).map_err(OpenFailure::Disk)?,
+                settings,
+                false,
+            )
+        };
+        check.map(open).transpose()
     }
 
     /// Verifies the page and WAL checksums and that the medium is a store, without writing to it.

@@ -3,7 +3,7 @@
 //! The store runs on a file ([`RedbStore::open`]) or on any [`redb::StorageBackend`] ([`RedbStore::with_backend`]).
 //! Batches are atomic, and durable once a commit returns `Ok`. Reads never wait for a successful write. If the disk
 //! refuses a write, that commit fails, reads continue, and the store recovers automatically when the disk does.
-//! Corruption causes an error, never a panic: every page's checksum is verified when the store is opened.
+//! Corruption causes an error, never a panic: every page's checksum is verified before it is used.
 //!
 //! The store does not interpret rows. The core verifies history again on load, because redb does not verify checksums
 //! on every read.
@@ -57,4 +57,4 @@ pub const LOG_BYTES: usize = 4 * 1024 * 1024;
 /// Size of redb's page cache, in bytes. An idle node must stay under 60 MiB in total. If the cache is too small, a
 /// random read costs a system call and a copy; if too large, it outgrows the documents it serves. Two caches exist
 /// briefly while a failed handle is replaced.
-pub const CACHE_BYTES: usize = 16 * 1024 * 1024;
+pub const CACHE_BYTES: usize = 8 * 1024 * 1024;

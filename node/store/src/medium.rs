@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use redb::{BackendError, StorageBackend};
 
 use crate::backend::LossyBackend;
+use crate::check::ReadCheck;
 use crate::image::{BLOCK_BYTES, Image};
 use crate::layout::Layout;
 use crate::pace::Throttle;
@@ -156,7 +157,7 @@ enum Writes {
     /// The medium.
     Direct,
     /// An in-memory overlay, for read-only use of a medium that refuses writes.
-    Beside(Mutex<Beside>),
+    Beside(Box<Mutex<Beside>>),
 }
 
 /// An in-memory write overlay on a medium.
@@ -164,10 +165,12 @@ struct Beside {
     image: Image,
     /// Length of the medium's prefix that is still visible under the overlay.
     visible_len: u64,
+    /// Set if the pages were not verified in advance.
+    check: Option<ReadCheck>,
 }
 
 impl Beside {
-    fn read(&self, medium: Pages<'_>, offset: u64, out: &mut [u8]) -> IoResult<()> {
+    fn read(&mut self, medium: Pages<'_>, offset: u64, out: &mut [u8]) -> IoResult<()> {
         if offset.saturating_add(out.len() as u64) > self.image.len() {
             return Err(IoError::from(ErrorKind::UnexpectedEof));
         }
@@ -176,7 +179,7 @@ impl Beside {
         medium.read(offset, old)?;
         new.fill(0);
         self.image.copy_written_into(offset, out);
-        Ok(())
+        self.check.as_mut().map_or(Ok(()), |check| check.verify(offset, out)).map_err(IoError::other)
     }
 
     fn write(&mut self, medium: Pages<'_>, offset: u64, data: &[u8]) -> IoResult<()> {
@@ -195,6 +198,7 @@ impl Beside {
         }
         self.image.resize(len);
         self.image.write(offset, data);
+        self.check.iter_mut().for_each(|check| check.overwritten(offset, data.len()));
         Ok(())
     }
 
@@ -240,10 +244,10 @@ impl Handle {
     }
 
     /// A handle that reads the medium and keeps its writes in memory.
-    pub(crate) fn overlay(medium: &Arc<Medium>, layout: Layout) -> IoResult<Self> {
-        let mut overlay = Beside { image: Image::default(), visible_len: medium.pages(layout).len()? };
+    pub(crate) fn overlay(medium: &Arc<Medium>, layout: Layout, check: Option<ReadCheck>) -> IoResult<Self> {
+        let mut overlay = Beside { image: Image::default(), visible_len: medium.pages(layout).len()?, check };
         overlay.image.resize(overlay.visible_len);
-        Ok(Self::new(medium, layout, Writes::Beside(Mutex::new(overlay))))
+        Ok(Self::new(medium, layout, Writes::Beside(Box::new(Mutex::new(overlay)))))
     }
 
     fn new(medium: &Arc<Medium>, layout: Layout, writes: Writes) -> Self {

@@ -25,6 +25,8 @@ const COMMITS_AT: usize = 64;
 const COMMIT_BYTES: usize = 128;
 /// Flag: the second commit slot is the newer.
 const SECOND_IS_NEWER: u8 = 1;
+/// Flag: the file was not closed cleanly.
+const NEEDS_RECOVERY: u8 = 2;
 /// Flag: the newer commit used two-phase commit, so it was durable before it became current.
 const TWO_PHASES: u8 = 4;
 /// A commit slot's format version, and the offsets of its root flags, roots and number. A checksum ends the slot.
@@ -94,6 +96,8 @@ pub(crate) struct Header {
     pub(crate) regions: Regions,
     /// The commits that redb may open, in the order in which it tries them.
     pub(crate) commits: Vec<Commit>,
+    /// True if the file was closed cleanly.
+    pub(crate) is_clean: bool,
 }
 
 impl Header {
@@ -134,7 +138,7 @@ impl Header {
         let mut commits: Vec<_> = commits.into_iter().flatten().collect();
         // In a one-phase commit, the flag and the rest of the commit may reach the disk independently.
         commits.sort_by_key(|commit| std::cmp::Reverse(commit.number));
-        Some(Self { regions, commits })
+        Some(Self { regions, commits, is_clean: bytes[FLAGS_AT] & NEEDS_RECOVERY == 0 })
     }
 }
 

@@ -121,6 +121,24 @@ impl RedbStore {
         })
     }
 
+    /// Opens the store in the file `path` for reading. It stays locked until the reader is dropped. If the
+    /// store was closed cleanly, nothing is written, and each page is verified when it is read instead of in advance.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn read(path: &Path) -> Result<Arc<dyn StoreRead>, OpenError> {
+        let place = path.display().to_string();
+        let refused = |failure| OpenError::at(place.clone(), failure);
+        let backend = FileBackend::new(open_file(path, WhenMissing::Refuse, &place)?)
+            .map_err(|error| refused(error.into()))?;
+        let (medium, settings) = (Medium::new(Box::new(backend), None), read_only_settings(OnDamage::Refuse));
+        if let Some(generation) = Generation::checking_reads(&medium, settings).map_err(refused)? {
+            return Ok(Arc::new(Shared::new(medium, settings, generation)));
+        }
+        drop(medium);
+        Ok(Arc::new(Self::open(path, StoreOptions::existing())?))
+    }
+
     /// Opens a store that [`Self::open`] rejects as damaged, to salvage its readable rows. Never writes to it.
     ///
     /// # Errors
@@ -144,13 +162,7 @@ impl RedbStore {
     pub(crate) fn open_damaged_read_only(
         medium: &Arc<Medium>,
     ) -> Result<(Arc<dyn StoreRead>, Option<String>), OpenFailure> {
-        let settings = OpenSettings {
-            missing: WhenMissing::Refuse,
-            cache_bytes: crate::CACHE_BYTES,
-            wal_blocks: 0,
-            takeover: Takeover::InTurn,
-            damage: OnDamage::ReplayPrefix,
-        };
+        let settings = read_only_settings(OnDamage::ReplayPrefix);
         let read_only = Generation::read_only(medium, settings)?;
         let log_damage = read_only.log_damage().map(str::to_owned);
         Ok((Arc::new(Shared::new(Arc::clone(medium), settings, read_only)), log_damage))
@@ -229,6 +241,16 @@ fn open_writable_or_read_only(
         medium.evict_page_cache();
         Generation::read_only(medium, settings).map_err(|_| refusal)
     })
+}
+
+fn read_only_settings(damage: OnDamage) -> OpenSettings {
+    OpenSettings {
+        missing: WhenMissing::Refuse,
+        cache_bytes: crate::CACHE_BYTES,
+        wal_blocks: 0,
+        takeover: Takeover::InTurn,
+        damage,
+    }
 }
 
 fn to_store_error(refusal: OpenFailure) -> StoreError {

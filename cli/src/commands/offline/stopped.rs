@@ -8,11 +8,11 @@ use starling_api::ExitCode as Exit;
 use starling_api::space::Space;
 use starling_crdt::id::{AuthorKey, SpaceId};
 use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
-use starling_crdt::store::{Store, StoreError};
+use starling_crdt::store::StoreError;
 use starling_crdt::time::WallTime;
 use starling_crdt::view::Reader;
 use starling_node::service::{ServiceError, read};
-use starling_store::{OpenError, RedbStore, StoreOptions};
+use starling_store::{OpenError, RedbStore};
 
 use super::store_path;
 use crate::failure::Failure;
@@ -24,8 +24,6 @@ pub(crate) struct StoppedNode {
     /// The position of the last commit.
     pub(crate) position: String,
     spaces: BTreeMap<SpaceId, String>,
-    // Keeps the store open for the reader.
-    _store: RedbStore,
 }
 
 impl StoppedNode {
@@ -36,10 +34,10 @@ impl StoppedNode {
             return Err(Failure::new(Exit::TryLater, "store-unavailable", what)
                 .next("try again in a moment, or name its socket with --node"));
         }
-        let store = RedbStore::open(&store_path(directory), StoreOptions::existing()).map_err(refused)?;
-        let reader = Reader::new(store.reader(), DOCUMENTS_BYTES_MAX);
+        let reader =
+            Reader::new(RedbStore::read(&store_path(directory)).map_err(refused)?, DOCUMENTS_BYTES_MAX);
         let (position, spaces) = (read::position(&reader)?.to_string(), read::space_names(&reader)?);
-        Ok(Self { reader, position, spaces, _store: store })
+        Ok(Self { reader, position, spaces })
     }
 
     /// Resolves `wanted` as a running node would. Without it, returns the only space.

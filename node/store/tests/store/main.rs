@@ -9,6 +9,7 @@ mod interrupted;
 mod life;
 mod mutated;
 mod open;
+mod read;
 mod rewrite;
 mod rot;
 mod unreadable;
