@@ -13,7 +13,7 @@ mod screener;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-pub(crate) use message::ExtendedFrame;
+pub(crate) use message::{ExtendedFrame, FRAME_DELTAS_MAX};
 pub use message::{ScreenedMessage, ScreenedNotice};
 pub use screener::Screener;
 

@@ -78,6 +78,7 @@ use crate::gossip::Screener;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::planted::is_planted;
+use crate::store::catalog::Catalog;
 use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, StoreRead, Table, WriteBatch};
 use crate::time::{Moment, Now};
@@ -106,14 +107,21 @@ impl<S: Store> Replica<S> {
     /// # Errors
     /// [`StoreError`] if the store is unreadable or corrupt.
     pub fn open(
-        store: S,
+        mut store: S,
         identity: Identity,
         options: Options,
         seed: [u8; 32],
         nonces: NonceSource,
         now: Now,
     ) -> Result<Self, StoreError> {
-        let core = Core::new(&store, identity, options, seed, nonces, now)?;
+        let mut core = Core::new(&store, identity, options, seed, nonces, now)?;
+        for space in core.spaces.values_mut().filter(|space| !space.has_catalog) {
+            // Without a catalog, listings are only slower. The next start tries again.
+            if Catalog(space.index).rebuild(&mut store, space.totals).is_err() {
+                break;
+            }
+            space.has_catalog = true;
+        }
         Ok(Self { store, core, stale: false, reloaded: false, actions: Vec::new(), probe_at: now.monotonic })
     }
 
@@ -347,6 +355,16 @@ impl<S: Store> Replica<S> {
         self.core.documents.set_budget(bytes_max);
     }
 
+    /// Sets the memory budget in bytes for history indexes. Call it after [`Self::bound_documents`], which also sets it.
+    pub fn bound_histories(&mut self, bytes_max: usize) {
+        self.core.documents.set_histories_budget(bytes_max);
+    }
+
+    /// Returns the estimated bytes of the sync items, which stay in memory: one for each document and actor.
+    pub fn index_bytes(&self) -> u64 {
+        self.core.spaces.values().map(|space| space.items.approximate_bytes()).sum()
+    }
+
     /// Gives this run's commits positions that no copy of the store shares; see [`crate::store::Timeline`].
     /// Call it once after opening, with a random nonce.
     pub fn begin_run(&mut self, nonce: u32) {
@@ -368,7 +386,7 @@ impl<S: Store> Replica<S> {
     /// Returns the number of existing documents and the number of changes, summed over all spaces.
     pub fn held(&self) -> (u64, u64) {
         self.core.spaces.values().fold((0, 0), |(documents, changes), space| {
-            (documents + space.documents, changes + space.changes)
+            (documents + space.totals.documents, changes + space.totals.changes)
         })
     }
 

@@ -9,6 +9,7 @@
 mod memory;
 
 pub(crate) mod cache;
+pub(crate) mod catalog;
 pub mod contract;
 pub(crate) mod retention;
 pub mod tables;
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use catalog::Totals;
 pub use memory::MemoryStore;
 pub use timeline::Timeline;
 

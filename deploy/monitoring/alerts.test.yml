@@ -66,6 +66,22 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: []
+  - name: MemoryLow
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="low-memory"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="StarlingMemoryLow"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
   - name: Integrity
     interval: 1m
     input_series:

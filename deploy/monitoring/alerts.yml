@@ -56,6 +56,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is running out of storage"
           runbook: docs/monitoring.md#starlingstoragelow
+      - alert: StarlingMemoryLow
+        expr: starling_warnings{code="low-memory"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not fit in its memory limit"
+          runbook: docs/monitoring.md#starlingmemorylow
       - alert: StarlingIntegrity
         expr: starling_warnings{code=~"fork|diverged|same-identity"} > 0
         for: 1m

@@ -241,8 +241,9 @@ pub struct Config {
     /// Quota for each space's stored changes, in bytes. Above it, local writes and remote changes are rejected.
     /// Default: unlimited.
     pub space_quota: Option<ByteSize>,
-    /// Memory budget for built documents, half for reads and half for writes. Default: 256 MiB. If it is too small,
-    /// documents are repeatedly rebuilt from history. Unused budget costs nothing.
+    /// Memory budget for built documents, half for reads and half for writes. Default: 256 MiB, which shrinks
+    /// under a low [`Extras::memory_limit`]. If it is too small, documents are repeatedly rebuilt from history. Unused
+    /// budget costs nothing.
     pub documents_memory: ByteSize,
     /// The log filter, in `tracing` syntax. Default: [`LOG_LEVEL_DEFAULT`].
     pub log_level: String,

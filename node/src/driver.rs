@@ -66,8 +66,7 @@ impl<S: Store> Driver<S> {
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());
         self.outlet.release(self.replica.standing_effects());
-        let (documents, changes) = self.replica.held();
-        self.metrics.held(documents, changes);
+        self.report_size();
         let mut drop_idle_at = Instant::now() + DROP_IDLE_EVERY;
         loop {
             self.replica.take_loads().into_iter().for_each(|load| self.outlet.load(load));
@@ -112,8 +111,7 @@ impl<S: Store> Driver<S> {
                     self.metrics.inputs(kind, count);
                 }
                 self.outlet.perform(actions);
-                let (documents, changes) = self.replica.held();
-                self.metrics.held(documents, changes);
+                self.report_size();
             }
             Err(error) => {
                 report_unreadable(&self.metrics, &error);
@@ -121,6 +119,12 @@ impl<S: Store> Driver<S> {
                 std::thread::sleep(STORE_RETRY);
             }
         }
+    }
+
+    fn report_size(&self) {
+        let (documents, changes) = self.replica.held();
+        self.metrics.held(documents, changes);
+        self.metrics.set_index_bytes(self.replica.index_bytes());
     }
 
     fn release(&mut self, effects: Vec<Effect>) {

@@ -118,6 +118,7 @@ impl Http {
             handle,
             Host::new(
                 &self.config,
+                crate::memory::MemoryBudget::new(None, self.config.documents_memory),
                 crate::sync_record::SyncRecord::default(),
                 metrics.clone(),
                 clock,

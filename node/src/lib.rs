@@ -14,6 +14,7 @@ pub mod handle;
 pub mod http;
 pub mod identity;
 pub mod inspect;
+mod memory;
 pub mod metrics;
 pub mod network;
 pub mod node;

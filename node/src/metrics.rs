@@ -114,6 +114,8 @@ struct Instruments {
     store_fault_logged: LastEvent<()>,
     conflicted: Gauge,
     built_bytes: Gauge,
+    index_bytes: Gauge,
+    memory_limit: Gauge,
     dropped: Counter,
     built_again: Counter,
     shortage: ThrashDetector,
@@ -194,6 +196,8 @@ impl Metrics {
             store_fault_logged: LastEvent::default(),
             conflicted: registered!("conflicted_documents", Gauge::default()),
             built_bytes: registered!("documents_built_bytes", Gauge::default()),
+            index_bytes: registered!("index_bytes", Gauge::default()),
+            memory_limit: registered!("memory_limit_bytes", Gauge::default()),
             dropped: registered!("documents_dropped", Counter::default()),
             built_again: registered!("documents_built_again", Counter::default()),
             shortage: ThrashDetector::default(),
@@ -316,6 +320,19 @@ impl Metrics {
     pub fn held(&self, documents: u64, changes: u64) {
         self.0.documents.set(gauge(documents));
         self.0.changes.set(gauge(changes));
+    }
+
+    pub(crate) fn memory_limit(&self, bytes: u64) {
+        self.0.memory_limit.set(gauge(bytes));
+    }
+
+    pub(crate) fn set_index_bytes(&self, bytes: u64) {
+        self.0.index_bytes.set(gauge(bytes));
+    }
+
+    /// The estimated size of the sync index, as of the last step.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        self.0.index_bytes.get().unsigned_abs()
     }
 
     /// Sets the number of queued inputs.

@@ -24,6 +24,7 @@ use crate::driver::{self, Inbox, Intake, Outlet, Screening, Shared, TimedStore};
 use crate::handle::{AskError, NodeHandle};
 use crate::http::{Http, ListenError};
 use crate::identity::{self, IdentityError};
+use crate::memory::MemoryBudget;
 use crate::metrics::Metrics;
 use crate::network::{self, NetworkConfig, NetworkError, NetworkHandle};
 use crate::runtime::raise_open_file_limit;
@@ -226,7 +227,8 @@ impl NodeBuilder {
         crate::data_dir::undo_fs_group(&config.data_dir);
         // A store never exists without a key.
         identity::load_or_make(&config.data_dir)?;
-        let options = StoreOptions::create(StoreId(random()?));
+        let memory = MemoryBudget::new(self.extras.memory_limit, config.documents_memory);
+        let options = StoreOptions { cache_bytes: memory.pages, ..StoreOptions::create(StoreId(random()?)) };
         let (mut store, directory) = store_lock::open(config, options, self.wait_for_store).await?;
         crate::erasure::finish_at_start(&mut store, &config.data_dir);
         // The command that had the store open may have rotated the key.
@@ -264,8 +266,10 @@ impl NodeBuilder {
         let mut replica = Replica::open(store, author, options, random()?, nonces, clock.now())?;
         replica.begin_run(u32::from_le_bytes(random()?));
         // Half for the replica thread's document cache, half for the readers' cache.
-        let documents_bytes = usize::try_from(config.documents_memory.bytes() / 2).unwrap_or(usize::MAX);
+        let documents_bytes = memory.documents / 2;
         replica.bound_documents(documents_bytes);
+        replica.bound_histories(memory.histories);
+        metrics.memory_limit(memory.limit);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
         let sync_record =
@@ -290,7 +294,7 @@ impl NodeBuilder {
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
             .map_err(|source| StartError::System { what: "thread", source })?;
         let (stop_service, stopping) = shutdown::channel();
-        let host = Host::new(config, sync_record, handle.metrics().clone(), clock, stopping);
+        let host = Host::new(config, memory, sync_record, handle.metrics().clone(), clock, stopping);
         let service = Service::new(handle.clone(), host);
         let node = Node {
             handle,

@@ -27,6 +27,7 @@ mod maintenance;
 mod monitor;
 mod past;
 mod peers;
+mod progress;
 pub mod read;
 mod readiness;
 pub(crate) mod report;

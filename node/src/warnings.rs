@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use starling_api::{
     duration,
-    status::Warning,
+    status::{SyncProgress, Warning},
     warning::{
         self, BAD_BOOTSTRAP, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING,
-        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_ROOM, NO_PEERS, NO_ROOM, NOT_JOINED,
-        QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT,
+        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM, NO_PEERS, NO_ROOM,
+        NOT_JOINED, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT,
         TURNED_AWAY, UNSAFE_NAME,
     },
 };
@@ -31,6 +31,7 @@ use starling_crdt::{
 
 pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};
 pub(crate) use self::recovery::{RecoverySnapshot, warning_for};
+use crate::memory::Shortage;
 
 /// Free bytes on the store's file system below which `status` warns. A busy node writes a few hundred megabytes a day.
 pub(crate) const FREE_LOW_BYTES: u64 = 256 * 1024 * 1024;
@@ -104,6 +105,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) slow_watch: Option<Duration>,
     /// True if the store's file still holds erased data.
     pub(crate) erase_pending: bool,
+    pub(crate) first_syncs: Vec<SyncProgress>,
+    pub(crate) memory_shortage: Option<Shortage>,
     /// The unusable files in the bootstrap directories, each with the reason.
     pub(crate) bad_secrets: Vec<String>,
     /// Statistics of the built documents.
@@ -126,6 +129,7 @@ impl NodeSnapshot {
                 .filter(|ago| *ago <= EVENT_WARNING_TIME)
                 .map(|ago| self.documents_memory(ago)),
         );
+        warnings.extend(self.memory_shortage.map(low_memory));
         warnings.extend(self.same_identity());
         warnings.extend(self.duplicate_peer());
         warnings.extend(self.turned_away());
@@ -244,6 +248,15 @@ fn folded(warnings: &[Warning]) -> Vec<Warning> {
             &format!("; and {} more warnings of this kind", warnings.len() - WARNINGS_OF_KIND_MAX);
     }
     shown
+}
+
+fn low_memory(Shortage { limit, index, needed }: Shortage) -> Warning {
+    LOW_MEMORY.warn(format!(
+        "the node needs {} MiB, but its memory limit is {:.0} MiB; the index of its documents takes {:.0} MiB",
+        needed.div_ceil(1 << 20),
+        mib(limit),
+        mib(index)
+    ))
 }
 
 fn low_disk_space(free_bytes: u64) -> Option<Warning> {

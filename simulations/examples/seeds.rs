@@ -106,8 +106,8 @@ fn main() -> ExitCode {
     let pairs: Pairs = toml::from_str(&text).expect("a table of pairs");
     let count: usize = pairs.pair.iter().map(|pair| pair.seeds.len()).sum();
     assert!(count <= PAIRS_MAX, "{count} pairs where {PAIRS_MAX} are the most");
-    // `snapshot-often` is not a defect: it takes a snapshot every few changes, and every pair must still hold.
-    let planted = runner::planted().filter(|name| *name != "snapshot-often");
+    // These are not defects: they use snapshots and listings in small spaces, and every pair must still hold.
+    let planted = runner::planted().filter(|name| !["snapshot-often", "list-often"].contains(name));
     let mut all = Vec::new();
     for pair in &pairs.pair {
         if planted.is_some_and(|name| !pair.finds.iter().any(|finds| finds == name)) {

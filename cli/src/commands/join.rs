@@ -5,12 +5,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::space::{JoinState, Joined};
+use starling_api::status::SyncProgress;
 
 use crate::args::Global;
 use crate::commands::input;
+use crate::commands::status::describe_progress;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint, note};
+use crate::output::{Output, activity_indicator, hint, note};
 
 /// Longest ticket that is read from standard input.
 const TICKET_BYTES_MAX: u64 = 64 * 1024;
@@ -19,19 +21,28 @@ const TICKET_BYTES_MAX: u64 = 64 * 1024;
 const WITNESS_TIME_MAX: Duration = Duration::from_secs(5);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A pause between requests for the progress lasts at least this many times as long as they took.
+const PAUSE_FACTOR: u32 = 9;
+/// Time for which a terminal shows the progress without `--wait`. It is enough for an estimate.
+const PROGRESS_TIME_MAX: Duration = Duration::from_secs(2);
+/// Interval between lines of progress if stderr is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Join a space with a ticket.
 ///
 /// You can paste the ticket from an email: line breaks, quote marks and surrounding text are ignored.
 ///
 /// The exit code is 4 if a member refuses the ticket. If no member answers within 5 seconds, the exit code is 0 and
-/// the node keeps trying in the background.
+/// the node keeps trying in the background. With --wait, the command waits for that too.
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
     /// The ticket from `starling invite`, or `-` to read it from standard input and keep it out of the shell
     /// history.
     #[arg(value_name = "TICKET|-", allow_hyphen_values = true)]
     ticket: String,
+    /// Wait until the first sync has finished, and show its progress. If you interrupt the command, the sync continues.
+    #[arg(long)]
+    wait: bool,
 }
 
 pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Outcome {
@@ -48,23 +59,70 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     let session = Session::open(global)?;
     let mut joined = session.client.join(&ticket).await?;
     let refused = witnessed(&session, &mut joined).await?;
-    if let Some(reason) = refused {
-        return Err(Failure::new(Exit::NotAllowed, "join-refused", "a member refused the ticket")
-            .because(reason)
-            .next("ask an admin for a new one (`starling invite`); this node keeps trying other members"));
-    }
+    check_refusal(refused)?;
+    let is_watched = joined.state == JoinState::Joined && out.is_terminal() && !out.is_json();
+    let time_max = if args.wait { Duration::MAX } else { PROGRESS_TIME_MAX };
+    let progress = match args.wait || is_watched {
+        true => Some(follow_first_sync(&session, &mut joined, time_max).await?),
+        false => None,
+    };
     if out.is_json() {
         out.json(&joined)?;
         return Ok(Exit::Done);
     }
     out.line(&joined.space)?;
-    match joined.state {
-        JoinState::Joined => hint("joined; documents are syncing. next: `starling ls`"),
-        JoinState::Joining => {
+    match (joined.state, progress) {
+        (JoinState::Joined, None) => hint("joined; documents are syncing. next: `starling ls`"),
+        (JoinState::Joined, Some(None)) => hint("joined and synced. next: `starling ls`"),
+        (JoinState::Joined, Some(Some(progress))) => {
+            hint(&format!("joined; syncing: {}. next: `starling status`", describe_progress(&progress)));
+        }
+        (JoinState::Joining, _) => {
             note("no member has confirmed the join yet; the node keeps trying. next: `starling space list`")
         }
     }
     Ok(Exit::Done)
+}
+
+fn check_refusal(reason: Option<String>) -> Result<(), Failure> {
+    reason.map_or(Ok(()), |reason| {
+        Err(Failure::new(Exit::NotAllowed, "join-refused", "a member refused the ticket")
+            .because(reason)
+            .next("ask an admin for a new one (`starling invite`); this node keeps trying other members"))
+    })
+}
+
+/// Shows the progress of the first sync on stderr, for at most `time_max`. Returns it if the sync has not finished.
+async fn follow_first_sync(
+    session: &Session,
+    joined: &mut Joined,
+    time_max: Duration,
+) -> Result<Option<SyncProgress>, Failure> {
+    let (began, indicator, mut next_line) = (Instant::now(), activity_indicator("syncing"), LINE_INTERVAL);
+    loop {
+        let asked = Instant::now();
+        let progress = session
+            .client
+            .full_status()
+            .await?
+            .first_syncs
+            .into_iter()
+            .find(|progress| progress.space == joined.space);
+        let space = session.client.space(&joined.space).await?;
+        joined.state = space.state;
+        check_refusal(space.join_refused.filter(|_| space.state == JoinState::Joining))?;
+        let Some(unfinished) = progress.as_ref().filter(|_| began.elapsed() < time_max) else {
+            return Ok(progress);
+        };
+        let line = format!("syncing: {}", describe_progress(unfinished));
+        if indicator.is_hidden() && began.elapsed() >= next_line {
+            note(&line);
+            next_line = began.elapsed() + LINE_INTERVAL;
+        }
+        indicator.set_message(format!("{line};"));
+        // The status of a hub with many spaces is costly.
+        tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * PAUSE_FACTOR)).await;
+    }
 }
 
 /// Waits briefly for a member to witness the join, and returns the reason if one refused it. A member that has not yet

@@ -8,7 +8,7 @@ use starling_api::ExitCode as Exit;
 use starling_api::member::{FullMember, MemberState};
 use starling_api::retention::Usage;
 use starling_api::space::Space;
-use starling_api::status::{Distance, FullStatus, Status, StoreStatus};
+use starling_api::status::{Distance, FullStatus, Status, StoreStatus, SyncProgress};
 
 use crate::args::Global;
 use crate::commands::offline::read::{self, StoppedStatus};
@@ -107,6 +107,7 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     } else {
         print_totals(full, out)?;
     }
+    print_first_syncs(full, if all { usize::MAX } else { SPACES_LISTED_MAX }, out)?;
     print_hosts(full, out)?;
     for growing in &full.growing {
         let space =
@@ -180,6 +181,25 @@ fn print_totals(full: &FullStatus, out: &mut Output) -> io::Result<()> {
             format!("{prunable} of them are mostly history; `starling space retention` would prune it")
         }),
     )])
+}
+
+fn print_first_syncs(full: &FullStatus, listed_max: usize, out: &mut Output) -> io::Result<()> {
+    for progress in full.first_syncs.iter().take(listed_max) {
+        let space = full.status.spaces.iter().find(|space| space.id == progress.space);
+        let name = space.map_or(progress.space.as_str(), |space| space.name.as_str());
+        out.fields([("first sync", Some(format!("{name}: {}", describe_progress(progress))))])?;
+    }
+    let more = full.first_syncs.len().saturating_sub(listed_max);
+    out.fields([("first sync", (more > 0).then(|| format!("and {more} more; --all lists them")))])
+}
+
+pub(super) fn describe_progress(progress: &SyncProgress) -> String {
+    let Some(total) = progress.total else { return "waiting for a member".to_owned() };
+    let percent = (u128::from(progress.changes) * 100).checked_div(total.into()).unwrap_or(100);
+    let left = progress
+        .left_ms
+        .map(|ms| format!(", about {} left", age(ms.max(1).div_ceil(1_000).saturating_mul(1_000))));
+    format!("{} of {} ({percent}%){}", progress.changes, counted(total, "change"), left.unwrap_or_default())
 }
 
 /// Prints the number of live hosts, and a line for each of the others.
@@ -274,6 +294,20 @@ fn some(text: String) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn progress_shows_only_what_is_known() {
+        for (changes, total, left_ms, expected) in [
+            (0, None, None, "waiting for a member"),
+            (0, Some(0), None, "0 of 0 changes (100%)"),
+            (999, Some(1_000), None, "999 of 1000 changes (99%)"),
+            (250, Some(1_000), Some(4_100), "250 of 1000 changes (25%), about 5 s left"),
+        ] {
+            let mut progress = SyncProgress::default();
+            (progress.changes, progress.total, progress.left_ms) = (changes, total, left_ms);
+            assert_eq!(describe_progress(&progress), expected);
+        }
+    }
 
     #[test]
     fn a_retention_is_suggested_only_if_much_could_be_pruned() {

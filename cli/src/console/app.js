@@ -3,13 +3,14 @@
 import { get, parameters } from "./api.js";
 import { conflicts } from "./conflicts.js";
 import { documents } from "./documents.js";
-import { card, h, link, muted, show } from "./dom.js";
+import { age, card, count, h, link, muted, show } from "./dom.js";
 import { fleet } from "./fleet.js";
 import { charter, members } from "./members.js";
 
 const VIEWS = { fleet, members, documents, conflicts, charter };
 /** With more spaces than this, the console opens on the fleet page. */
 const FLEET_SPACES = 2;
+const SYNCS_SHOWN = 3;
 const REFRESH_MS = 1000;
 const STATUS_TIMEOUT_MS = 8000;
 /** After a slow view, rest this many times as long, so that an open tab does not keep the node busy. */
@@ -35,6 +36,14 @@ const warning = ({ code, message, why, command }) =>
     h("p", {}, why),
     h("p", {}, "next: ", h("code", {}, command)));
 
+function firstSync({ space, changes, total, left_ms: left }, all) {
+  const title = `First sync of ${all.find(({ id }) => id === space)?.name ?? space}`;
+  const amount = total === undefined ? "waiting for a member" : `${changes.toLocaleString("en")} of ${count(total, "change")}`;
+  return card(
+    h("p", {}, h("strong", {}, `${title}: `), amount, left >= 0 && `, about ${age(Math.max(left, 1000))} left`),
+    total > 0 && h("progress", { max: total, value: changes, "aria-label": title }));
+}
+
 async function refreshStatus() {
   const signal = AbortSignal.timeout(STATUS_TIMEOUT_MS);
   const status = await get(["status"], {}, signal).catch(async (error) => {
@@ -47,6 +56,9 @@ async function refreshStatus() {
   const warnings = status.warnings.map(warning);
   warnings.forEach((item, index) => (item.open = byId("warnings").children[index]?.open));
   show(byId("warnings"), warnings);
+  const syncs = status.first_syncs ?? [];
+  const more = syncs.length > SYNCS_SHOWN && muted(`First sync of ${count(syncs.length - SYNCS_SHOWN, "more space")}.`);
+  show(byId("syncs"), syncs.slice(0, SYNCS_SHOWN).map((progress) => firstSync(progress, status.spaces)), more);
   const changed = spaces?.map(({ id }) => id).join() !== status.spaces.map(({ id }) => id).join();
   spaces = status.spaces;
   if (changed) navigate();

@@ -50,6 +50,7 @@ mod revoking;
 mod routes;
 mod runbooks;
 mod running;
+mod scale;
 mod schemas;
 mod stopped;
 mod storage_full;

@@ -8,6 +8,7 @@ use minicbor::{Decode, Decoder, Encode};
 use super::confirm::Envelope;
 use super::retention::RetentionRequest;
 use crate::bounded::decode_list;
+use crate::history::ItemKey;
 use crate::id::SpaceId;
 use crate::presence::{Liveness, Progress, View};
 use crate::proof::ForkProof;
@@ -15,6 +16,8 @@ use crate::seal::EpochKey;
 
 /// Maximum signed items in one notice. This many heartbeats of maximum size fit in a frame.
 pub(crate) const NOTICE_ITEMS_MAX: usize = 128;
+/// Maximum items in the response to a [`Notice::List`].
+pub(crate) const LISTED_ITEMS_MAX: u64 = 4_096;
 
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 pub(crate) enum Notice {
@@ -88,6 +91,17 @@ pub(crate) enum Notice {
     /// Unlike the others, this is answered with a [`RetentionResponse`](super::retention::RetentionResponse).
     #[n(40)]
     Retention(#[n(0)] SpaceId, #[n(1)] RetentionRequest),
+    /// Asks for up to `limit` items that follow `after` in the order of document names and actors. It is answered with
+    /// [`Ranges`](super::Response::Ranges) that hold one list, which is empty at the end or if `after` is unknown.
+    #[n(41)]
+    List {
+        #[n(0)]
+        space: SpaceId,
+        #[n(1)]
+        after: Option<ItemKey>,
+        #[n(2)]
+        limit: u64,
+    },
 }
 
 fn decode_items<'b, C, T: Decode<'b, C>>(

@@ -17,8 +17,7 @@ use std::collections::BTreeMap;
 
 use super::message::{OfferedItem, RangeAnswer};
 use super::tiles::{RANGES_MAX, RangeFingerprint, Tiles, cut_between};
-use crate::history::{Item, ItemKey, Items, item_fingerprint};
-use crate::store::tables::FrontierRecord;
+use crate::history::{Item, ItemKey, Items};
 
 /// Parts a differing range is split into, by either side.
 const RANGE_PARTS: usize = 8;
@@ -47,22 +46,23 @@ const HASHED_ITEMS_MIN: usize = 4_096;
 /// A half-open range of keys. An end of `None` is unbounded.
 type Span = (ItemKey, Option<ItemKey>);
 
-/// An item's key and its term in the fingerprint of any range that contains it.
+/// The key of an item or a bucket, and its term in the fingerprint of any range that contains it.
 type FingerprintTerm = (ItemKey, u32);
 
-fn offered(key: ItemKey, item: &Item) -> OfferedItem {
+pub(crate) fn offered(key: ItemKey, item: &Item) -> OfferedItem {
     let mut hash = [0; 8];
     hash.copy_from_slice(&item.tip.hash.0[..8]);
     OfferedItem { key, seq: item.tip.seq, hash }
 }
 
-/// The first four bytes of an item's fingerprint.
-fn fingerprint_term(salt: u64, key: ItemKey, tip: &FrontierRecord) -> u32 {
-    (item_fingerprint(salt, key, tip) >> 32) as u32
-}
-
-fn terms(items: &Items, salt: u64, (start, end): Span) -> Vec<FingerprintTerm> {
-    items.range(start, end).map(|(key, item)| (key, fingerprint_term(salt, key, &item.tip))).collect()
+/// The terms of a range. There are more than `listed_max` exactly if the range has more items than that.
+fn terms(items: &Items, salt: u64, (start, end): Span, listed_max: usize) -> Vec<FingerprintTerm> {
+    match items.terms(salt, start, end) {
+        few if few.len() <= listed_max && items.summed_salt() == Some(salt) => {
+            items.item_terms(salt, start, end).collect()
+        }
+        terms => terms,
+    }
 }
 
 fn sum(terms: &[FingerprintTerm]) -> u32 {
@@ -98,16 +98,28 @@ pub fn items_asked(items: &Items, asked: &Tiles) -> usize {
 
 /// Builds the response for each range in one pass over `items`; `None` if the fingerprints are equal.
 pub fn answer_ranges(items: &Items, salt: u64, asked: &Tiles) -> Vec<Option<RangeAnswer>> {
-    asked.ranges().iter().map(|range| answer_range(items, salt, range)).collect()
+    answer_counting(items, salt, asked).0
 }
 
-fn answer_range(items: &Items, salt: u64, range: &RangeFingerprint) -> Option<RangeAnswer> {
-    let mine = terms(items, salt, (range.start, range.end));
+/// Like [`answer_ranges`], and also returns the number of terms that it summed.
+pub(crate) fn answer_counting(items: &Items, salt: u64, asked: &Tiles) -> (Vec<Option<RangeAnswer>>, usize) {
+    let mut count = 0;
+    (asked.ranges().iter().map(|range| answer_range(items, salt, range, &mut count)).collect(), count)
+}
+
+fn answer_range(
+    items: &Items,
+    salt: u64,
+    range: &RangeFingerprint,
+    count: &mut usize,
+) -> Option<RangeAnswer> {
+    let listed_max =
+        if range.fingerprint == EMPTY_FINGERPRINT { LISTED_FOR_EMPTY_MAX } else { LISTED_ITEMS_MAX };
+    let mine = terms(items, salt, (range.start, range.end), listed_max);
+    *count += mine.len();
     if sum(&mine) == range.fingerprint {
         return None;
     }
-    let listed_max =
-        if range.fingerprint == EMPTY_FINGERPRINT { LISTED_FOR_EMPTY_MAX } else { LISTED_ITEMS_MAX };
     if mine.len() > listed_max {
         return Some(RangeAnswer::Parts(parts(&mine, RANGE_PARTS)));
     }
@@ -156,13 +168,13 @@ impl Reconciliation {
     /// known.
     pub fn within(items: &Items, salt: u64, range: Option<(ItemKey, Option<ItemKey>)>, limit: usize) -> Self {
         let span = range.unwrap_or((ItemKey::LOWEST, None));
-        let mine = terms(items, salt, span);
+        let mine = terms(items, salt, span, LISTED_ITEMS_MAX);
         Self {
             salt,
             rounds: 0,
             limit,
             per_direction_max: DIFFERENCES_MAX,
-            hash_budget: HASHED_TIMES_MAX * mine.len().max(HASHED_ITEMS_MIN),
+            hash_budget: HASHED_TIMES_MAX * items.len().max(HASHED_ITEMS_MIN),
             open: request_ranges(&mine, span, RANGE_PARTS),
             asked: Vec::new(),
             wants: BTreeMap::new(),
@@ -239,10 +251,14 @@ impl Reconciliation {
         let mut differing = Vec::new();
         for part in parts {
             let span = (part.start, part.end);
-            let mine = terms(items, self.salt, span);
+            let mine = items.terms(self.salt, part.start, part.end);
             self.hash_budget = self.hash_budget.saturating_sub(mine.len());
             if sum(&mine) != part.fingerprint {
-                differing.push((span, mine));
+                let is_few = mine.len() <= LISTED_ITEMS_MAX;
+                differing.push((
+                    span,
+                    if is_few { terms(items, self.salt, span, LISTED_ITEMS_MAX) } else { mine },
+                ));
             }
         }
         differing
@@ -258,6 +274,9 @@ impl Reconciliation {
             .map(|item| (item.key, item))
             .collect();
         for (key, mine) in items.range(range.start, range.end) {
+            if theirs.is_empty() && self.offers.len() >= self.per_direction_max {
+                break;
+            }
             let mine = offered(key, mine);
             match theirs.remove(&key) {
                 Some(their) if their.seq > mine.seq => {

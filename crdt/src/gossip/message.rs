@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use minicbor::{Decode, Encode};
+use minicbor::{Decode, Decoder, Encode};
 
-use super::{Refused, ScreenedFrame};
+use super::{Refused, ScreenedDelta, ScreenedFrame, Screener};
+use crate::bounded::decode_list;
 use crate::codec;
+use crate::delta::Delta;
 use crate::entry::{Digest, Version};
 use crate::exchange::confirm::{ACK_BYTES_MAX, Ack, ConfirmRequest, Envelope, Signed};
 use crate::exchange::notice::Notice;
 use crate::exchange::retention::RetentionRequest;
+use crate::history::ItemKey;
 use crate::id::SpaceId;
+use crate::incarnation::Incarnation;
 use crate::presence::{BeaconError, Hearsay, Progress, VerifiedBeacon, View};
 use crate::proof::VerifiedFork;
 use crate::seal::{self, EpochKey};
@@ -20,8 +24,18 @@ use crate::seal::{self, EpochKey};
 pub(crate) enum ExtendedFrame {
     #[n(16)]
     ConfirmRequest(#[n(0)] Envelope),
+    /// Deltas of one step, with their incarnation while it is recent. Sent only if every member runs 0.3.0 or later.
+    #[n(17)]
+    Deltas(#[n(0)] Option<Incarnation>, #[cbor(n(1), decode_with = "decode_deltas")] Vec<Delta>),
     #[n(24)]
     Entry(#[n(0)] Envelope),
+}
+
+/// Maximum deltas in one frame. Queues count messages, so a larger value would lengthen steps under a bulk load.
+pub(crate) const FRAME_DELTAS_MAX: usize = 16;
+
+fn decode_deltas<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Delta>, minicbor::decode::Error> {
+    decode_list(d, ctx, FRAME_DELTAS_MAX, "deltas in a frame")
 }
 
 impl ExtendedFrame {
@@ -29,8 +43,17 @@ impl ExtendedFrame {
         seal::seal(key, &codec::encode(self))
     }
 
-    pub(super) fn screen(self, space: SpaceId) -> Result<ScreenedMessage, Refused> {
+    pub(super) fn screen(self, screener: &Screener, space: SpaceId) -> Result<ScreenedMessage, Refused> {
         match self {
+            Self::Deltas(incarnation, deltas) => {
+                let incarnation = incarnation.map(|attached| screener.verified(attached)).transpose()?;
+                if deltas.iter().any(|delta| delta.space != space) {
+                    return Err(Refused::ForeignSpace);
+                }
+                let deltas =
+                    deltas.into_iter().map(|delta| screener.screen_delta(delta, incarnation.clone()));
+                Ok(ScreenedMessage::Deltas(deltas.collect()))
+            }
             Self::Entry(envelope) => Ok(ScreenedMessage::Entry(Signed::verify(space, envelope)?)),
             Self::ConfirmRequest(envelope) => {
                 Ok(ScreenedMessage::ConfirmRequest(Signed::verify(space, envelope)?))
@@ -51,6 +74,8 @@ pub enum ScreenedMessage {
     ConfirmRequest(Signed<ConfirmRequest>),
     /// A put of an expiring entry.
     Entry(Signed<Version>),
+    /// Several deltas of one author, each validated separately.
+    Deltas(Vec<ScreenedDelta>),
 }
 
 /// A neighbour's one-way request after stateless validation.
@@ -78,6 +103,8 @@ pub enum ScreenedNotice {
     Fork(Box<VerifiedFork>),
     /// A request for baselines, receipts or blobs.
     Retention(SpaceId, RetentionRequest),
+    /// A request for a number of items that follow one in name order.
+    List(SpaceId, Option<ItemKey>, u64),
     /// The notice was rejected.
     Refused(Refused),
 }
@@ -121,6 +148,7 @@ impl ScreenedNotice {
                 Self::Entries(space, entries.collect::<Result<_, BeaconError>>()?)
             }
             Notice::Retention(space, request) => Self::Retention(space, request),
+            Notice::List { space, after, limit } => Self::List(space, after, limit),
             Notice::View { space, view } => Self::View(space, view),
             Notice::WellConnected(well_connected) => Self::WellConnected(well_connected),
         })
@@ -131,6 +159,7 @@ impl ScreenedNotice {
         match self {
             Self::Fetched(space, _)
             | Self::Retention(space, _)
+            | Self::List(space, ..)
             | Self::Acks(space, _)
             | Self::GossipKey(space, ..)
             | Self::View(space, _)

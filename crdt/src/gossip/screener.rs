@@ -77,7 +77,7 @@ impl Screener {
     }
 
     /// Verifies a certificate unless an identical one is cached. A recent certificate arrives with each of its deltas.
-    fn verified(&self, attached: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
+    pub(super) fn verified(&self, attached: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
         match self.incarnation(attached.claimed_actor()) {
             Some(known) if *known.certificate() == attached => Ok(known),
             _ => VerifiedIncarnation::verify(attached),
@@ -100,7 +100,7 @@ impl Screener {
         let plain = seal::open(key, payload)?;
         match codec::decode(&plain, "gossip frame") {
             Err(CodecError::UnknownKind { .. }) => {
-                codec::decode::<ExtendedFrame>(&plain, "gossip frame")?.screen(space)
+                codec::decode::<ExtendedFrame>(&plain, "gossip frame")?.screen(self, space)
             }
             frame => self.screen_frame(space, frame?).map(ScreenedMessage::Frame),
         }
@@ -143,7 +143,7 @@ impl Screener {
         }
     }
 
-    fn screen_delta(&self, delta: Delta, attached: Option<VerifiedIncarnation>) -> ScreenedDelta {
+    pub(super) fn screen_delta(&self, delta: Delta, attached: Option<VerifiedIncarnation>) -> ScreenedDelta {
         let known = attached.clone().or_else(|| self.incarnation(delta.actor));
         let Some(incarnation) = known else {
             return ScreenedDelta::Unverified(delta);

@@ -89,13 +89,42 @@ pub struct Items {
     salt: u64,
     items: BTreeMap<ItemKey, Item>,
     fingerprint: u64,
+    /// For each value of a key's first two bytes, the sum of those items' terms under `salt`. Empty in a small space.
+    bucket_sums: Vec<u32>,
+    /// Sum of the lengths of the items' document names.
+    name_bytes: usize,
+}
+
+/// Number of items from which a space keeps sums per bucket. Hashing this many takes a few milliseconds.
+const SUMMED_ITEMS_MIN: usize = 32_768;
+/// Memory per item without its name's text: a slot in a map that is two thirds full, and the name's allocation.
+const ITEM_BYTES: usize = 176;
+const BUCKETS: usize = 1 << 16;
+
+/// An item's term in the fingerprint of a range: the first four bytes of its own fingerprint.
+fn term(fingerprint: u64) -> u32 {
+    (fingerprint >> 32) as u32
+}
+
+fn bucket_of(key: ItemKey) -> usize {
+    usize::from(u16::from_be_bytes([key.0[0], key.0[1]]))
+}
+
+fn bucket_start(bucket: usize) -> Option<ItemKey> {
+    Some(ItemKey((u128::from(u16::try_from(bucket).ok()?) << 112).to_be_bytes()))
 }
 
 impl Items {
     /// No items yet. The space salts the fingerprint, so that equal documents in two spaces differ.
     pub fn new(space: SpaceId) -> Self {
         let (salt, _) = space.0.split_first_chunk::<8>().unwrap_or((&[0; 8], &[]));
-        Self { salt: u64::from_be_bytes(*salt), items: BTreeMap::new(), fingerprint: 0 }
+        Self {
+            salt: u64::from_be_bytes(*salt),
+            items: BTreeMap::new(),
+            fingerprint: 0,
+            bucket_sums: Vec::new(),
+            name_bytes: 0,
+        }
     }
 
     /// Sets an item's tip, adding the item if it is new. It overwrites unconditionally: the caller ensures that `tip`
@@ -103,10 +132,52 @@ impl Items {
     pub fn raise(&mut self, document: &Arc<DocumentName>, actor: Actor, tip: FrontierRecord) {
         let key = ItemKey::of(document, actor);
         let item = Item { document: document.clone(), actor, tip };
-        if let Some(old) = self.items.insert(key, item) {
-            self.fingerprint = self.fingerprint.wrapping_sub(item_fingerprint(self.salt, key, &old.tip));
+        let old = self.items.insert(key, item).map(|old| old.tip);
+        self.name_bytes += if old.is_none() { document.as_str().len() } else { 0 };
+        self.update_sums(key, old, Some(tip));
+        if self.bucket_sums.is_empty() && self.items.len() >= SUMMED_ITEMS_MIN {
+            let mut sums = vec![0_u32; BUCKETS];
+            for (key, term) in self.item_terms(self.salt, ItemKey::LOWEST, None) {
+                sums[bucket_of(key)] = sums[bucket_of(key)].wrapping_add(term);
+            }
+            self.bucket_sums = sums;
         }
-        self.fingerprint = self.fingerprint.wrapping_add(item_fingerprint(self.salt, key, &tip));
+    }
+
+    fn update_sums(&mut self, key: ItemKey, old: Option<FrontierRecord>, new: Option<FrontierRecord>) {
+        let [old, new] = [old, new].map(|tip| tip.map_or(0, |tip| item_fingerprint(self.salt, key, &tip)));
+        self.fingerprint = self.fingerprint.wrapping_sub(old).wrapping_add(new);
+        if let Some(sum) = self.bucket_sums.get_mut(bucket_of(key)) {
+            *sum = sum.wrapping_sub(term(old)).wrapping_add(term(new));
+        }
+    }
+
+    /// The salt under which [`Self::terms`] need not hash every item, if there is one.
+    pub(crate) fn summed_salt(&self) -> Option<u64> {
+        (!self.bucket_sums.is_empty()).then_some(self.salt)
+    }
+
+    /// The key and the term of each item in a range.
+    pub(crate) fn item_terms(
+        &self,
+        salt: u64,
+        start: ItemKey,
+        end: Option<ItemKey>,
+    ) -> impl Iterator<Item = (ItemKey, u32)> {
+        self.range(start, end).map(move |(key, item)| (key, term(item_fingerprint(salt, key, &item.tip))))
+    }
+
+    /// Like [`Self::item_terms`], but a whole bucket may appear as one term, under its first key.
+    pub(crate) fn terms(&self, salt: u64, start: ItemKey, end: Option<ItemKey>) -> Vec<(ItemKey, u32)> {
+        let first = bucket_of(start) + usize::from(bucket_start(bucket_of(start)) != Some(start));
+        let whole = first..end.map_or(BUCKETS, bucket_of);
+        if self.summed_salt() != Some(salt) || whole.is_empty() {
+            return self.item_terms(salt, start, end).collect();
+        }
+        let before = self.item_terms(salt, start, bucket_start(whole.start));
+        let after = bucket_start(whole.end).into_iter().flat_map(|start| self.item_terms(salt, start, end));
+        let buckets = whole.filter_map(|bucket| Some((bucket_start(bucket)?, self.bucket_sums[bucket])));
+        before.chain(buckets.filter(|(_, sum)| *sum != 0)).chain(after).collect()
     }
 
     /// Replaces all items of a document with `tips`.
@@ -115,9 +186,9 @@ impl Items {
         let of_document = self.range(first, range_end).filter(|(_, item)| item.document == *document);
         let old_keys: Vec<ItemKey> = of_document.map(|(key, _)| key).collect();
         for key in old_keys {
-            if let Some(old) = self.items.remove(&key) {
-                self.fingerprint = self.fingerprint.wrapping_sub(item_fingerprint(self.salt, key, &old.tip));
-            }
+            let old = self.items.remove(&key).map(|old| old.tip);
+            self.name_bytes = self.name_bytes.saturating_sub(document.as_str().len());
+            self.update_sums(key, old, None);
         }
         tips.iter().for_each(|(actor, tip)| self.raise(document, *actor, *tip));
     }
@@ -145,6 +216,11 @@ impl Items {
         };
         let bounds = (Bound::Included(start), end);
         self.items.range(bounds).map(|(key, item)| (*key, item))
+    }
+
+    /// Estimated memory, in bytes.
+    pub(crate) fn approximate_bytes(&self) -> u64 {
+        (self.items.len() * ITEM_BYTES + self.name_bytes) as u64
     }
 
     /// Number of items.

@@ -38,6 +38,7 @@ impl Core {
                     ScreenedMessage::Frame(frame) => {
                         return self.handle_input(step, Input::Gossip { from, token, space, frame });
                     }
+                    ScreenedMessage::Deltas(deltas) => self.gossiped_deltas(step, from, space, deltas),
                     ScreenedMessage::Entry(version) => match space.and_then(|id| self.spaces.get(&id)) {
                         Some(space) => self.entries.on_gossip(step.now, space, version),
                         None => Verdict::Ignore,

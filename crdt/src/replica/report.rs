@@ -53,9 +53,13 @@ impl Reporter<'_> {
             has_ticket: space.ticket.is_some(),
             join_refused: space.join_refused.clone().or_else(|| self.own_removal(space)),
             members: space.charter.nodes().count(),
-            documents: space.documents,
-            changes: space.changes,
-            bytes: if self.options.space_bytes_max.is_some() { space.quota_bytes() } else { space.bytes },
+            documents: space.totals.documents,
+            changes: space.totals.changes,
+            bytes: if self.options.space_bytes_max.is_some() {
+                space.quota_bytes()
+            } else {
+                space.totals.bytes
+            },
             bytes_max: self.options.space_bytes_max,
             fingerprint: space.items.fingerprint(),
             large: self.documents.large().of(space.index),
@@ -205,12 +209,12 @@ fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord
         documents: facts.document_count,
         // Nodes that agree can still hold different amounts of a cut branch.
         changes: if facts.documents == space.items.fingerprint().to_be_bytes() && !space.forks.is_empty() {
-            space.changes
+            space.totals.changes
         } else {
             facts.change_count
         },
-        own_documents: space.documents,
-        own_changes: space.changes,
+        own_documents: space.totals.documents,
+        own_changes: space.totals.changes,
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
             && facts.statements == space.charter.fingerprint(),
     };

@@ -12,6 +12,7 @@ use super::documents::stale_base::SpareActors;
 use super::members::views::schedule::ViewSchedule;
 use super::retention::Retention;
 use super::retention::report::Usage;
+use super::step::Step;
 use super::sync::confirm::routes::Routes;
 use super::sync::first_sync::FirstSync;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
@@ -23,11 +24,12 @@ use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::presence::{Presence, Progress};
 use crate::seal::{self, EpochKey};
+use crate::store::catalog::Catalog;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
     walk_prefix,
 };
-use crate::store::{StoreError, StoreRead, Table, cache};
+use crate::store::{StoreError, StoreRead, Table, Totals, cache};
 use crate::time::{Moment, Now};
 
 /// Maximum number of actors per space whose rights are cached. Beyond it, the lowest actor ID is evicted and evaluated
@@ -55,15 +57,13 @@ pub(super) struct Space {
     pub(super) views: ViewSchedule,
     /// Return routes for write confirmations.
     pub(super) routes: Routes,
-    /// Number of existing documents.
-    pub(super) documents: u64,
-    /// Number of changes admitted to history.
-    pub(super) changes: u64,
-    /// Size of all stored changes in bytes, according to the document records.
-    pub(super) bytes: u64,
-    /// The same bytes, by what they are.
+    /// Sums over the document records.
+    pub(super) totals: Totals,
+    /// False while the stored catalog is outdated. It is then not updated.
+    pub(super) has_catalog: bool,
+    /// The stored bytes, by what they are.
     pub(super) usage: Usage,
-    /// Size of the stored fork proofs in bytes, not included in `bytes`.
+    /// Size of the stored fork proofs in bytes, not included in `totals`.
     pub(super) proof_bytes: u64,
     /// This node's invitation ticket, until a member approves the join.
     pub(super) ticket: Option<Box<Ticket>>,
@@ -174,9 +174,8 @@ impl Space {
             presence: Presence::new(id, own, counter, now.monotonic),
             views: ViewSchedule::default(),
             routes: Routes::default(),
-            documents: 0,
-            changes: 0,
-            bytes: 0,
+            totals: Totals::default(),
+            has_catalog: true,
             proof_bytes: 0,
             ticket,
             join_refused: None,
@@ -220,13 +219,15 @@ impl Space {
                     {
                         space.unsummarised_documents.push(name);
                     }
-                    space.update_counters(None, Some(&known));
+                    space.usage.update(None, Some(&known));
+                    space.totals.update(None, Some(&known));
                 }
                 Err(error) if space.faults.len() < FAULTS_REPORTED_MAX => space.faults.push(error),
                 Err(_) => {}
             }
             Ok(())
         })?;
+        space.has_catalog = Catalog(space.index).is_current(store, space.totals)?;
         walk_prefix(store, Table::Forks, &space.index.all(), |key, value| {
             space.proof_bytes += value.len() as u64;
             let document = named_key(key).and_then(|(name, _)| DocumentName::new(name).ok());
@@ -279,25 +280,38 @@ impl Space {
         })
     }
 
-    /// Updates the counters when a document's record is replaced.
-    pub(super) fn update_counters(&mut self, old: Option<&DocumentRecord>, new: Option<&DocumentRecord>) {
-        self.usage.update(old, new);
-        // Saturate, because a record that was corrupted after it was counted may exceed the totals.
-        if let Some(old) = old {
-            self.changes = self.changes.saturating_sub(old.changes);
-            self.bytes = self.bytes.saturating_sub(old.stored_bytes());
-            self.documents = self.documents.saturating_sub(u64::from(!old.deleted));
+    /// Writes or removes a document's record, and updates the counters and the catalog.
+    pub(super) fn replace_record(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        old: Option<&DocumentRecord>,
+        new: Option<&DocumentRecord>,
+    ) {
+        let (transaction, catalog, key) =
+            (&mut step.transaction, Catalog(self.index), self.index.document(name.as_str()));
+        match new {
+            Some(new) => transaction.put(Table::Documents, key, new),
+            None => transaction.remove(Table::Documents, key),
         }
-        if let Some(new) = new {
-            self.changes = self.changes.saturating_add(new.changes);
-            self.bytes = self.bytes.saturating_add(new.stored_bytes());
-            self.documents += u64::from(!new.deleted);
+        let exists = |record: Option<&DocumentRecord>| record.is_some_and(|record| !record.deleted);
+        if self.has_catalog && !(exists(new) && (exists(old) || self.usage.deleted_documents == 0)) {
+            self.has_catalog = catalog.update_runs(transaction, name, new).is_ok();
+        }
+        if name.has_dot_segment() {
+            catalog.update_dot_segment(transaction, name, new);
+        }
+        self.usage.update(old, new);
+        self.totals.update(old, new);
+        match self.has_catalog {
+            true => catalog.put_totals(transaction, step.commit, self.totals),
+            false => transaction.remove(Table::Meta, catalog.totals_key()),
         }
     }
 
     /// Returns the bytes that count against the quota. Late changes in quarantine have a budget of their own.
     pub(super) fn quota_bytes(&self) -> u64 {
-        self.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
+        self.totals.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
     }
 
     /// Returns true if documents may be sent to the member `peer`. A member on 0.1.0 cannot read a revocation, and
@@ -335,7 +349,11 @@ impl Space {
 
     /// Returns this node's fingerprint and its document and change counts.
     pub(super) fn progress(&self) -> Progress {
-        Progress { fingerprint: self.items.fingerprint(), documents: self.documents, changes: self.changes }
+        Progress {
+            fingerprint: self.items.fingerprint(),
+            documents: self.totals.documents,
+            changes: self.totals.changes,
+        }
     }
 
     /// Records a neighbour's items fingerprint. Its progress is known only if the fingerprint equals this node's.

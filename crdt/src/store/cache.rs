@@ -1,4 +1,4 @@
-//! Rows that only speed up long histories. Any of them may be missing, stale or damaged, and is then ignored.
+//! Rows that only speed up long histories and listings. Any of them may be missing, stale or damaged, and is then ignored.
 //!
 //! They live in [`Table::Meta`], where release 0.1.0 does not look. Each value starts with a checksum of its key and
 //! the rest of the value, followed by a format version.
@@ -31,6 +31,10 @@ pub(crate) enum Cache {
     Hashes = 2,
     /// A compacted prefix of the history.
     Snapshot = 3,
+    /// The rows of a space's [`Catalog`](super::catalog::Catalog).
+    Totals = 4,
+    Run = 5,
+    DotSegment = 6,
 }
 
 /// Start of the keys of a space.
@@ -39,6 +43,7 @@ pub(crate) fn space_prefix(space: SpaceIndex) -> Vec<u8> {
 }
 
 impl Cache {
+    /// The kinds that belong to one document.
     pub(crate) const ALL: [Self; 3] = [Self::Summary, Self::Hashes, Self::Snapshot];
 
     pub(crate) fn prefix(self, space: SpaceIndex) -> Vec<u8> {

@@ -354,7 +354,13 @@ impl StoreRead for Transaction<'_> {
     }
 
     fn rows(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Result<Vec<Row>, StoreError> {
-        let written: Vec<(&[u8], Option<&[u8]>)> = self.batch.written_in(table, range).collect();
+        // Writes after the first `limit` values cannot affect the result.
+        let mut values = 0;
+        let is_needed = |(_, value): &(&[u8], Option<&[u8]>)| {
+            values += usize::from(value.is_some());
+            values <= limit
+        };
+        let written = Vec::from_iter(self.batch.written_in(table, range).take_while(is_needed));
         // Each removal may hide one stored row, so read that many extra rows.
         let hidden = written.iter().filter(|(_, value)| value.is_none()).count();
         let stored = self.store.rows(table, range, limit.saturating_add(hidden))?;
@@ -377,7 +383,7 @@ impl StoreRead for Transaction<'_> {
             let bound = end.as_deref().map_or(range.end, Bound::Excluded);
             let remaining = KeyRange { start: range.start, end: bound };
             let stored = self.store.last_row(table, remaining)?;
-            let written = self.batch.written_in(table, remaining).last();
+            let written = self.batch.written_in(table, remaining).next_back();
             match (stored, written) {
                 (Some(stored), Some((key, _))) if stored.0.as_slice() > key => return Ok(Some(stored)),
                 (_, Some((key, Some(value)))) => return Ok(Some((key.to_vec(), value.to_vec()))),

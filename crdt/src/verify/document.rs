@@ -13,6 +13,7 @@ use crate::delta::VerifiedDelta;
 use crate::history::Source;
 use crate::history::{DocumentHistory, Misfit};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use crate::store::catalog::Catalog;
 use crate::store::tables::{
     DeltaRecord, DocumentRecord, ForkRecord, FrontierRecord, MetaRecord, QuarantineRecord, delta_key,
     frontier_key, record, walk_prefix,
@@ -335,6 +336,7 @@ impl<'c> DocumentCheck<'c> {
             {
                 self.add_finding("document", record_fault(&old, expected.as_ref()));
             }
+            self.result.wrong.mend.batch.remove(Table::Meta, Catalog(index).totals_key());
             match &expected {
                 Some(expected) => self.result.wrong.mend.put(Table::Documents, key, expected),
                 None => self.result.wrong.mend.batch.remove(Table::Documents, key),

@@ -17,15 +17,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Built, BuiltView, DocumentKey, LargeDocuments, SnapshotOffer, ViewCache, Witness};
 use crate::history::{Source, frontier};
-use crate::id::{DocumentName, SpaceId};
+use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::limits::DOCUMENTS_SPARED_BYTES;
+use crate::store::catalog::Catalog;
 use crate::store::tables::{
-    DocumentRecord, SpaceIndex, SpaceRecord, changed_key, document_record, space_record,
+    DocumentRecord, SpaceIndex, SpaceRecord, changed_key, document_record, record, space_record, walk_prefix,
 };
-use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+use crate::store::{KeyRange, StoreError, StoreRead, Table, Totals, after_prefix};
 
 /// Rows scanned for one page of a listing, including those that are filtered out.
 const LISTED_ROWS_MAX: usize = 4_096;
+/// Rows of a listing's first read, and of the one after a run of deleted documents. Each further read is twice as long.
+const FIRST_BATCH_ROWS: usize = 8;
 
 /// A failed read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -178,25 +181,61 @@ impl Reader {
         let first = index.document(prefix);
         let past = after_prefix(&first);
         let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let after = after.map(|name| index.document(name)).filter(|key| *key >= first);
-        let start = after.as_deref().map_or(Bound::Included(first.as_slice()), Bound::Excluded);
-        let rows = self.store.rows(Table::Documents, KeyRange { start, end }, LISTED_ROWS_MAX)?;
-        let full = rows.len() == LISTED_ROWS_MAX;
-        let mut page = DocumentPage::default();
-        let mut last = None;
-        for (key, value) in rows {
-            let (name, record) = parse_document_row(index, &key, &value)?;
-            if page.documents.len() == limit {
-                page.next = last;
-                return Ok(page);
+        let mut after = after.map(|name| index.document(name)).filter(|key| *key >= first);
+        let (mut page, mut scanned, mut batch) = (DocumentPage::default(), 0, FIRST_BATCH_ROWS);
+        while scanned < LISTED_ROWS_MAX {
+            let start = after.as_deref().map_or(Bound::Included(first.as_slice()), Bound::Excluded);
+            let rows = self.store.rows(Table::Documents, KeyRange { start, end }, batch)?;
+            let (is_last, mut ends_in_run) = (rows.len() < batch, false);
+            for (key, value) in rows {
+                let (name, record) = parse_document_row(index, &key, &value)?;
+                if page.documents.len() == limit {
+                    return Ok(page);
+                }
+                page.next = Some(name.as_str().to_owned());
+                ends_in_run = record.deleted && !deleted;
+                if !ends_in_run {
+                    page.documents.push((name, record));
+                }
             }
-            last = Some(name.as_str().to_owned());
-            if deleted || !record.deleted {
-                page.documents.push((name, record));
+            let Some(mut last) = page.next.take().filter(|_| !is_last) else { break };
+            scanned += batch;
+            batch = (2 * batch).min(LISTED_ROWS_MAX - scanned);
+            if ends_in_run && let Some(end_of_run) = Catalog(index).end_of_run(self.store(), &last)? {
+                (last, batch) = (end_of_run, batch.min(FIRST_BATCH_ROWS));
             }
+            after = Some(index.document(&last));
+            page.next = Some(last);
         }
-        page.next = last.filter(|_| full);
         Ok(page)
+    }
+
+    /// Sums over a space's documents. They are stored, unless an earlier release wrote last.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn totals(&self, space: SpaceId) -> Result<Totals, ReadFault> {
+        let (index, mut totals) = (self.space(space)?.index, Totals::default());
+        if let Some(stored) = Catalog(index).totals(self.store())? {
+            return Ok(stored);
+        }
+        walk_prefix(self.store(), Table::Documents, &index.all(), |_, value| {
+            totals.update(None, Some(&record(value, "document record")?));
+            Ok(())
+        })?;
+        Ok(totals)
+    }
+
+    /// Up to `limit` existing documents whose names have a `.` or `..` segment, each with its last author.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn dot_segment_documents(
+        &self,
+        space: SpaceId,
+        limit: usize,
+    ) -> Result<Vec<(DocumentName, AuthorKey)>, ReadFault> {
+        Ok(Catalog(self.space(space)?.index).dot_segments(self.store(), limit)?)
     }
 
     /// Documents that changed after commit `since`, in the order of their last change. A page never splits a commit, so
@@ -283,7 +322,7 @@ fn parse_document_row(
 mod tests {
     use super::*;
     use crate::codec::encode;
-    use crate::id::{AuthorKey, StoreId};
+    use crate::id::StoreId;
     use crate::store::{MemoryStore, Store, WriteBatch};
     use crate::time::WallTime;
 

@@ -37,6 +37,7 @@ mod restarts;
 mod retention;
 mod revocation;
 mod rights;
+mod scale;
 mod sites;
 mod stored_bytes;
 mod verify;

@@ -80,6 +80,23 @@ pub struct GrowingDocument {
     pub bytes_per_day: u64,
 }
 
+/// The progress of a space's first sync since a join or a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct SyncProgress {
+    /// ID of the space.
+    pub space: String,
+    /// Changes that this node has.
+    pub changes: u64,
+    /// The most changes that a connected member has reported; absent if none has.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub total: Option<u64>,
+    /// Estimated milliseconds left, at the rate of the last 30 seconds; absent if no changes arrived in that time.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub left_ms: Option<u64>,
+}
+
 /// Response of `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Status"))]
@@ -97,11 +114,14 @@ pub struct FullStatus {
     /// The other members of all spaces, each once and worst first, if this node has several spaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<Host>,
+    /// The spaces whose first sync has not finished.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub first_syncs: Vec<SyncProgress>,
 }
 
 impl From<Status> for FullStatus {
     fn from(status: Status) -> Self {
-        Self { status, growing: Vec::new(), usage: Vec::new(), hosts: Vec::new() }
+        Self { status, growing: Vec::new(), usage: Vec::new(), hosts: Vec::new(), first_syncs: Vec::new() }
     }
 }
 

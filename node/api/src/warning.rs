@@ -163,6 +163,11 @@ warnings! {
         "Requests were rejected in the last ten minutes because the node was overloaded.",
         "Clients received status 503 and may not have retried. No request was partly applied.",
         "starling top";
+    LOW_MEMORY "low-memory"
+        "The index of the documents does not fit in the memory limit, or the process exceeds that limit.",
+        "The host may swap or kill the node. Acknowledged writes are safe. Raise the limit and the host's memory, or \
+         delete documents in a space with a retention.",
+        "starling up --memory-limit SIZE";
     LOW_ROOM "low-room"
         "The store's file system has less than 256 MiB free.",
         "When the disk is full, writes fail. Reads keep working.",

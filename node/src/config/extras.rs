@@ -71,6 +71,8 @@ extras! {
     metrics_listen: SocketAddr = "STARLING_METRICS_LISTEN", "ADDR";
     /// The most peer connections (default 1024). Other nodes may open three quarters of them, up to two each.
     max_connections: std::num::NonZeroU32 = "STARLING_MAX_CONNECTIONS", "N";
+    /// The memory to stay within, such as 128MiB. It sizes the caches (default: the cgroup's limit or the host's memory).
+    memory_limit: super::ByteSize = "STARLING_MEMORY_LIMIT", "SIZE";
 }
 
 impl Extras {

@@ -161,6 +161,12 @@ metric_table! {
     "starling_documents_built_bytes" Gauge "bytes" []
         "Estimated size of the document cache",
         "-";
+    "starling_index_bytes" Gauge "bytes" []
+        "Estimated size of the sync index, which stays in memory",
+        "near half of the memory limit: raise the limit";
+    "starling_memory_limit_bytes" Gauge "bytes" []
+        "The memory limit that sizes the caches",
+        "-";
     "starling_documents_dropped" Counter "documents" []
         "Documents and history indexes evicted from the cache",
         "-";

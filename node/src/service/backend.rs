@@ -44,6 +44,7 @@ use super::{
     fleet::Lags,
     host::Host,
     limits::{SUBMIT_PAUSE, SUBMIT_TIME_MAX},
+    progress::SyncRates,
     read::{SpaceNames, ValueCache},
     token_store::Credential,
 };
@@ -82,9 +83,9 @@ pub(super) struct Shared {
     local: Allowances,
     all_tokens: Allowances,
     pub(super) entry_allowances: EntryAllowances,
-    pub(super) unsafe_names: Arc<dot_segments::Scanner>,
     pub(super) conflicts: ConflictCounts,
     pub(super) lags: Lags,
+    pub(super) sync_rates: SyncRates,
     names: SpaceNames,
     turns: ReadPermits,
 }
@@ -139,14 +140,14 @@ impl Backend {
     pub(super) fn new(handle: NodeHandle, host: Host) -> Self {
         let shared = Arc::new(Shared {
             handle,
+            values: ValueCache::new(host.memory.values),
             host,
-            values: ValueCache::default(),
             local: Allowances::local(),
             all_tokens: Allowances::all_tokens(),
             entry_allowances: EntryAllowances::default(),
-            unsafe_names: Arc::default(),
             conflicts: ConflictCounts::default(),
             lags: Lags::default(),
+            sync_rates: SyncRates::default(),
             names: SpaceNames::default(),
             turns: ReadPermits::default(),
         });

@@ -69,6 +69,7 @@ impl Service {
             uptime_ms: u64::try_from(node.host.clock.uptime().as_millis()).unwrap_or(u64::MAX),
         };
         let mut answer = FullStatus::from(answer);
+        answer.first_syncs.clone_from(&node_snapshot.first_syncs);
         answer.growing = growing(&node_snapshot.spaces);
         let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
         answer.usage = node_snapshot.spaces.iter().map(usage).collect();

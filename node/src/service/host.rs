@@ -9,14 +9,15 @@ use tokio::sync::watch;
 
 use super::{first_sync, readiness::Readiness, token_store::TokenStore};
 use crate::{
-    clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, sync_record::SyncRecord,
-    telemetry::LogLevel,
+    clock::Clock, config::Config, data_dir, memory::MemoryBudget, metrics::Metrics, shutdown::Shutdown,
+    sync_record::SyncRecord, telemetry::LogLevel,
 };
 
 pub(crate) struct Host {
     pub(super) advertise: Vec<String>,
     pub(super) data_dir: PathBuf,
     pub(super) store_bytes_at_start: u64,
+    pub(super) memory: MemoryBudget,
     pub(super) metrics: Metrics,
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
@@ -34,6 +35,7 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(
         config: &Config,
+        memory: MemoryBudget,
         sync_record: SyncRecord,
         metrics: Metrics,
         clock: Clock,
@@ -48,6 +50,7 @@ impl Host {
             is_first: first_sync::is_first_by_configuration(config),
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
+            memory,
             metrics,
             clock,
             stopping,
@@ -77,6 +80,7 @@ impl Host {
             is_first: false,
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,
+            memory: MemoryBudget::new(None, crate::config::DOCUMENTS_MEMORY_DEFAULT),
             metrics: Metrics::new(),
             clock: Clock::start(),
             stopping,

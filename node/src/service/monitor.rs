@@ -20,15 +20,17 @@ use starling_crdt::{
 use super::{
     ServiceError,
     backend::Backend,
-    dot_segments::Scanner,
     limits::{MONITOR_PERIOD, SPACES_AT_ONCE_MAX, STATUS_TIME_MAX},
     roster::Roster,
 };
 use crate::{
-    erasure,
+    erasure, memory,
     shutdown::Shutdown,
     warnings::{NodeSnapshot, RecoverySnapshot, SpaceSnapshot},
 };
+
+/// Most documents with unsafe names that a warning counts.
+const UNSAFE_NAMES_MAX: usize = 1_000;
 
 /// Collects the node state from which warnings are evaluated.
 pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, ServiceError> {
@@ -42,11 +44,13 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
     });
     let spaces: Vec<_> = spaces.buffered(SPACES_AT_ONCE_MAX).try_collect().await?;
     let mut spaces = Vec::from_iter(spaces.into_iter().flatten());
-    let (now, scanner) = (node.host.clock.now().wall, node.unsafe_names.clone());
+    let now = node.host.clock.now().wall;
+    let first_syncs =
+        spaces.iter().filter_map(|space| node.sync_progress(&space.report, &space.members)).collect();
     node.lags.measure(node.host.clock.uptime(), &mut spaces);
     let spaces = node.run_blocking(move |reader| -> Result<_, ServiceError> {
         for space in &mut spaces {
-            match read_documents(space, reader, &scanner, now) {
+            match read_documents(space, reader, now) {
                 Ok(()) | Err(ReadFault::UnknownSpace(_)) => {}
                 Err(fault) => return Err(fault.into()),
             }
@@ -72,6 +76,8 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         slow_peer: node.host.metrics.last_slow_peer(),
         slow_watch: node.host.metrics.last_watch_behind(),
         erase_pending,
+        first_syncs,
+        memory_shortage: node.host.memory.shortage(node.host.metrics.index_bytes(), memory::resident()),
         bad_secrets: node.host.bad_secrets.borrow().clone(),
         built,
         version,
@@ -96,15 +102,10 @@ async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnap
 }
 
 /// Adds what only the store knows of a space. Blocks.
-fn read_documents(
-    space: &mut SpaceSnapshot,
-    reader: &Reader,
-    scanner: &Scanner,
-    now: WallTime,
-) -> Result<(), ReadFault> {
+fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> Result<(), ReadFault> {
     let id = space.report.id;
     // A damaged document record must not hide the node's status.
-    space.unsafe_names = scanner.scan(reader, id).unwrap_or_default();
+    space.unsafe_names = reader.dot_segment_documents(id, UNSAFE_NAMES_MAX).unwrap_or_default();
     space.large = reader.large_documents(id, &space.report.large)?;
     space.quarantine = reader.kept_out_counts(id)?;
     if space.quarantine.forks > 0

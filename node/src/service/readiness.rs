@@ -172,7 +172,7 @@ impl Readiness {
     }
 }
 
-fn is_refused(space: &SpaceReport) -> bool {
+pub(super) fn is_refused(space: &SpaceReport) -> bool {
     space.membership.is_none() && space.join_refused.is_some()
 }
 
@@ -190,9 +190,15 @@ pub(super) async fn track(node: &Backend) {
             let refused = status.spaces.iter().filter(|space| is_refused(space)).map(|space| space.id);
             *readiness.refused.lock().unwrap_or_else(PoisonError::into_inner) = refused.collect();
         }
-        let peers = status.map(|status| status.peers);
+        let (peers, reports) =
+            (status.as_ref().map(|status| status.peers), status.as_ref().map(|status| &status.spaces));
         let check = |space| async move {
             let Ok(members) = node.members(space).await else { return };
+            if let Some(report) = reports.and_then(|reports| reports.iter().find(|report| report.id == space))
+            {
+                // Sample the rate, so that the first `status` has an estimate.
+                node.sync_progress(report, &members);
+            }
             let age = readiness.bootstrapped_for(space);
             if (has_caught_up(&members) && !peers_may_all_be_new(age, &members))
                 || is_first(age, peers, &members)

@@ -6,6 +6,7 @@
 //!
 //! Pruning removes old deletions from the store. A watch that would miss one fails like a watch of another store.
 
+mod current;
 mod entries;
 mod feed;
 mod spaces;
@@ -36,6 +37,7 @@ use super::{
     read,
 };
 use crate::metrics::WatcherGuard;
+use current::CurrentState;
 pub use feed::Feed;
 use spaces::Followed;
 
@@ -72,6 +74,8 @@ pub struct Watch {
     idle_at: Arc<AtomicU64>,
     /// True if it reads the whole feed, from position 0.
     is_from_start: bool,
+    /// Set if it starts with the current state, until that is sent.
+    current: Option<CurrentState>,
     /// True if past changes remain to be read from the store.
     behind: bool,
     _slot: Permits,
@@ -135,6 +139,7 @@ impl Service {
             opened: now.commit,
             idle_at: Arc::default(),
             is_from_start: began.commit == 0,
+            current: None,
             behind,
             _slot: slot,
             _counted: node.host.metrics.watcher(),
@@ -190,15 +195,25 @@ impl Watch {
         let (spaces, since, known) = (self.spaces.clone(), self.reached, self.empty_until.clone());
         // Read from a snapshot, so that the last page misses no document that is being changed.
         let needed_from = if self.is_from_start { since.max(self.opened) } else { since };
+        // If this call is cancelled, an empty state remains, which lists the documents again.
+        let current = self.current.as_mut().filter(|_| since < self.opened).map(std::mem::take);
+        let (prefix, opened) = (self.prefix.clone(), self.opened);
         let read = move |reader: &Reader| -> Result<_, ServiceError> {
+            if let Some(mut current) = current {
+                return Ok((current.page(reader, &spaces, &prefix, (since, opened))?, Some(current)));
+            }
             let reader = Reader::new(reader.store().snapshot()?, 0);
             if let Followed::One(space) = spaces {
-                return spaces::read_one(&reader, space, since, needed_from);
+                return Ok((spaces::read_one(&reader, space, since, needed_from)?, None));
             }
             let start = |space| (space, known.get(&space).map_or(since, |known| since.max(*known)));
-            spaces::read_merged(&reader, spaces.list()?.into_iter().map(start).collect(), needed_from)
+            Ok((
+                spaces::read_merged(&reader, spaces.list()?.into_iter().map(start).collect(), needed_from)?,
+                None,
+            ))
         };
-        let page = self.node.run_blocking(read).await??;
+        let page;
+        (page, self.current) = self.node.run_blocking(read).await??;
         let timeline = Timeline::load(self.node.store())?;
         self.take(page.changes.into_iter().map(|(space, document, record)| DocumentChange {
             space,

@@ -93,6 +93,8 @@ fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
         slow_peer: None,
         slow_watch: None,
         erase_pending: false,
+        first_syncs: Vec::new(),
+        memory_shortage: None,
         built: Built { bytes: 3 << 20, ..Built::default() },
         version: "1.0.0",
         time: PLAUSIBLE_TIME_MIN,

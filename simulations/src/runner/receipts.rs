@@ -19,12 +19,26 @@ const RECEIPTS_MAX: usize = 20_000;
 pub(super) type Receipts = BTreeMap<(usize, RunKey, u64), (u64, Received)>;
 
 impl Run<'_> {
-    /// Checks a node's verdict on a gossiped delta, and records a receipt if the node does not hold the delta.
+    /// Checks a node's verdict on a gossip message for each of its deltas.
     pub(super) fn took(&mut self, at: Time, node: usize, from: usize, message: u32, verdict: Verdict) {
         if !self.is_honest(node) {
             return;
         }
-        let Some(delta) = self.world.delta_of(message) else { return };
+        for position in 0..self.world.deltas_of(message).count() {
+            self.took_delta(at, node, from, (message, position), verdict);
+        }
+    }
+
+    /// Checks the verdict for one delta, and records a receipt if the node does not hold the delta.
+    fn took_delta(
+        &mut self,
+        at: Time,
+        node: usize,
+        from: usize,
+        (message, position): (u32, usize),
+        verdict: Verdict,
+    ) {
+        let Some(delta) = self.world.deltas_of(message).nth(position) else { return };
         let sent = delta.delta();
         let (key, seq) = ((sent.document.as_str().to_owned(), sent.actor.0), delta.last_seq());
         let (first, hash, signature) = (sent.first_seq, delta.last_hash().0, sent.signature.0);

@@ -194,9 +194,13 @@ impl World {
         }
     }
 
-    /// Returns the delta in a message, unless the message has expired.
+    /// Returns the first delta in a message, unless the message has expired.
     pub fn delta_of(&self, message: u32) -> Option<&VerifiedDelta> {
-        self.messages.get(message)?.delta()
+        self.deltas_of(message).next()
+    }
+
+    pub(crate) fn deltas_of(&self, message: u32) -> impl Iterator<Item = &VerifiedDelta> {
+        self.messages.get(message).into_iter().flat_map(|message| message.deltas())
     }
 
     /// Grafts a new connection if either end's mesh is too small.

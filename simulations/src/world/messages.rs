@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 use starling_crdt::delta::VerifiedDelta;
-use starling_crdt::gossip::ScreenedMessage::Frame;
+use starling_crdt::gossip::ScreenedMessage::{Deltas, Frame};
 use starling_crdt::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, ScreenedMessage, Screener};
 use starling_crdt::id::{SpaceId, Topic};
 
@@ -44,23 +44,36 @@ impl Message {
     /// Returns the result that a node's own screener would give. It equals the cached result unless the node does not
     /// know the delta's incarnation.
     pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedMessage) {
-        match &self.screened {
-            Some((space, Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(delta, None)))))
-                if screener.incarnation(delta.delta().actor).is_none() =>
-            {
-                (*space, Frame(ScreenedFrame::Delta(ScreenedDelta::Unverified(delta.delta().clone()))))
+        let as_seen = |screened: &ScreenedDelta| match screened {
+            ScreenedDelta::Verified(delta, None) if screener.incarnation(delta.delta().actor).is_none() => {
+                ScreenedDelta::Unverified(delta.delta().clone())
             }
+            screened => screened.clone(),
+        };
+        match &self.screened {
+            Some((space, Frame(ScreenedFrame::Delta(delta)))) => {
+                (*space, Frame(ScreenedFrame::Delta(as_seen(delta))))
+            }
+            Some((space, Deltas(deltas))) => (*space, Deltas(deltas.iter().map(as_seen).collect())),
             Some((space, frame)) => (*space, frame.clone()),
             None => screener.screen_message(self.topic, &self.payload),
         }
     }
 
-    /// The verified delta that it carries, if any.
-    pub(super) fn delta(&self) -> Option<&VerifiedDelta> {
-        match self.screened.as_ref()? {
-            (_, Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(delta, _)))) => Some(delta),
+    /// The verified deltas that it carries.
+    pub(super) fn deltas(&self) -> impl Iterator<Item = &VerifiedDelta> {
+        self.screened.iter().flat_map(|(_, message)| deltas_in(message)).filter_map(|delta| match delta {
+            ScreenedDelta::Verified(delta, _) => Some(delta),
             _ => None,
-        }
+        })
+    }
+}
+
+fn deltas_in(message: &ScreenedMessage) -> &[ScreenedDelta] {
+    match message {
+        Frame(ScreenedFrame::Delta(delta)) => std::slice::from_ref(delta),
+        Deltas(deltas) => deltas,
+        _ => &[],
     }
 }
 
@@ -83,18 +96,14 @@ impl Messages {
             return *number;
         }
         let (space, frame) = all.screen_message(topic, &payload);
-        if let Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(_, Some(incarnation)))) = &frame {
+        let deltas = deltas_in(&frame);
+        if let Some(ScreenedDelta::Verified(_, Some(incarnation))) = deltas.first() {
             all.learn_incarnation(incarnation.clone());
         }
-        let is_data = matches!(frame, Frame(ScreenedFrame::Delta(_)));
+        let is_data = !deltas.is_empty();
         // If even the fleet-wide screener cannot verify it, each node validates it separately.
-        let judged = !matches!(
-            frame,
-            Frame(
-                ScreenedFrame::Delta(ScreenedDelta::Unverified(_))
-                    | ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_))
-            )
-        );
+        let judged = !deltas.iter().any(|delta| matches!(delta, ScreenedDelta::Unverified(_)))
+            && !matches!(frame, Frame(ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_))));
         let (screened, payload) = (judged.then_some((space, frame)), Arc::from(payload));
         let number = self.first + self.held.len() as u32;
         let seen_by = Vec::new();

@@ -37,7 +37,7 @@ pub(crate) struct Settings {
     /// Maximum size of each space's history on this node, such as 2GiB (default: unlimited).
     #[arg(long, value_name = "SIZE")]
     space_quota: Option<ByteSize>,
-    /// Size of the document cache, such as 64MiB (default: 256MiB).
+    /// Size of the document cache, such as 64MiB (default: 256MiB, or less under --memory-limit).
     #[arg(long, value_name = "SIZE")]
     documents_memory: Option<ByteSize>,
     /// Configuration file (default: starling.toml in the data directory, if present).

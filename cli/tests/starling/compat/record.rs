@@ -38,6 +38,7 @@ tls_key = "/etc/starling/api.key"
 behind_proxy = true
 metrics_listen = "127.0.0.1:4712"
 max_connections = 200
+memory_limit = "512MiB"
 "#;
 
 pub fn record(out: &Path) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::exchange::{Request, Response, encode_message};
 use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
+use crate::store::tables::FrontierRecord;
 
 fn items(numbers: impl Iterator<Item = (u64, u64)>) -> Items {
     let mut items = Items::new(SpaceId([1; 32]));
@@ -60,6 +61,35 @@ fn equal_items_end_at_once_and_an_empty_side_learns_all() {
     let none = items(std::iter::empty());
     assert_eq!(reconcile(&none, &both).0.wants.len(), 500);
     assert_eq!(reconcile(&both, &none).0.offers.len(), 500);
+}
+
+#[test]
+fn sums_per_bucket_find_the_same_differences_without_hashing_every_item() {
+    let count = 33_000;
+    let mine = items((0..count).filter(|n| n % 10_000 != 3).map(|n| (n, 2)));
+    let mut theirs = items((0..count).map(|n| (n, 2)));
+    let name = |number: u64| Arc::new(DocumentName::new(format!("d/{number}")).unwrap());
+    theirs.raise(&name(7), Actor([1; 16]), FrontierRecord { seq: 3, hash: ChangeHash([7; 32]) });
+    theirs.replace(&name(8), &BTreeMap::new());
+    let salt = mine.summed_salt().expect("a large space");
+    let mut run = Reconciliation::new(&mine, salt);
+    while let Some(ranges) = run.next_ranges() {
+        // A peer without such sums computes the same fingerprints.
+        let answers = answer_ranges(&theirs, salt, &ranges);
+        for (range, answer) in ranges.ranges().into_iter().zip(&answers).filter(|_| run.rounds > 1) {
+            let exact = |items: &Items, range: RangeFingerprint| {
+                sum(&Vec::from_iter(items.item_terms(salt, range.start, range.end)))
+            };
+            assert_eq!(range.fingerprint, exact(&mine, range));
+            if let Some(RangeAnswer::Parts(parts)) = answer {
+                let parts = parts.parts((range.start, range.end)).expect("tiles");
+                assert!(parts.into_iter().all(|part| part.fingerprint == exact(&theirs, part)));
+            }
+        }
+        run.take_answers(&mine, answers);
+    }
+    assert_eq!((run.wants.len(), run.offers.len(), run.is_complete()), (5, 1, true));
+    assert!(mine.terms(salt, ItemKey::LOWEST, None).len() < mine.len() * 9 / 10);
 }
 
 #[test]

@@ -25,8 +25,9 @@ use crate::history::{Floor, Frontier, Growth, HistoryTotals, Source, Stream};
 use crate::history::{Outline, seqs};
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::cache::{self, Cache};
-use crate::store::tables::{FrontierRecord, SpaceIndex, Transaction, walk_prefix};
-use crate::store::{Row, StoreError, StoreRead, Table};
+use crate::store::catalog::Catalog;
+use crate::store::tables::{FrontierRecord, SpaceIndex, Transaction};
+use crate::store::{KeyRange, Row, StoreError, StoreRead, Table, after_prefix};
 
 /// Bytes kept of each old hash. A match is confirmed by reading the change.
 const PREFIX_BYTES: usize = 4;
@@ -55,19 +56,28 @@ impl Summary {
         Ok(source.store.value(Table::Meta, &key)?.and_then(|value| cache::open(&key, &value)))
     }
 
-    /// Visits every summary of a space.
+    /// Visits the summaries of a space, except those of deleted documents that the catalog knows.
     pub(crate) fn each(
         store: &dyn StoreRead,
         space: SpaceIndex,
         mut visit: impl FnMut(DocumentName, Self) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let prefix = Cache::Summary.prefix(space);
-        walk_prefix(store, Table::Meta, &prefix, |key, value| {
-            let name = key[prefix.len()..]
-                .strip_suffix(&[0])
-                .and_then(|name| str::from_utf8(name).ok()?.parse().ok());
-            name.zip(cache::open(key, value)).map_or(Ok(()), |(name, summary)| visit(name, summary))
-        })
+        let (mut start, end) = (prefix.clone(), after_prefix(&prefix).unwrap_or_default());
+        while let Some((key, value)) = store.rows(Table::Meta, KeyRange::between(&start, &end), 1)?.pop() {
+            start = [key.as_slice(), &[0]].concat();
+            let name = key[prefix.len()..].strip_suffix(&[0]);
+            let Some(name) = name.and_then(|name| str::from_utf8(name).ok()?.parse::<DocumentName>().ok())
+            else {
+                continue;
+            };
+            if let Some(last) = Catalog(space).end_of_run(store, name.as_str())? {
+                start = [prefix.as_slice(), last.as_bytes(), &[1]].concat();
+            } else if let Some(summary) = cache::open(&key, &value) {
+                visit(name, summary)?;
+            }
+        }
+        Ok(())
     }
 
     /// The highest operation counter.

@@ -197,7 +197,7 @@ impl Core {
         if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {
             space.own = None;
         }
-        if space.retention.on_statements(step, space.index, &space.charter, space.changes > 0) {
+        if space.retention.on_statements(step, space.index, &space.charter, space.totals.changes > 0) {
             // Only an incarnation that cites an erasure may write the erased documents.
             space.own = None;
         }

@@ -7,6 +7,7 @@
 mod scan;
 mod validation_queue;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use self::validation_queue::ValidationQueue;
@@ -25,6 +26,11 @@ use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
 /// Interval between idle evictions; see `Documents::drop_idle`.
 const DROP_IDLE_EVERY: Duration = Duration::from_secs(15);
 
+/// Most new documents of one step that stay cached. More are a bulk load, whose documents are rarely written again.
+const CREATED_IN_STEP_MAX: usize = 16;
+/// Number of later new documents after which one is evicted, unless it has changed again.
+const CREATED_RECENTLY_MAX: usize = 512;
+
 /// Estimated memory use of a replica's caches, in bytes. It excludes the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Memory {
@@ -40,6 +46,8 @@ pub struct Memory {
 pub(crate) struct Documents {
     histories: ViewCache<DocumentHistory>,
     views: ViewCache<WriterView>,
+    /// The latest new documents, oldest first, each with its number of changes at creation.
+    created: VecDeque<(DocumentKey, u64)>,
     large: LargeDocuments,
     orphans: Orphans,
     /// Stored deltas whose dependencies have arrived. The step that found them admits them before it ends.
@@ -59,6 +67,7 @@ impl Documents {
         Self {
             histories: ViewCache::new(HISTORIES_BYTES_MAX),
             views: ViewCache::new(DOCUMENTS_BYTES_MAX / 2),
+            created: VecDeque::new(),
             large: LargeDocuments::default(),
             orphans: Orphans::default(),
             unblocked: Vec::new(),
@@ -76,10 +85,20 @@ impl Documents {
         now: Moment,
     ) -> Result<(), StoreError> {
         // Every field is named, so that a new one cannot be missed. `large` only feeds a warning.
-        let Self { histories, views, large: _, orphans, unblocked, validation_queue, drop_idle_at: _ } = self;
+        let Self {
+            histories,
+            views,
+            created,
+            large: _,
+            orphans,
+            unblocked,
+            validation_queue,
+            drop_idle_at: _,
+        } = self;
         validation_queue.reload(store, spaces, meta, now)?;
         histories.clear();
         views.clear();
+        created.clear();
         *orphans = Orphans::default();
         unblocked.clear();
         Ok(())
@@ -89,6 +108,25 @@ impl Documents {
     pub(crate) fn invalidate(&mut self, key: &DocumentKey) {
         self.histories.remove(key);
         self.views.remove(key);
+    }
+
+    /// Records the new documents of a step, and evicts those that were written only once, so that they do not fill the
+    /// cache. All changes must be in the transaction.
+    pub(crate) fn note_created(&mut self, created: Vec<DocumentKey>) {
+        if created.len() > CREATED_IN_STEP_MAX {
+            return created.iter().for_each(|key| self.invalidate(key));
+        }
+        for key in created {
+            let changes = self.histories.peek(&key).map_or(0, |history| history.changes());
+            self.created.push_back((key, changes));
+        }
+        while self.created.len() > CREATED_RECENTLY_MAX
+            && let Some((key, changes)) = self.created.pop_front()
+        {
+            if self.histories.peek(&key).is_none_or(|history| history.changes() == changes) {
+                self.invalidate(&key);
+            }
+        }
     }
 
     pub(crate) fn invalidate_view(&mut self, key: &DocumentKey) {
@@ -230,6 +268,10 @@ impl Documents {
         self.histories.set_bytes_max(HISTORIES_BYTES_MAX.max(bytes_max / 2));
     }
 
+    pub(crate) fn set_histories_budget(&mut self, bytes_max: usize) {
+        self.histories.set_bytes_max(bytes_max);
+    }
+
     /// The memory budget for views, in bytes.
     pub(crate) fn budget(&self) -> usize {
         self.views.bytes_max()
@@ -276,6 +318,19 @@ impl Documents {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_document_that_is_written_once_leaves_the_cache() {
+        let mut documents = Documents::new(Moment(0));
+        let key =
+            |number: usize| (SpaceIndex(0), DocumentName::new(number.to_string()).expect("a sound name"));
+        for number in 0..2 * CREATED_RECENTLY_MAX {
+            documents.insert_history(key(number), DocumentHistory::default(), Vec::new());
+            documents.note_created(vec![key(number)]);
+        }
+        let cached = (0..2 * CREATED_RECENTLY_MAX).filter(|number| documents.histories.holds(&key(*number)));
+        assert!(cached.eq(CREATED_RECENTLY_MAX..2 * CREATED_RECENTLY_MAX));
+    }
 
     #[test]
     fn a_reloaded_history_counts_as_a_rebuild() {

@@ -98,6 +98,25 @@ impl Core {
         Ok(if replayed && verdict == Verdict::Accept { Verdict::Ignore } else { verdict })
     }
 
+    /// Handles a gossip message with several deltas. It gets the worst of their verdicts.
+    pub(crate) fn gossiped_deltas(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        space: Option<SpaceId>,
+        deltas: Vec<ScreenedDelta>,
+    ) -> Verdict {
+        let mut worst = if deltas.is_empty() { Verdict::Ignore } else { Verdict::Accept };
+        for delta in deltas {
+            match self.gossip(step, from, space, ScreenedFrame::Delta(delta)) {
+                Ok(Verdict::Accept) => {}
+                Ok(Verdict::Reject) => return Verdict::Reject,
+                Ok(Verdict::Ignore) | Err(_) => worst = Verdict::Ignore,
+            }
+        }
+        worst
+    }
+
     fn on_gossiped_heartbeat(
         &mut self,
         step: &mut Step<'_>,

@@ -6,7 +6,8 @@ use std::time::Duration;
 use minicbor::bytes::ByteVec;
 
 use crate::delta::{Delta, VerifiedDelta};
-use crate::gossip::Frame;
+use crate::feature::Feature;
+use crate::gossip::{ExtendedFrame, FRAME_DELTAS_MAX, Frame};
 use crate::history::{ItemKey, stored_delta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
@@ -18,12 +19,6 @@ use crate::replica::space::Space;
 use crate::replica::step::{Step, Touch, UnsignedChanges};
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
 use crate::store::{StoreRead, Table};
-
-/// Maximum number of new documents in a step that stay cached. If a step creates more, all are evicted.
-///
-/// Individually created documents are likely to be written again, but bulk imports are not. Caching an import would
-/// raise memory use permanently, because the allocator returns little memory to the system.
-const CREATED_CACHED_MAX: usize = 16;
 
 /// Time for which a new incarnation is attached to its deltas, so that every online member receives it at least once.
 const INCARNATION_INLINE: Duration = Duration::from_secs(60);
@@ -62,6 +57,29 @@ fn extend_pending_delta(
 }
 
 impl Space {
+    /// Gossips deltas of one actor, several in each message if they fit and every member can read that.
+    fn publish_together(
+        &self,
+        step: &mut Step<'_>,
+        deltas: &[VerifiedDelta],
+        incarnation: Option<&Incarnation>,
+    ) {
+        let may_combine = deltas.len() > 1
+            && !self.first_sync.withholds()
+            && self.presence.lacking(Feature::RELEASE_0_3).next().is_none();
+        for deltas in deltas.chunks(FRAME_DELTAS_MAX) {
+            let is_small = deltas.iter().map(VerifiedDelta::bytes).sum::<usize>() < GOSSIP_BYTES_MAX;
+            let payload = (may_combine && is_small).then(|| {
+                let deltas = deltas.iter().map(|delta| delta.delta().clone()).collect();
+                ExtendedFrame::Deltas(incarnation.cloned(), deltas).seal(self.key.current())
+            });
+            match payload.filter(|payload| payload.len() <= GOSSIP_BYTES_MAX) {
+                Some(payload) => step.effects.push(Effect::Publish { topic: self.topic, payload }),
+                None => deltas.iter().for_each(|delta| self.publish(step, delta, incarnation.cloned())),
+            }
+        }
+    }
+
     /// Gossips a delta, or announces it if it is too large.
     pub(crate) fn publish(
         &self,
@@ -95,7 +113,7 @@ impl Core {
         match step.unsigned.remove_entry(&(space, document.clone())) {
             Some((document_id, batch)) => {
                 let delta = self.signed(document_id, batch)?;
-                self.store_and_publish(step, &delta)
+                self.store_and_publish(step, &[delta])
             }
             None => Ok(()),
         }
@@ -111,9 +129,12 @@ impl Core {
             .map_err(|_| Refusal::Internal)
     }
 
-    fn store_and_publish(&mut self, step: &mut Step<'_>, delta: &VerifiedDelta) -> Result<(), Refusal> {
-        let sent = delta.delta();
-        self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
+    /// Stores and publishes deltas of one actor.
+    fn store_and_publish(&mut self, step: &mut Step<'_>, deltas: &[VerifiedDelta]) -> Result<(), Refusal> {
+        let Some(sent) = deltas.first().map(VerifiedDelta::delta) else { return Ok(()) };
+        for delta in deltas {
+            self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
+        }
         if self.anti_entropy.peers().is_empty() {
             // No peer is connected. Peers that connect later fetch the delta by anti-entropy.
             return Ok(());
@@ -124,7 +145,7 @@ impl Core {
                 && step.now.monotonic.since(own.created_at) < INCARNATION_INLINE
         });
         let incarnation = recent.map(|own| own.incarnation.certificate().clone());
-        space.publish(step, delta, incarnation);
+        space.publish_together(step, deltas, incarnation.as_ref());
         Ok(())
     }
 
@@ -179,19 +200,16 @@ impl Core {
         // Sign all deltas back to back, so that the signing code and data stay in the CPU cache.
         let unsigned = std::mem::take(&mut step.unsigned);
         let signed = unsigned.into_iter().map(|(document_id, batch)| self.signed(document_id, batch));
-        for delta in signed.collect::<Result<Vec<_>, _>>()? {
-            self.store_and_publish(step, &delta)?;
+        let signed = signed.collect::<Result<Vec<_>, _>>()?;
+        let author = |delta: &VerifiedDelta| (delta.delta().space, delta.delta().actor);
+        for deltas in signed.chunk_by(|one, other| author(one) == author(other)) {
+            self.store_and_publish(step, deltas)?;
         }
         for ((space, document), touch) in std::mem::take(&mut step.touched) {
             self.write_record(step, space, &document, touch)?;
             self.save_caches(step, &(self.space(space)?.index, document));
         }
-        let created = std::mem::take(&mut step.created);
-        if created.len() > CREATED_CACHED_MAX {
-            for document in &created {
-                self.documents.invalidate(document);
-            }
-        }
+        self.documents.note_created(std::mem::take(&mut step.created));
         Ok(())
     }
 
@@ -247,7 +265,7 @@ impl Core {
         if let Some(old) = &old {
             step.transaction.remove(Table::Changed, space.index.changed(old.commit, document));
         }
-        space.update_counters(old.as_ref(), known.as_ref());
+        space.replace_record(step, document, old.as_ref(), known.as_ref());
         let latest = known.as_ref().or(old.as_ref());
         step.effects.push(Effect::Changed(DocumentChange {
             space: space_id,
@@ -257,12 +275,8 @@ impl Core {
             position,
             deleted: known.as_ref().is_none_or(|known| known.deleted),
         }));
-        match known {
-            Some(known) => {
-                step.transaction.put(Table::Documents, key, &known);
-                step.transaction.put(Table::Changed, space.index.changed(step.commit, document), &());
-            }
-            None => step.transaction.remove(Table::Documents, key),
+        if known.is_some() {
+            step.transaction.put(Table::Changed, space.index.changed(step.commit, document), &());
         }
         Ok(())
     }

@@ -57,6 +57,7 @@ impl Core {
     }
 
     fn validate_batch(&mut self, step: &mut Step<'_>) {
+        step.attempt(|step| self.documents.validation_queue().refill(&step.transaction, step.commit));
         let mut validated = 0;
         for _ in 0..STEP_DOCUMENTS_MAX {
             let Some(document) =

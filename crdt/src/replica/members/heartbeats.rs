@@ -104,8 +104,8 @@ impl Membership<'_> {
             statements: space.charter.fingerprint(),
             // Peers treat the fingerprint as confirmation that all items are durable here.
             documents: if self.commit_uncertain { [0; 8] } else { space.items.fingerprint().to_be_bytes() },
-            document_count: space.documents,
-            change_count: space.changes,
+            document_count: space.totals.documents,
+            change_count: space.totals.changes,
             commit,
         })
     }

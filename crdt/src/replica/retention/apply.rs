@@ -137,14 +137,9 @@ impl Space {
         old: &DocumentRecord,
         new: Option<DocumentRecord>,
     ) {
-        self.update_counters(Some(old), new.as_ref());
-        let key = self.index.document(name.as_str());
-        match new {
-            Some(new) => step.transaction.put(Table::Documents, key, &new),
-            None => {
-                step.transaction.remove(Table::Documents, key);
-                step.transaction.remove(Table::Changed, self.index.changed(old.commit, name));
-            }
+        self.replace_record(step, name, Some(old), new.as_ref());
+        if new.is_none() {
+            step.transaction.remove(Table::Changed, self.index.changed(old.commit, name));
         }
     }
 

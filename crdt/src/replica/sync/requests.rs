@@ -9,10 +9,13 @@ use super::server::queue::Fetch;
 use super::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused};
 use super::sessions::discovery::tagged;
 use super::sessions::greetings::greetings_for;
+use super::sessions::listing::size_greeting;
 use crate::budget::{Offence, Usage};
 use crate::charter::JoinRequest;
 use crate::codec;
-use crate::exchange::{Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message};
+use crate::exchange::{
+    Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message, greeting_tag,
+};
 use crate::gossip::{ScreenedNotice, ScreenedRequest};
 use crate::id::{AuthorKey, SpaceId};
 
@@ -88,6 +91,14 @@ impl Core {
                 ScreenedNotice::Retention(space, request) => {
                     let body = self.answer_retention(step, peer, space, request);
                     return step.effects.push(Effect::Answer { peer, id, body });
+                }
+                ScreenedNotice::List(space, after, limit) => {
+                    let response = self.spaces.get(&space).map_or_else(not_admitted, |space| {
+                        self.server
+                            .list(step, &mut self.peers, peer, space, (after, limit))
+                            .unwrap_or_else(busy)
+                    });
+                    return step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
                 }
                 ScreenedNotice::Acks(space, acks) => self.receive_acks(now, space, acks),
                 ScreenedNotice::Fetched(space, progress) => {
@@ -205,11 +216,16 @@ impl Core {
         if common.iter().any(ends_wait) {
             self.sessions().sync_soon(step.now.monotonic, peer);
         }
-        Response::Hello(greetings_for(
-            self.identity.key(),
-            peer,
-            common.keys().filter_map(|space| self.spaces.get(space)),
-        ))
+        let own = self.identity.key();
+        let spaces = common.iter().filter_map(|(space, theirs)| Some((self.spaces.get(space)?, theirs)));
+        let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space));
+        let differing = spaces.filter(|(space, theirs)| {
+            space.items.fingerprint() != theirs.items && space.charter.is_member(own) && space.serves(peer)
+        });
+        greetings.extend(
+            differing.map(|(space, _)| size_greeting(greeting_tag(space.id, own, peer), &space.items)),
+        );
+        Response::Hello(greetings)
     }
 
     fn answer_join(&mut self, step: &mut Step<'_>, peer: AuthorKey, request: &[u8]) -> Response {

@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use super::requests::UNSUPPORTED;
 use super::sessions::discovery::tagged;
+use super::sessions::listing::ListTask;
 use super::sessions::rounds::Round;
 use super::sessions::{Goal, Goals, InFlight, Pull, Task};
 use crate::budget::Offence;
 use crate::charter::VerifiedStatement;
 use crate::exchange::retention::RetentionAnswer;
-use crate::exchange::{Greeting, RefusalCode, Response};
+use crate::exchange::{Greeting, RangeAnswer, RefusalCode, Response};
 use crate::gossip::{ScreenedAnswer, ScreenedDelta};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
-use crate::limits::STATEMENTS_MAX;
+use crate::limits::{FETCH_WANTS_MAX, STATEMENTS_MAX};
 use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::documents::receive::DeltaOutcome;
@@ -71,7 +72,9 @@ impl Core {
         match answer {
             Err(_) => {
                 self.anti_entropy.introduce_again(key);
-                if let InFlight::Fetch { space, .. } = &in_flight {
+                if let InFlight::Fetch { space, .. } | InFlight::Task(Task::List(ListTask { space, .. })) =
+                    &in_flight
+                {
                     self.anti_entropy.fetch_lost(key, *space);
                 }
                 self.sessions().session_failed(step.now.monotonic, key, None);
@@ -244,6 +247,10 @@ impl Core {
                     self.sessions().continue_reconcile(step, key, space, fingerprints, reconciliation);
                 }
             }
+            (InFlight::Task(Task::List(task)), ScreenedAnswer::Plain(Response::Ranges(answers))) => {
+                let [Some(RangeAnswer::Items(page))] = answers.as_slice() else { return Ok(false) };
+                self.sessions().continue_listing(key, task, page);
+            }
             (InFlight::Task(Task::Offer { space, items }), ScreenedAnswer::Plain(Response::Done)) => {
                 if !items.is_empty() {
                     self.sessions().push_task(key, Task::Offer { space, items });
@@ -253,7 +260,7 @@ impl Core {
                 InFlight::Fetch { space, goals, rest, round, at },
                 ScreenedAnswer::Deltas { incarnations, deltas, more },
             ) => {
-                if more || !rest.is_empty() {
+                if more || !rest.is_empty() || goals.len() > FETCH_WANTS_MAX / 2 {
                     self.anti_entropy.record_fetch_latency(key, step.now.monotonic.since(at));
                 }
                 self.receive_deltas(step, key, space, incarnations, deltas, (goals, rest, round, more));
@@ -278,7 +285,7 @@ impl Core {
         }
         self.sessions().plan_statements(key, &theirs);
         self.sessions().plan_first_syncs(key, &theirs, greetings);
-        self.sessions().plan_reconciliations(step.now.monotonic, key, &theirs);
+        self.sessions().plan_reconciliations(step.now.monotonic, key, &theirs, greetings);
     }
 
     /// Admits the deltas of a fetch response independently of each other, then plans the next fetch.

@@ -7,14 +7,17 @@ pub(crate) mod chunk;
 pub(crate) mod queue;
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use minicbor::bytes::ByteVec;
 
 use self::chunk::deltas;
 use self::queue::{Fetch, Fetches};
 use crate::budget::{OverBudget, Usage};
+use crate::exchange::notice::LISTED_ITEMS_MAX;
 use crate::exchange::{
-    ItemName, RefusalCode, Response, Standing, Tiles, answer_ranges, encode_message, items_asked,
+    ItemName, OfferedItem, RangeAnswer, RefusalCode, Response, Standing, Tiles, answer_counting,
+    encode_message, offered,
 };
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, Position, StatementId};
@@ -24,6 +27,8 @@ use crate::replica::members::peers::Peers;
 use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
+use crate::store::tables::frontier_key;
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::time::Moment;
 
 /// Retry delay returned after a store error.
@@ -79,8 +84,29 @@ impl Server {
         // A refusal would abort the peer's session, and with it the sync of other spaces.
         let none = Items::new(space.id);
         let items = if space.serves(peer) { &space.items } else { &none };
-        self.charge(now, peers, peer, items_asked(items, ranges) as u64 * ITEM_COST)?;
-        Ok(Response::Ranges(answer_ranges(items, salt, ranges)))
+        let (answers, terms) = answer_counting(items, salt, ranges);
+        self.charge(now, peers, peer, terms as u64 * ITEM_COST)?;
+        Ok(Response::Ranges(answers))
+    }
+
+    /// Answers with up to `limit` items that follow `after` in name order.
+    pub(crate) fn list(
+        &mut self,
+        step: &mut Step<'_>,
+        peers: &mut Peers,
+        peer: AuthorKey,
+        space: &Space,
+        (after, limit): (Option<ItemKey>, u64),
+    ) -> Result<Response, OverBudget> {
+        let limit = if space.serves(peer) { limit.min(LISTED_ITEMS_MAX) } else { 0 };
+        self.check_budget(step.now.monotonic, peer)?;
+        self.charge(step.now.monotonic, peers, peer, limit * ITEM_COST)?;
+        // An empty page ends the listing, and the reconciliation after it does not read these rows.
+        let page = items_by_name(&step.transaction, space, after, limit as usize).unwrap_or_else(|error| {
+            step.note(Note::StoreFault { error });
+            Vec::new()
+        });
+        Ok(Response::Ranges(vec![Some(RangeAnswer::Items(page))]))
     }
 
     /// Answers a comparison with this node's state and the names of `items`.
@@ -156,6 +182,25 @@ impl Server {
             self.served_from.entry(peer).and_modify(|from| *from = now + over.retry_after);
         })
     }
+}
+
+fn items_by_name(
+    store: &dyn StoreRead,
+    space: &Space,
+    after: Option<ItemKey>,
+    limit: usize,
+) -> Result<Vec<OfferedItem>, StoreError> {
+    let start = match after.map(|after| space.items.item(after)) {
+        None => space.index.all(),
+        Some(Some(item)) => space.index.actor_rows(&item.document, item.actor),
+        Some(None) => return Ok(Vec::new()),
+    };
+    let end = after_prefix(&space.index.all());
+    let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let rows = store.rows(Table::Frontiers, KeyRange { start: Bound::Excluded(&start), end }, limit)?;
+    let keys =
+        rows.iter().filter_map(|(key, _)| frontier_key(key)).map(|(name, actor)| ItemKey::of(&name, actor));
+    Ok(keys.filter_map(|key| Some(offered(key, space.items.item(key)?))).collect())
 }
 
 /// Returns this node's position and fingerprints in a space, and the names of `items`.

@@ -14,6 +14,7 @@ pub(crate) mod discovery;
 mod fetch;
 mod follow_up;
 pub(crate) mod greetings;
+pub(crate) mod listing;
 mod outgoing;
 mod pace;
 pub(crate) mod peer;
@@ -28,6 +29,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 use self::backoff::StoreBackoff;
+use self::listing::{ListTask, Listing};
 use self::peer::Peer;
 use self::rounds::Round;
 use self::stall::Fingerprints;
@@ -80,6 +82,7 @@ const TIME_SLICE: Duration = Duration::from_secs(60);
 /// - `Hello` exchanges greetings, which determine the remaining tasks.
 /// - `Statements` pulls the charter statements that this node lacks, and `Push` sends those that the peer lacks.
 /// - `Retention` exchanges baselines and receipts if the space has opted in, and `Blobs` fetches a baseline.
+/// - `List` pages through the peer's items in name order, if this node is far behind.
 /// - `Reconcile` finds the items that differ.
 /// - `Fetch` pulls deltas. `FetchAgain` retries items whose deltas lacked dependencies, and `Round` fetches a document
 ///   with too many items for one request.
@@ -89,6 +92,7 @@ pub(crate) enum Task {
     Join { space: SpaceId, request: Vec<u8> },
     Statements { space: SpaceId, pull: Pull },
     Push { space: SpaceId, ids: VecDeque<StatementId> },
+    List(ListTask),
     Reconcile { space: SpaceId, fingerprints: Fingerprints, reconciliation: Box<Reconciliation> },
     Offer { space: SpaceId, items: Vec<OfferedItem> },
     Fetch { space: SpaceId, goals: Goals },
@@ -142,6 +146,7 @@ pub(crate) struct AntiEntropy {
     peers: Connected,
     /// Items being fetched, and from which peer, so that two peers do not send the same deltas.
     fetching: BTreeMap<(SpaceId, ItemKey), AuthorKey>,
+    listings: BTreeMap<SpaceId, Listing>,
     last_request_id: u64,
     /// Backoff while commits fail.
     backoff: StoreBackoff,
@@ -174,7 +179,15 @@ impl AntiEntropy {
     /// Discards state that may derive from a failed commit, and records the peers whose data was lost with it.
     pub(crate) fn reload(&mut self, lost_from: impl Iterator<Item = AuthorKey>) {
         // Every field is named, so that a new one cannot be missed. Requests in flight still get their responses.
-        let Self { peers, backoff, completed, fetching: _, last_request_id: _, last_fingerprint: _ } = self;
+        let Self {
+            peers,
+            backoff,
+            completed,
+            fetching: _,
+            listings: _,
+            last_request_id: _,
+            last_fingerprint: _,
+        } = self;
         backoff.record_lost(lost_from);
         completed.clear();
         for peer in peers.values_mut() {
@@ -209,6 +222,7 @@ impl AntiEntropy {
 
     pub(crate) fn forget_space(&mut self, id: SpaceId) {
         self.fetching.retain(|(space, _), _| *space != id);
+        self.listings.remove(&id);
         self.peers.values_mut().for_each(|peer| peer.forget_space(id));
     }
 
@@ -478,7 +492,11 @@ impl<'a> Sessions<'a> {
                 );
                 peer.found_work |= !compares;
             }
-            if let Some((in_flight, request)) = self.retention_request(key, &task) {
+            if let Task::List(task) = task {
+                if let Some((in_flight, request)) = self.list_request(key, task) {
+                    self.ask(step, key, in_flight, &request);
+                }
+            } else if let Some((in_flight, request)) = self.retention_request(key, &task) {
                 self.ask(step, key, in_flight, &request);
             } else if let Some((in_flight, request)) = self.task_request(key, task) {
                 self.ask(step, key, in_flight, &request);

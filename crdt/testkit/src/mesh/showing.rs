@@ -24,6 +24,10 @@ impl Mesh {
     /// Everything a node shows of a space.
     pub fn contents(&self, index: usize, space: SpaceId) -> Vec<(String, String, Vec<ChangeHash>)> {
         let page = self.nodes[index].reader.list(space, "", None, 100_000, false).unwrap();
+        // A listing skips deleted documents with the catalog, which every kind of write must keep correct.
+        let mut all = self.nodes[index].reader.list(space, "", None, 100_000, true).unwrap();
+        all.documents.retain(|(_, record)| !record.deleted);
+        assert!(all.next.is_some() || all.documents == page.documents, "node {index} lists other documents");
         page.documents
             .into_iter()
             .map(|(name, _)| {

@@ -4,28 +4,18 @@ use starling_api::space::{JoinState, Space};
 use starling_crdt::{
     charter::{Charter, Genesis},
     id::{AuthorKey, SpaceId},
-    store::{
-        Table,
-        tables::{DocumentRecord, record, walk_prefix},
-    },
+    store::{Totals, tables::record},
     view::Reader,
 };
 
 use crate::service::{error::ServiceError, report};
 
-/// Summarizes a space as the member `own` sees it. Reads one row per document.
+/// Summarizes a space as the member `own` sees it.
 pub fn space_summary(reader: &Reader, id: SpaceId, own: Option<AuthorKey>) -> Result<Space, ServiceError> {
     let stored = reader.space(id)?;
     let genesis: Genesis = record(&stored.genesis, "genesis")?;
     let charter = Charter::load(reader.store(), &stored)?;
-    let (mut documents, mut changes, mut bytes) = (0, 0, 0);
-    walk_prefix(reader.store(), Table::Documents, &stored.index.all(), |_, value| {
-        let known: DocumentRecord = record(value, "document record")?;
-        documents += u64::from(!known.deleted);
-        changes += known.changes;
-        bytes += known.bytes.unwrap_or(0);
-        Ok(())
-    })?;
+    let Totals { documents, changes, bytes, .. } = reader.totals(id)?;
     let member = own.and_then(|own| charter.member(own));
     let right = member.as_ref().and_then(|member| report::strongest(&member.rights));
     Ok(Space {

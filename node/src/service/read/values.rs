@@ -8,23 +8,25 @@ use std::{
 
 use starling_crdt::id::ChangeHash;
 
-/// Cache size: enough for about 100,000 documents of 200 bytes.
-const BYTES_MAX: usize = 32 * 1024 * 1024;
 const VALUE_BYTES_MAX: usize = 16 * 1024;
 /// Estimated cost of an item besides its heads and text.
 const OVERHEAD_BYTES: usize = 96;
 
 /// JSON text by heads. Heads determine a document's value, so the cache needs no invalidation.
-#[derive(Default)]
 pub(in crate::service) struct ValueCache(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     values: BTreeMap<Vec<ChangeHash>, Arc<str>>,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl ValueCache {
+    pub(in crate::service) fn new(bytes_max: usize) -> Self {
+        Self(Mutex::new(State { bytes_max, ..State::default() }))
+    }
+
     pub(super) fn get(&self, heads: &[ChangeHash]) -> Option<Arc<str>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).values.get(heads).cloned()
     }
@@ -37,7 +39,7 @@ impl ValueCache {
             return;
         }
         state.bytes += cost(&heads, &text);
-        while state.bytes > BYTES_MAX {
+        while state.bytes > state.bytes_max {
             let Some((key, value)) = state.values.range(heads.clone()..).chain(&state.values).next() else {
                 break;
             };
@@ -59,11 +61,11 @@ mod tests {
 
     #[test]
     fn a_full_cache_evicts_to_fit_the_newest_value() {
-        let (cache, text) = (ValueCache::default(), Arc::<str>::from("x".repeat(VALUE_BYTES_MAX)));
+        let (cache, text) = (ValueCache::new(1 << 20), Arc::<str>::from("x".repeat(VALUE_BYTES_MAX)));
         let heads = |n: u16| n.to_le_bytes().map(|byte| ChangeHash([byte; 32])).to_vec();
         (0..3_000).for_each(|n| cache.insert(heads(n), text.clone()));
         let held = (0..3_000).filter(|n| cache.get(&heads(*n)).is_some()).count();
-        assert_eq!(held, BYTES_MAX / cost(&heads(0), &text));
+        assert_eq!(held, (1 << 20) / cost(&heads(0), &text));
         assert!(cache.get(&heads(2_999)).is_some());
     }
 }

@@ -1,7 +1,7 @@
 //! A feed: a watch that can also send the current state, values and expiring entries.
 //!
-//! The current state is sent by replaying the change feed from position 0. There is therefore no gap between state and
-//! changes, and an interrupted start resumes like any watch.
+//! The current state is sent in the order of the change feed, from position 0. There is therefore no gap between state
+//! and changes, and an interrupted start resumes like any watch.
 //!
 //! The *marker* is the `synced` event, sent once when the watcher has caught up. The order is: past document changes,
 //! expiring entries, the marker, then live changes.
@@ -24,7 +24,7 @@ use starling_api::{
 };
 use starling_crdt::{id::Position, store::Timeline, view::Reader};
 
-use super::{Event, Watch, entries::EntryWatch, log_end, spaces::Followed};
+use super::{CurrentState, Event, Watch, entries::EntryWatch, log_end, spaces::Followed};
 use crate::service::{Service, ServiceError, read::parse_value, readiness::CHECK_PERIOD, refused, report};
 
 /// Larger values are left out of events, because clients limit an event's size.
@@ -73,6 +73,7 @@ impl Service {
         if query.initial && since.is_none() {
             began = Timeline::load(watch.node.store())?.position(0);
             (watch.reached, watch.behind, watch.is_from_start) = (0, true, true);
+            watch.current = Some(CurrentState::default());
         }
         let mut entries = query
             .entries
@@ -135,10 +136,6 @@ impl Source {
                 self.watch.read_past().await?;
             }
             if let Some(event) = self.watch.ready.pop_front() {
-                // The current state leaves out what was deleted before the watch began.
-                if event.change.deleted && event.change.position.commit <= self.watch.began.commit {
-                    continue;
-                }
                 return self.document(event).await.map(Some);
             }
             if let Some(entries) = &mut self.entries

@@ -1,39 +1,35 @@
 //! Finds the stored documents that still need validation.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
+use std::ops::Range;
 
 use crate::document::RULES;
 use crate::id::DocumentName;
 use crate::store::tables::{QuarantineRecord, SpaceIndex, changed_key, named_key, record, walk_prefix};
-use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::view::DocumentKey;
 
-/// Change feed rows read per page when a store is opened.
-const CHANGED_ROWS: usize = 1_024;
-
-/// Collects the documents of a space that changed after `commit`, each with its last commit.
-pub(super) fn changed_since(
+/// Returns the first documents of a space whose last change is in `commits`, each with that commit. There are about
+/// `limit`, because a commit is never split.
+pub(super) fn changed_between(
     store: &dyn StoreRead,
     space: SpaceIndex,
-    commit: u64,
-    into: &mut Vec<(u64, DocumentKey)>,
-) -> Result<(), StoreError> {
-    let all = space.all();
-    let end = after_prefix(&all);
-    let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let mut start = space.changed_from(commit.saturating_add(1));
-    loop {
-        let range = KeyRange { start: Bound::Included(&start), end };
-        let rows = store.rows(Table::Changed, range, CHANGED_ROWS)?;
-        let full = rows.len() == CHANGED_ROWS;
-        for (key, _) in &rows {
-            // Skip a corrupt key; `verify` reports it.
-            into.extend(changed_key(key).map(|(commit, name)| (commit, (space, name))));
-        }
-        let Some((last, _)) = rows.into_iter().next_back().filter(|_| full) else { return Ok(()) };
-        start = last;
-        start.push(0);
+    commits: Range<u64>,
+    limit: usize,
+) -> Result<Vec<(u64, DocumentName)>, StoreError> {
+    let read = |end, limit| -> Result<Vec<_>, StoreError> {
+        let (start, end) = (space.changed_from(commits.start), space.changed_from(end));
+        // Skip a corrupt key; `verify` reports it.
+        Ok(store
+            .rows(Table::Changed, KeyRange::between(&start, &end), limit)?
+            .iter()
+            .filter_map(|(key, _)| changed_key(key))
+            .collect())
+    };
+    let first = read(commits.end, limit)?;
+    match first.last() {
+        Some((commit, _)) => read(commit.saturating_add(1), usize::MAX),
+        None => Ok(first),
     }
 }
 

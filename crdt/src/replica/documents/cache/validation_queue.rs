@@ -1,13 +1,13 @@
 //! The background validation queue: documents that have not been built since a remote change.
 //!
-//! No document is lost from the queue, and none is queued twice. Slow documents are built one at a time, oldest first,
+//! No document is lost from the queue, and its memory is bounded. Slow documents are built one at a time, oldest first,
 //! however often other documents change. They use only a small share of one CPU. This module only schedules builds;
 //! `validation` runs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::scan::{changed_since, with_outdated_quarantine};
+use super::scan::{changed_between, with_outdated_quarantine};
 use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
@@ -22,6 +22,10 @@ const VALIDATION_PAUSE: Duration = Duration::from_millis(50);
 /// After a slow build, the next one waits this multiple of its duration, up to [`VALIDATION_DELAY_MAX`]. Otherwise a document
 /// that changes constantly would be rebuilt continuously.
 const SLOW_PAUSE_FACTOR: u32 = 20;
+/// Most changed documents that wait in memory. The rest form the *backlog*, which stays in the change feed.
+const WAITING_MAX: usize = 4_096;
+/// Documents read from the backlog at a time.
+const REFILL_DOCUMENTS: usize = 1_024;
 
 /// A set of documents ordered by rank.
 #[derive(Default)]
@@ -59,6 +63,10 @@ impl Ranked {
 pub(crate) struct ValidationQueue {
     /// Queued documents, ranked by the commit that queued them.
     waiting: Ranked,
+    /// For each space, the first commit with changed documents that did not fit in `waiting`.
+    backlog: BTreeMap<SpaceIndex, u64>,
+    /// The last commit that added to the backlog.
+    spilled: Option<u64>,
     due: Option<Moment>,
     /// Deadline for the oldest queued document.
     overdue: Moment,
@@ -83,16 +91,17 @@ impl ValidationQueue {
         meta: &MetaRecord,
         now: Moment,
     ) -> Result<(), StoreError> {
-        let (mut changed, mut outdated) = (Vec::new(), BTreeSet::new());
+        let (before, mut outdated) = (std::mem::take(self), BTreeSet::new());
         for space in spaces {
-            changed_since(store, space, meta.checked, &mut changed)?;
+            if !changed_between(store, space, meta.checked.saturating_add(1)..u64::MAX, 1)?.is_empty() {
+                self.schedule(now);
+                self.backlog.insert(space, meta.checked.saturating_add(1));
+            }
             with_outdated_quarantine(store, space, &mut outdated)?;
         }
-        changed.extend(outdated.iter().map(|document| (meta.commit, document.clone())));
-        changed.sort_unstable();
-        let before = std::mem::take(self);
-        for (commit, document) in changed {
-            self.note(now, commit, document);
+        self.refill(store, u64::MAX)?;
+        for document in &outdated {
+            self.note(now, meta.commit, document.clone());
         }
         self.outdated = outdated;
         self.carry_over(&before);
@@ -104,13 +113,53 @@ impl ValidationQueue {
         self.outdated.remove(document)
     }
 
-    /// Queues a document after a remote change was admitted.
+    /// Queues a document.
     pub(crate) fn note(&mut self, now: Moment, commit: u64, document: DocumentKey) {
-        if self.waiting.lowest().is_none() {
+        self.schedule(now);
+        self.waiting.insert(document, commit);
+    }
+
+    /// Queues a document that `commit` changes. If the queue is full, the document is found in the change feed later.
+    pub(crate) fn note_changed(&mut self, now: Moment, commit: u64, document: DocumentKey) {
+        if self.waiting.order.len() < WAITING_MAX || self.waiting.ranks.contains_key(&document) {
+            return self.note(now, commit, document);
+        }
+        self.schedule(now);
+        self.backlog.entry(document.0).or_insert(commit);
+        self.spilled = Some(commit);
+    }
+
+    fn schedule(&mut self, now: Moment) {
+        if self.oldest().is_none() {
             self.overdue = now + VALIDATION_DELAY_MAX;
         }
         self.due = Some((now + IDLE_AFTER).min(self.overdue).max(self.paused_until));
-        self.waiting.insert(document, commit);
+    }
+
+    /// The commit of the oldest document that waits in memory or in the backlog.
+    fn oldest(&self) -> Option<u64> {
+        self.backlog.values().copied().chain(self.waiting.lowest()).min()
+    }
+
+    /// Moves documents from the backlog into the queue, if it runs low. The feed is complete up to the commit `current`,
+    /// which is still open.
+    pub(crate) fn refill(&mut self, store: &dyn StoreRead, current: u64) -> Result<(), StoreError> {
+        while self.waiting.order.len() < REFILL_DOCUMENTS
+            && let Some((space, from)) =
+                self.backlog.iter().map(|(space, from)| (*space, *from)).min_by_key(|(_, from)| *from)
+            && from < current
+        {
+            // After a failed read, these documents are validated on first use.
+            self.backlog.remove(&space);
+            let changed = changed_between(store, space, from..current, REFILL_DOCUMENTS)?;
+            match changed.last() {
+                Some((commit, _)) => self.backlog.insert(space, commit + 1),
+                None if self.spilled == Some(current) => self.backlog.insert(space, current),
+                None => None,
+            };
+            changed.into_iter().for_each(|(commit, name)| self.waiting.insert((space, name), commit));
+        }
+        Ok(())
     }
 
     /// Dequeues a document that was built with all its changes.
@@ -122,7 +171,7 @@ impl ValidationQueue {
     /// Returns the commit up to which every document has been validated. `commit` is the current commit.
     pub(crate) fn checked(&self, commit: u64) -> u64 {
         let building = self.building.map(|(commit, _)| commit);
-        let oldest = [self.waiting.lowest(), self.slow.lowest(), building].into_iter().flatten().min();
+        let oldest = [self.oldest(), self.slow.lowest(), building].into_iter().flatten().min();
         oldest.map_or(commit, |oldest| oldest.saturating_sub(1))
     }
 
@@ -138,7 +187,7 @@ impl ValidationQueue {
     /// Starts the pause that follows a validation step.
     pub(crate) fn pause(&mut self, now: Moment) {
         self.paused_until = now + VALIDATION_PAUSE;
-        self.due = self.waiting.lowest().map(|_| self.paused_until);
+        self.due = self.oldest().map(|_| self.paused_until);
     }
 
     /// Moves a queued document to the queue of slow documents, which a reader builds.
@@ -177,7 +226,7 @@ impl ValidationQueue {
 
     /// Carries the timers and the running build over a reload.
     fn carry_over(&mut self, before: &Self) {
-        if before.waiting.lowest().is_some() {
+        if before.oldest().is_some() {
             // A failed commit must not extend the deadline.
             self.overdue = before.overdue;
         }
@@ -188,8 +237,8 @@ impl ValidationQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::DocumentName;
-    use crate::store::tables::SpaceIndex;
+    use crate::id::{DocumentName, StoreId};
+    use crate::store::{MemoryStore, Store, Table, WriteBatch};
 
     fn document(name: &str) -> DocumentKey {
         (SpaceIndex(0), DocumentName::new(name).expect("a sound name"))
@@ -256,6 +305,41 @@ mod tests {
         validation_queue.slow_build_finished(next_at);
         assert_eq!(validation_queue.checked(9), 8);
         assert_eq!(validation_queue.next_slow(next_at), Some(document("busy")));
+    }
+
+    #[test]
+    fn documents_beyond_the_limit_wait_in_the_change_feed() {
+        let (mut store, mut validation_queue) =
+            (MemoryStore::new(StoreId([1; 16])), ValidationQueue::default());
+        let mut expected = BTreeSet::new();
+        for commit in 1..=70 {
+            let (space, mut rows) = (SpaceIndex(commit as u32 % 2), WriteBatch::default());
+            for (_, name) in (0..100).map(|number| document(&format!("{commit}/{number}"))) {
+                rows.put(Table::Changed, space.changed(commit, &name), Vec::new());
+                validation_queue.note_changed(Moment(0), commit, (space, name.clone()));
+                expected.insert((space, name));
+            }
+            store.commit(&rows).expect("memory");
+        }
+        let mut reloaded = ValidationQueue::default();
+        reloaded
+            .reload(&store, [0, 1].map(SpaceIndex).into_iter(), &MetaRecord::default(), Moment(0))
+            .expect("memory");
+        for (mut queue, mut left) in [(validation_queue, expected.clone()), (reloaded, expected)] {
+            // The last commit is open at first, and its rows may be incomplete.
+            for (current, remaining) in [(70, 100), (71, 0)] {
+                while queue.refill(&store, current).is_ok()
+                    && let Some(document) = queue.next()
+                {
+                    assert!(queue.waiting.order.len() <= WAITING_MAX && queue.checked(70) < 70);
+                    queue.dequeue(&document);
+                    left.remove(&document);
+                }
+                queue.pause(Moment(0));
+                assert!(left.len() <= remaining && queue.wakeup().is_none() == left.is_empty());
+            }
+            assert_eq!(queue.checked(70), 70);
+        }
     }
 
     #[test]

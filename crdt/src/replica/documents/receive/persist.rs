@@ -65,7 +65,7 @@ impl Core {
         let touch = Touch { author: delta.author(), time: WallTime(time.saturating_mul(1_000)) };
         step.touch(space_id, &sent.document, touch);
         if let Ok(document) = self.document_key(space_id, &sent.document) {
-            self.documents.validation_queue().note(step.now.monotonic, step.commit, document);
+            self.documents.validation_queue().note_changed(step.now.monotonic, step.commit, document);
         }
     }
 

@@ -69,9 +69,9 @@ impl Peer {
 /// The greetings of a received `Hello`, by tag.
 pub(crate) type Tagged = BTreeMap<[u8; 16], Greeting>;
 
-/// Indexes a `Hello`. It has up to two greetings for each space.
+/// Indexes a `Hello`. It has up to three greetings for each space.
 pub(crate) fn tagged(greetings: &[Greeting]) -> Tagged {
-    greetings.iter().take(2 * SPACES_MAX + 1).map(|greeting| (greeting.tag, *greeting)).collect()
+    greetings.iter().take(3 * SPACES_MAX + 1).map(|greeting| (greeting.tag, *greeting)).collect()
 }
 
 impl Sessions<'_> {

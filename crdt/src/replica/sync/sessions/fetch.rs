@@ -1,5 +1,6 @@
 //! Fetch planning: selects the items to request from each peer, and the follow-up fetches after a response.
 
+use super::listing::BEHIND_OFFERS_MAX;
 use super::rounds::Round;
 use super::{Goal, Goals, InFlight, Sessions, Task};
 use crate::exchange::{OfferedItem, Request, Want};
@@ -147,6 +148,7 @@ impl Sessions<'_> {
         if self.is_quota_exhausted(space) {
             return;
         }
+        let offers_max = if self.is_listing(space) { BEHIND_OFFERS_MAX } else { OFFERED_ITEMS_MAX };
         let Some(space_state) = self.context.spaces.get(&space) else { return };
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         if peer.pace.loss_rank(space).is_some() {
@@ -155,7 +157,7 @@ impl Sessions<'_> {
         }
         let goals: Goals = items
             .iter()
-            .take(OFFERED_ITEMS_MAX)
+            .take(offers_max)
             .filter(|offered| !peer.is_refused(now, (space, offered.key), offered.seq))
             .filter(|offered| {
                 space_state.items.item(offered.key).is_none_or(|item| item.tip.seq < offered.seq)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
+use super::listing::BEHIND_OFFERS_MAX;
 use super::stall::Fingerprints;
 use super::{BUSY_DELAY, Goal, Goals, RETRY_DELAY, RETRY_DOUBLINGS_MAX, Sessions, Task};
 use crate::exchange::Reconciliation;
@@ -69,8 +70,11 @@ impl Sessions<'_> {
         } else {
             self.clear_stall(key, space);
         }
+        // A few offers make a peer that is far behind start a session, in which it lists the rest.
+        let offers_max =
+            if self.reconciled_far_behind(now, key, space) { BEHIND_OFFERS_MAX } else { usize::MAX };
         if !offers.is_empty() {
-            let items = offers.into_iter().map(|offer| offer.mine).collect();
+            let items = offers.into_iter().take(offers_max).map(|offer| offer.mine).collect();
             self.push_task(key, Task::Offer { space, items });
         }
         if !goals.is_empty() {

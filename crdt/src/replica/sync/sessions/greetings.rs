@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand_chacha::rand_core::Rng;
-
 use super::discovery::Tagged;
+use super::listing::{ListTask, declared_size};
 use super::stall::Fingerprints;
 use super::{Pull, SYNC_LATER, Sessions, Task};
 use crate::charter::VerifiedStatement;
@@ -15,6 +14,9 @@ use crate::jitter::between;
 use crate::replica::space::Space;
 use crate::replica::sync::first_sync::Freshness;
 use crate::time::Moment;
+
+/// One in this many reconciliations of a large space uses a random salt, and so hashes all items.
+const RANDOM_SALT_EVERY: u64 = 1_024;
 
 impl Sessions<'_> {
     /// Plans to pull statements where charters differ, and to push those that prove a membership or a removal.
@@ -106,15 +108,33 @@ impl Sessions<'_> {
 
     /// Plans a reconciliation unless one is planned. The greetings may be older than the receipts that followed them.
     pub(crate) fn ensure_reconcile(&mut self, key: AuthorKey, id: SpaceId) {
-        let Some((peer, space)) = self.state.peers.get_mut(&key).zip(self.context.spaces.get(&id)) else {
+        let Some((peer, space)) = self.state.peers.get(&key).zip(self.context.spaces.get(&id)) else {
             return;
         };
-        if !peer.tasks.iter().any(|task| matches!(task, Task::Reconcile { space, .. } if *space == id)) {
+        let is_planned = |task: &Task| matches!(task, Task::Reconcile { space, .. } | Task::List(ListTask { space, .. }) if *space == id);
+        if !peer.tasks.iter().any(is_planned) {
             let fingerprints =
                 Fingerprints { mine: space.items.fingerprint(), theirs: space.items.fingerprint() };
-            let reconciliation = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
-            peer.tasks.push_back(Task::Reconcile { space: id, fingerprints, reconciliation });
+            let task = self.reconcile_task(key, space, fingerprints);
+            self.state.peers.entry(key).and_modify(|peer| peer.tasks.push_back(task));
         }
+    }
+
+    /// Starts a reconciliation. A large space is compared under its own salt, for which both sides keep sums. A collision
+    /// would persist under that salt, so a random one is used if the same difference is seen twice, and now and then.
+    pub(super) fn reconcile_task(
+        &mut self,
+        key: AuthorKey,
+        space: &Space,
+        fingerprints: Fingerprints,
+    ) -> Task {
+        let random = self.draw_salt();
+        let stall = self.state.peers.get(&key).and_then(|peer| peer.stalls.get(&space.id));
+        let is_repeated = stall.is_some_and(|stall| stall.has_same_difference(fingerprints));
+        let salt =
+            space.items.summed_salt().filter(|_| !is_repeated && !random.is_multiple_of(RANDOM_SALT_EVERY));
+        let reconciliation = Box::new(Reconciliation::new(&space.items, salt.unwrap_or(random)));
+        Task::Reconcile { space: space.id, fingerprints, reconciliation }
     }
 
     /// Plans a reconciliation for each shared space whose items differ, unless its sync is stalled.
@@ -123,6 +143,7 @@ impl Sessions<'_> {
         now: Moment,
         key: AuthorKey,
         theirs: &BTreeMap<SpaceId, Greeting>,
+        greetings: &Tagged,
     ) {
         let (mut tasks, mut equal) = (Vec::new(), BTreeSet::new());
         let mut common: Vec<(&SpaceId, &Greeting)> = theirs.iter().collect();
@@ -132,11 +153,16 @@ impl Sessions<'_> {
         for (id, greeting) in common {
             let Some(space) = self.context.spaces.get(id) else { continue };
             let fingerprints = Fingerprints { mine: space.items.fingerprint(), theirs: greeting.items };
-            if fingerprints.mine == fingerprints.theirs {
+            let total = declared_size(greetings, greeting.tag);
+            if self.leaves_to_catch_up(now, key, *id, total) {
+                self.state.leave_incomplete(key, *id);
+            } else if fingerprints.mine == fingerprints.theirs {
                 equal.insert(*id);
             } else if !self.is_stalled(now, key, *id, greeting.items) {
-                let reconciliation = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
-                tasks.push(Task::Reconcile { space: *id, fingerprints, reconciliation });
+                tasks.push(match total.filter(|total| self.should_list(*id, *total)) {
+                    Some(total) => Task::List(ListTask { space: *id, fingerprints, total, after: None }),
+                    None => self.reconcile_task(key, space, fingerprints),
+                });
             }
         }
         let own = self.context.identity.key();
@@ -145,9 +171,10 @@ impl Sessions<'_> {
             peer.stalls.remove(space);
         }
         // Both sides start a session on connect. In that first session the node with the lower key reconciles
-        // immediately, and the other waits unless it awaits a sync.
+        // immediately. The other waits, unless it awaits a sync or the peer is far behind and would take long.
         let is_awaited = |id| self.context.spaces.get(id).is_some_and(|space| space.first_sync.is_awaited());
-        if !peer.is_first_session || own < key || theirs.keys().any(is_awaited) {
+        if !peer.is_first_session || own < key || !peer.far_behind.is_empty() || theirs.keys().any(is_awaited)
+        {
             peer.tasks.extend(tasks);
         } else if !tasks.is_empty() {
             peer.first_syncs.retain(|space, _| equal.contains(space));

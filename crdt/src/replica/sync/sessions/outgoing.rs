@@ -67,6 +67,15 @@ impl Sessions<'_> {
         Some((InFlight::Task(task), Notice::Retention(space, request)))
     }
 
+    /// Returns true if nothing keeps this node from comparing a space's items with the peer's.
+    pub(super) fn may_reconcile(&self, peer: AuthorKey, space: SpaceId) -> bool {
+        self.context.spaces.get(&space).is_some_and(|space| {
+            !space.first_sync.withholds()
+                && space.charter.syncs_with(peer)
+                && space.retention.agrees_with(peer)
+        })
+    }
+
     /// Builds the request for a task. Returns `None` if the task has nothing to request now.
     pub(super) fn task_request(&mut self, peer: AuthorKey, task: Task) -> Option<(InFlight, Request)> {
         match task {
@@ -83,7 +92,7 @@ impl Sessions<'_> {
             {
                 None
             }
-            Task::Retention { .. } | Task::Blobs { .. } => None,
+            Task::Retention { .. } | Task::Blobs { .. } | Task::List(_) => None,
             Task::Reconcile { space, .. }
                 if self
                     .context

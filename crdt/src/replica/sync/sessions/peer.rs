@@ -65,6 +65,8 @@ pub(crate) struct Peer {
     deferred: BTreeMap<(SpaceId, ItemKey), Moment>,
     /// Spaces whose sync is stalled: the items differ, but nothing can be fetched.
     pub(super) stalls: BTreeMap<SpaceId, Stall>,
+    /// Spaces in which the peer is far behind, each with the earliest time of the next reconciliation.
+    pub(super) far_behind: BTreeMap<SpaceId, Moment>,
     /// True until the first session on this connection completes. The peer starts one at the same time.
     pub(super) is_first_session: bool,
     /// Spaces without a sync in this run that the current session covers, with the freshness of the peer's copy.
@@ -97,6 +99,7 @@ impl Peer {
             refused: BTreeMap::new(),
             deferred: BTreeMap::new(),
             stalls: BTreeMap::new(),
+            far_behind: BTreeMap::new(),
             is_first_session: true,
             first_syncs: BTreeMap::new(),
         }
@@ -130,7 +133,7 @@ impl Peer {
     /// Removes the running session's next task, if nothing is in flight or it is a fetch that can be pipelined.
     pub(super) fn take_task(&mut self) -> Option<Task> {
         let (count, only_fetches) = self.requests_in_flight();
-        let is_fetch = matches!(self.tasks.front(), Some(Task::Fetch { .. }));
+        let is_fetch = matches!(self.tasks.front(), Some(Task::Fetch { .. } | Task::List(_)));
         let is_pipelined = is_fetch && only_fetches && count < FETCHES_MAX && self.may_pipeline();
         if self.running && (count == 0 || is_pipelined) { self.tasks.pop_front() } else { None }
     }
@@ -178,6 +181,7 @@ impl Peer {
         self.introduced.remove(&space);
         self.discovery.probed.remove(&space);
         self.stalls.remove(&space);
+        self.far_behind.remove(&space);
         self.first_syncs.remove(&space);
         self.refused.retain(|(space_id, _), _| *space_id != space);
         self.deferred.retain(|(space_id, _), _| *space_id != space);

@@ -52,6 +52,12 @@ impl Stall {
         Self { fingerprints, at, repeated: 0, unproductive: 0 }
     }
 
+    /// Returns true if the two nodes differ by the same items as in the last reconciliation. Fingerprints are sums.
+    pub(super) fn has_same_difference(&self, fingerprints: Fingerprints) -> bool {
+        let [before, now] = [self.fingerprints, fingerprints].map(|both| both.mine.wrapping_sub(both.theirs));
+        before == now && now != 0
+    }
+
     fn change(&self, fingerprints: Fingerprints, quota_state: QuotaState) -> Change {
         match (fingerprints.mine == self.fingerprints.mine, fingerprints.theirs == self.fingerprints.theirs) {
             (true, true) => Change::Nothing,

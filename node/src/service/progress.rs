@@ -1,0 +1,87 @@
+//! The progress of first syncs, with an estimate of the time left.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use starling_api::status::SyncProgress;
+use starling_crdt::id::SpaceId;
+use starling_crdt::replica::{MemberReport, SpaceReport};
+
+use super::{backend::Backend, readiness::is_refused, report};
+
+/// The estimate uses the rate over about this period.
+const WINDOW: Duration = Duration::from_secs(30);
+/// Least time between two samples, and least time over which a rate is measured.
+const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
+
+/// Each syncing space's number of changes at recent times, oldest first.
+#[derive(Default)]
+pub(super) struct SyncRates(Mutex<BTreeMap<SpaceId, VecDeque<(Duration, u64)>>>);
+
+impl SyncRates {
+    /// Adds a sample, and returns the changes per second if the count has grown.
+    fn measure(&self, space: SpaceId, now: Duration, changes: u64) -> Option<f64> {
+        let mut spaces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = spaces.entry(space).or_default();
+        // Waiting for a peer says nothing about the rate.
+        if changes == 0 {
+            samples.clear();
+        }
+        if samples.back().is_none_or(|(at, _)| now >= *at + SAMPLE_PERIOD) {
+            samples.push_back((now, changes));
+        }
+        while samples.get(1).is_some_and(|(at, _)| now >= *at + WINDOW) {
+            samples.pop_front();
+        }
+        let (since, before) =
+            samples.front().filter(|(at, before)| now >= *at + SAMPLE_PERIOD && changes > *before)?;
+        Some((changes - before) as f64 / now.saturating_sub(*since).as_secs_f64())
+    }
+
+    fn forget(&self, space: SpaceId) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&space);
+    }
+}
+
+impl Backend {
+    /// Measures a space's first sync. Returns `None` if it has finished, or if this node was refused or revoked.
+    pub(super) fn sync_progress(
+        &self,
+        space: &SpaceReport,
+        members: &[MemberReport],
+    ) -> Option<SyncProgress> {
+        if is_refused(space)
+            || !(self.host.readiness.is_unsynced(space.id) || self.awaits_sync(space.id).is_some())
+        {
+            self.sync_rates.forget(space.id);
+            return None;
+        }
+        let rate = self.sync_rates.measure(space.id, self.host.clock.uptime(), space.changes);
+        let sources =
+            members.iter().filter(|member| member.connected).filter_map(|member| member.last_word.as_ref());
+        let mut progress = SyncProgress::default();
+        (progress.space, progress.changes) = (space.id.to_string(), space.changes);
+        progress.total = sources.map(|heartbeat| heartbeat.changes.max(space.changes)).max();
+        let seconds_left =
+            progress.total.zip(rate).map(|(total, rate)| (total - space.changes) as f64 / rate);
+        progress.left_ms =
+            seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok()).map(report::millis);
+        Some(progress)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rate_is_recent_and_omits_the_wait_for_a_peer() {
+        let rates = SyncRates::default();
+        let at = |seconds, changes| rates.measure(SpaceId([1; 32]), Duration::from_secs(seconds), changes);
+        assert_eq!([at(0, 0), at(9, 0), at(10, 100), at(11, 200)], [None, None, Some(100.0), Some(100.0)]);
+        let slower = (1..=40).map(|second| at(11 + second, 200 + 10 * second)).collect::<Vec<_>>();
+        assert_eq!(slower.last(), Some(&Some(10.0)));
+        assert_eq!(at(100, 600), None, "a stalled sync has no estimate");
+    }
+}
