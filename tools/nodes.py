@@ -15,10 +15,14 @@ from typing import IO, Any
 ANY_LOOPBACK_PORT = "/ip4/127.0.0.1/tcp/0"
 
 
+def free_loopback_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
 def free_loopback_address() -> str:
     """Returns an address for a node that must keep its port across restarts."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return f"/ip4/127.0.0.1/tcp/{probe.getsockname()[1]}"
+    return f"/ip4/127.0.0.1/tcp/{free_loopback_port()}"
 
 
 def until(what: str, condition: Callable[[], bool], timeout: float | None) -> None:
@@ -47,6 +51,11 @@ class Node:
     @property
     def name(self) -> str:
         return self.directory.name
+
+    @property
+    def pid(self) -> int:
+        assert self._process, "the node was never started"
+        return self._process.pid
 
     def command(self, *args: str, binary: str | None = None) -> list[str]:
         return [*self.wrapper, binary or self.binary, "--data-dir", str(self.directory), *args]
@@ -133,8 +142,7 @@ class Node:
 
     def proc(self, file: str) -> str:
         """Reads a file of the process under /proc."""
-        assert self._process, "the node was never started"
-        return Path(f"/proc/{self._process.pid}/{file}").read_text()
+        return Path(f"/proc/{self.pid}/{file}").read_text()
 
     def peak_memory_kib(self) -> int:
         return int(self.proc("status").split("VmHWM:")[1].split()[0])
