@@ -19,7 +19,10 @@ fn leaves_confirm_and_compare_through_their_hub() {
         leaf
     });
     let members = |state| east.run(&["members", "--state", state]).expect(0).stdout;
-    until("the leaves know each other", Duration::from_secs(60), || members("alive").contains("west"));
+    // A member has its name once its heartbeat has arrived.
+    until("east knows both", Duration::from_secs(60), || {
+        ["hub\t", "west\t"].iter().all(|name| members("alive").contains(name))
+    });
 
     east.run(&["put", "flags", "{}", "--confirm", "2", "--timeout", "60s"]).expect(0);
     assert!(members("alive").lines().all(|line| line.contains("\tyes\t")), "{}", members("alive"));

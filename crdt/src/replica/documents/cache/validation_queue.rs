@@ -325,9 +325,10 @@ mod tests {
         reloaded
             .reload(&store, [0, 1].map(SpaceIndex).into_iter(), &MetaRecord::default(), Moment(0))
             .expect("memory");
-        for (mut queue, mut left) in [(validation_queue, expected.clone()), (reloaded, expected)] {
-            // The last commit is open at first, and its rows may be incomplete.
-            for (current, remaining) in [(70, 100), (71, 0)] {
+        // Without a reload, the last commit is still open at first, and its rows may be incomplete.
+        for (mut queue, rounds) in [(validation_queue, &[(70, 100), (71, 0)][..]), (reloaded, &[(71, 0)])] {
+            let mut left = expected.clone();
+            for &(current, remaining) in rounds {
                 while queue.refill(&store, current).is_ok()
                     && let Some(document) = queue.next()
                 {
