@@ -1,68 +1,76 @@
 #!/usr/bin/env bash
-# Reproduces the figures of docs/performance.md, beside etcd and Redis on the same disk in the same run.
+# Takes every figure of docs/performance.md, with one build. It takes about 45 minutes.
 #
-#     docs/performance.sh [DIRECTORY] [figures|benches]
+#     docs/performance.sh OLD [SECTION...]
 #
-# DIRECTORY lies on the disk to measure; a temporary one below target/ by default. Both kinds are measured
-# unless one is named. Needs cargo, etcd and redis-server, which it installs from Debian's packages as root.
-# Nothing else should run meanwhile. Ends 1 if a figure misses its bound.
-set -euo pipefail
-cd "$(dirname "$0")/.."
-
-directory=${1:-}
-kind=${2:-all}
-if [[ ! $kind =~ ^(all|figures|benches)$ ]]; then
-    echo "usage: docs/performance.sh [DIRECTORY] [figures|benches]" >&2
+# OLD is a release build of 0.2.0, the baseline. The sections are: fleet sites writes scale memory histories revocation
+# simulator. Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
+# Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
+# Exits 1 if a benchmark fails or misses its bound.
+set -uo pipefail
+if (($# == 0)) || [[ ! -x $1 ]]; then
+    echo "usage: docs/performance.sh OLD [SECTION...], where OLD is a release build of starling 0.2.0" >&2
     exit 2
 fi
-if [[ -z $directory ]]; then
-    mkdir -p target
-    directory=$(mktemp -d target/performance.XXXXXX)
-    trap 'rm -rf "$directory"' EXIT
-fi
-mkdir -p "$directory"
-directory=$(realpath "$directory")
+old=$(realpath "$1")
+shift
+(($#)) || set -- fleet sites writes scale memory histories revocation simulator
+cd "$(dirname "$0")/.." || exit 1
 
-# The programs of the peers. Debian starts a service of each when it installs them; those would share the disk.
-install_peers() {
-    local missing=()
-    command -v protoc >/dev/null || missing+=(protobuf-compiler libprotobuf-dev)
-    command -v redis-server >/dev/null || missing+=(redis-server)
-    command -v etcd >/dev/null || missing+=(etcd-server)
+# Debian starts etcd and Redis when it installs them, and they would share the disk.
+install_packages() {
+    local missing=() pair
+    for pair in etcd:etcd-server redis-server:redis-server wrk:wrk nft:nftables ip:iproute2 protoc:protobuf-compiler; do
+        command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
+    done
     ((${#missing[@]})) || return 0
-    if ! command -v apt-get >/dev/null || [[ $(id -u) != 0 ]]; then
-        echo "missing: ${missing[*]}; install them, or run as root on Debian" >&2
-        return 1
-    fi
-    apt-get -q update
-    DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get -qy install --no-install-recommends "${missing[@]}"
-    if command -v systemctl >/dev/null; then
-        systemctl stop redis-server etcd 2>/dev/null || true
-    fi
+    apt-get -q update &&
+        DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get -qy install --no-install-recommends "${missing[@]}" libprotobuf-dev || return 1
+    systemctl stop redis-server etcd 2>/dev/null || true
 }
 
-printf '%s, %s cores, %s, directory %s\n' "$(uname -sr)" "$(nproc)" "$(date -u +%F)" "$directory"
-df --output=source,fstype,avail -h "$directory"
-missed=0
-
-if [[ $kind != benches ]]; then
-    install_peers
-    redis-server --version
-    etcd --version | head -1
-    cargo build --release --locked --workspace --bin starling --bin figures -F starling-bench/drivers
-    # A figure each, so that one that is missed keeps none of the others from being measured.
-    for figure in writes peers bulk fairness watch catch_up idle traffic open inspect top; do
-        printf '\n=== %s\n' "$figure"
-        target/release/figures target/release/starling "$directory" "$figure" || missed=1
-    done
+install_packages || exit 1
+if [[ -z ${STARLING_BIN:-} ]]; then
+    cargo build --release --locked --workspace --bin starling --bin figures -F starling-bench/drivers || exit 1
 fi
+bin=$(realpath "${STARLING_BIN:-${CARGO_TARGET_DIR:-target}/release}")
+new=$bin/starling
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+printf '%s, %s cores, %s\n' "$(uname -sr)" "$(nproc)" "$(etcd --version | head -1)"
 
-if [[ $kind != figures ]]; then
-    printf '\n=== benches\n'
-    export STARLING_BENCH_DIR=$directory
-    # As with the figures, one that misses a bound keeps none of the others from being measured.
-    cargo bench --locked -p starling-bench -F drivers --no-fail-fast --bench signatures --bench documents || missed=1
-    cargo bench --locked -p starling-bench -F drivers --no-fail-fast --bench commit --bench step --bench open --bench exchange \
-        --bench catch_up --bench sizes --bench retention || missed=1
-fi
-exit "$missed"
+failed=0
+run() {
+    printf '\n=== %s\n' "$*"
+    time "$@" || failed=1
+}
+
+for section in "$@"; do
+    case $section in
+    fleet)
+        run tools/bench/fleet.py "$new" --hubs 1 --leaves 30
+        run tools/bench/fleet.py "$new" --hubs 2 --leaves 30 --loss 5 --delay 80
+        ;;
+    sites) run tools/bench/sites.py "$new" --old "$old" ;;
+    writes)
+        run tools/bench/writes.py "$new" --old "$old"
+        run "$bin/figures" "$new" "$scratch" peers
+        ;;
+    scale)
+        run tools/bench/scale.py "$new" join 100000 1000000 --old "$old"
+        run tools/bench/scale.py "$new" deleted 100000 --old "$old"
+        ;;
+    memory) run tools/bench/scale.py "$new" churn 200000 ;;
+    histories) run python3 tools/bench/aging.py "$new" status 1000 1000000 ;;
+    revocation) run python3 tools/bench/revocation.py "$new" ;;
+    simulator)
+        run "$new" sim run simulations/figures/two-hundred-shops.toml
+        run "$new" sim run simulations/figures/thousand-shops.toml
+        ;;
+    *)
+        echo "unknown section: $section" >&2
+        exit 2
+        ;;
+    esac
+done
+exit "$failed"

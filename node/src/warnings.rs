@@ -252,9 +252,9 @@ fn folded(warnings: &[Warning]) -> Vec<Warning> {
 
 fn low_memory(Shortage { limit, index, needed }: Shortage) -> Warning {
     LOW_MEMORY.warn(format!(
-        "the node needs {} MiB, but its memory limit is {:.0} MiB; the index of its documents takes {:.0} MiB",
+        "the node needs {} MiB, but its memory limit is {}; the index of its documents takes {:.0} MiB",
         needed.div_ceil(1 << 20),
-        mib(limit),
+        if limit < 1 << 20 { format!("{limit} bytes") } else { format!("{:.0} MiB", mib(limit)) },
         mib(index)
     ))
 }

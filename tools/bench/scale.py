@@ -8,6 +8,7 @@ churn    The memory of a node with 200 documents that are rewritten, and then re
 
 import argparse
 import json
+import os
 import shutil
 import signal
 import statistics
@@ -73,6 +74,7 @@ def new_node(stack: ExitStack, binary: str, copy_of: Node | None = None) -> Node
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "node"
     if copy_of:
         shutil.copytree(copy_of.directory, directory, ignore=shutil.ignore_patterns("*.sock"))
+        os.sync()
     node = Node(binary, directory, ["--listen", free_loopback_address()])
     stack.callback(node.stop)
     return node
@@ -129,11 +131,12 @@ def join(binary: str, loaded: Node, count: int) -> Figures:
         figures["join_peak_mib"] = new.peak_memory_kib() // 1024
         if new.run("ls", "--count") != str(count) or new.query("get", name(count - 1)) != loaded.query("get", name(count - 1)):
             raise SystemExit("the new node has other documents")
-        new.stop(signal.SIGTERM)
         figures["store_mib"] = new.query("status")["store"]["bytes"] >> 20
+        key = new.query("status")["key"]
+        old.run("peers", "block", key)
         put(old, range(0, count, count // 100), version=1)
-        new.start()
         with probing(old, figures, "slowest_write_during_repair_ms"):
+            old.run("peers", "unblock", key)
             until("the node catches up", is_synced, TIMEOUT_S)
             time.sleep(3)
         for label in ("first_filter_s", "second_filter_s"):

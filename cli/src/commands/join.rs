@@ -41,6 +41,7 @@ pub(crate) struct JoinArgs {
     #[arg(value_name = "TICKET|-", allow_hyphen_values = true)]
     ticket: String,
     /// Wait until the first sync has finished, and show its progress. If you interrupt the command, the sync continues.
+    /// The exit code is 9 if the space's quota stops the sync.
     #[arg(long)]
     wait: bool,
 }
@@ -114,6 +115,14 @@ async fn follow_first_sync(
         let Some(unfinished) = progress.as_ref().filter(|_| began.elapsed() < time_max) else {
             return Ok(progress);
         };
+        if space.bytes_max.is_some_and(|quota| space.bytes >= quota) && time_max == Duration::MAX {
+            return Err(Failure::new(Exit::TryLater, "space-full", "the first sync cannot finish")
+                .because(format!(
+                    "the space has used up its quota on this node, at {}",
+                    describe_progress(unfinished)
+                ))
+                .next("restart the node with a larger --space-quota; it then continues"));
+        }
         let line = format!("syncing: {}", describe_progress(unfinished));
         if indicator.is_hidden() && began.elapsed() >= next_line {
             note(&line);

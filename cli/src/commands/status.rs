@@ -194,7 +194,9 @@ fn print_first_syncs(full: &FullStatus, listed_max: usize, out: &mut Output) -> 
 }
 
 pub(super) fn describe_progress(progress: &SyncProgress) -> String {
-    let Some(total) = progress.total else { return "waiting for a member".to_owned() };
+    let Some(total) = progress.total else {
+        return format!("{} so far; waiting for a member", counted(progress.changes, "change"));
+    };
     let percent = (u128::from(progress.changes) * 100).checked_div(total.into()).unwrap_or(100);
     let left = progress
         .left_ms
@@ -298,7 +300,7 @@ mod tests {
     #[test]
     fn progress_shows_only_what_is_known() {
         for (changes, total, left_ms, expected) in [
-            (0, None, None, "waiting for a member"),
+            (7, None, None, "7 changes so far; waiting for a member"),
             (0, Some(0), None, "0 of 0 changes (100%)"),
             (999, Some(1_000), None, "999 of 1000 changes (99%)"),
             (250, Some(1_000), Some(4_100), "250 of 1000 changes (25%), about 5 s left"),

@@ -61,7 +61,8 @@ pub(crate) struct WatchArgs {
     /// Include each value: in the last column, or as `value` in JSON.
     #[arg(long)]
     values: bool,
-    /// Start after this position (the first column) instead of now.
+    /// Start after this position (the first column) instead of now. All changes of one commit share a position, so use
+    /// --resume to continue an interrupted watch.
     #[arg(long, value_name = "POSITION", conflicts_with = "resume")]
     since: Option<String>,
     /// Save the last handled position under this name and resume from it next time. The first run starts from

@@ -23,6 +23,18 @@ fn a_node_warns_if_it_does_not_fit_in_its_memory_limit() {
 }
 
 #[test]
+fn waiting_for_a_first_sync_ends_at_a_full_quota() {
+    let (_first_directory, first) = node_with_shop("a");
+    for name in ["a", "b", "c"] {
+        first.run(&["put", name, "{}"]).expect(0);
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let second = Node::start(directory.path(), &["--space-quota", "1"]);
+    let ran = second.run(&["join", "--wait", first.run(&["invite"]).expect(0).line()]).expect(9);
+    assert!(ran.stderr.contains("--space-quota"), "{}", ran.stderr);
+}
+
+#[test]
 fn a_first_sync_is_shown_until_it_has_finished() {
     let (_first_directory, mut first) = node_with_shop("a");
     first.run(&["put", "doc", "{}"]).expect(0);
@@ -35,7 +47,9 @@ fn a_first_sync_is_shown_until_it_has_finished() {
     let waiting = status(&second);
     crate::schema::fits("status", &waiting);
     assert_eq!(waiting["first_syncs"], json!([{"space": space, "changes": 0}]));
-    assert!(second.run(&["status"]).expect(0).stdout.contains("shop: waiting for a member"));
+    assert!(
+        second.run(&["status"]).expect(0).stdout.contains("shop: 0 changes so far; waiting for a member")
+    );
 
     rustix::process::kill_process(pid, rustix::process::Signal::CONT).expect("a stopped node");
     assert_eq!(second.run(&["join", "--wait", &ticket]).expect(0).line(), space);

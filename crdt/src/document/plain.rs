@@ -29,7 +29,7 @@ use draft::Draft;
 /// looking up one field in automerge.
 const FIELDS_MAX: usize = 1_000;
 /// Estimated bytes of an empty `PlainDocument`.
-const PLAIN_BYTES: usize = 1024;
+const PLAIN_BYTES: usize = 4 * 1024;
 
 /// State of the fast path, which edits map fields without building the automerge document.
 ///

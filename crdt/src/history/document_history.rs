@@ -370,7 +370,9 @@ impl DocumentHistory {
 
     /// Estimated memory, in bytes.
     pub fn approximate_bytes(&self) -> usize {
-        self.bytes + 2 * ChangeHash::LEN * self.excluded.len()
+        // Each map allocates a whole node for its first entry.
+        const FIXED_BYTES: usize = 2 * 1024;
+        FIXED_BYTES + self.bytes + 2 * ChangeHash::LEN * self.excluded.len()
     }
 }
 

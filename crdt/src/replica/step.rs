@@ -31,8 +31,8 @@ pub(super) struct Step<'s> {
     pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
     /// Number of rebuilds of each long document in this step.
     pub(super) rebuilds: BTreeMap<DocumentKey, u32>,
-    /// Documents created in this step.
-    pub(super) created: Vec<DocumentKey>,
+    /// Documents created or deleted in this step.
+    pub(super) cold: Vec<DocumentKey>,
     /// Peers that sent data which this step stores or buffers. If the commit fails, the data is fetched from them
     /// again.
     pub(super) source_peers: BTreeSet<AuthorKey>,
@@ -87,7 +87,7 @@ impl<'s> Step<'s> {
             touched: BTreeMap::new(),
             unsigned: BTreeMap::new(),
             unreviewed: BTreeSet::new(),
-            created: Vec::new(),
+            cold: Vec::new(),
             rebuilds: BTreeMap::new(),
             source_peers: BTreeSet::new(),
             wants_probe: false,

@@ -49,9 +49,13 @@ fn a_node_that_is_far_behind_catches_up_in_name_order_and_continues_after_a_cut(
         mesh.document(0, space, "own").is_some(),
         "a write of the node that is behind waits for its sync"
     );
+    (mesh.gossip_loss, mesh.line) = (100, Some(50_000));
+    mesh.put(1, space, "missed", "{}");
+    run_until(&mut mesh, 3_000);
+    assert!(mesh.document(0, space, "missed").is_some(), "so does one that gossip missed");
     mesh.disconnect(0, 1);
     mesh.connect(0, 1);
-    run_until(&mut mesh, COUNT + 1);
+    run_until(&mut mesh, COUNT + 2);
 
     // Each commit stores a range of names. Only what the cut interrupted, and a few offers, arrive out of order.
     let arrived = mesh.nodes[1].reader.changed_since(space, 0, usize::MAX).unwrap().documents;

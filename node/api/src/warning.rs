@@ -165,8 +165,8 @@ warnings! {
         "starling top";
     LOW_MEMORY "low-memory"
         "The index of the documents does not fit in the memory limit, or the process exceeds that limit.",
-        "The host may swap or kill the node. Acknowledged writes are safe. Raise the limit and the host's memory, or \
-         delete documents in a space with a retention.",
+        "The host may swap or kill the node. Acknowledged writes are safe. Raise the limit and the host's memory. \
+         The index shrinks only when a retention prunes deleted documents.",
         "starling up --memory-limit SIZE";
     LOW_ROOM "low-room"
         "The store's file system has less than 256 MiB free.",

@@ -24,8 +24,8 @@ impl SyncRates {
     fn measure(&self, space: SpaceId, now: Duration, changes: u64) -> Option<f64> {
         let mut spaces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let samples = spaces.entry(space).or_default();
-        // Waiting for a peer says nothing about the rate.
-        if changes == 0 {
+        // Waiting for a peer says nothing about the rate, and neither does a count from before a prune.
+        if changes == 0 || samples.back().is_some_and(|(_, before)| changes < *before) {
             samples.clear();
         }
         if samples.back().is_none_or(|(at, _)| now >= *at + SAMPLE_PERIOD) {
@@ -57,7 +57,9 @@ impl Backend {
             self.sync_rates.forget(space.id);
             return None;
         }
-        let rate = self.sync_rates.measure(space.id, self.host.clock.uptime(), space.changes);
+        let has_room = space.bytes_max.is_none_or(|quota| space.bytes < quota);
+        let rate =
+            self.sync_rates.measure(space.id, self.host.clock.uptime(), space.changes).filter(|_| has_room);
         let sources =
             members.iter().filter(|member| member.connected).filter_map(|member| member.last_word.as_ref());
         let mut progress = SyncProgress::default();

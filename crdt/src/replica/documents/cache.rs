@@ -26,10 +26,10 @@ use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
 /// Interval between idle evictions; see `Documents::drop_idle`.
 const DROP_IDLE_EVERY: Duration = Duration::from_secs(15);
 
-/// Most new documents of one step that stay cached. More are a bulk load, whose documents are rarely written again.
-const CREATED_IN_STEP_MAX: usize = 16;
-/// Number of later new documents after which one is evicted, unless it has changed again.
-const CREATED_RECENTLY_MAX: usize = 512;
+/// Most *cold* documents, which were just created or deleted, that stay cached after one step. More are a bulk operation.
+const COLD_IN_STEP_MAX: usize = 16;
+/// Number of later cold documents after which one is evicted, unless it has changed again.
+const COLD_MAX: usize = 512;
 
 /// Estimated memory use of a replica's caches, in bytes. It excludes the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -46,8 +46,8 @@ pub struct Memory {
 pub(crate) struct Documents {
     histories: ViewCache<DocumentHistory>,
     views: ViewCache<WriterView>,
-    /// The latest new documents, oldest first, each with its number of changes at creation.
-    created: VecDeque<(DocumentKey, u64)>,
+    /// The latest cold documents, oldest first, each with its number of changes at that time.
+    cold: VecDeque<(DocumentKey, u64)>,
     large: LargeDocuments,
     orphans: Orphans,
     /// Stored deltas whose dependencies have arrived. The step that found them admits them before it ends.
@@ -67,7 +67,7 @@ impl Documents {
         Self {
             histories: ViewCache::new(HISTORIES_BYTES_MAX),
             views: ViewCache::new(DOCUMENTS_BYTES_MAX / 2),
-            created: VecDeque::new(),
+            cold: VecDeque::new(),
             large: LargeDocuments::default(),
             orphans: Orphans::default(),
             unblocked: Vec::new(),
@@ -85,20 +85,12 @@ impl Documents {
         now: Moment,
     ) -> Result<(), StoreError> {
         // Every field is named, so that a new one cannot be missed. `large` only feeds a warning.
-        let Self {
-            histories,
-            views,
-            created,
-            large: _,
-            orphans,
-            unblocked,
-            validation_queue,
-            drop_idle_at: _,
-        } = self;
+        let Self { histories, views, cold, large: _, orphans, unblocked, validation_queue, drop_idle_at: _ } =
+            self;
         validation_queue.reload(store, spaces, meta, now)?;
         histories.clear();
         views.clear();
-        created.clear();
+        cold.clear();
         *orphans = Orphans::default();
         unblocked.clear();
         Ok(())
@@ -110,18 +102,18 @@ impl Documents {
         self.views.remove(key);
     }
 
-    /// Records the new documents of a step, and evicts those that were written only once, so that they do not fill the
-    /// cache. All changes must be in the transaction.
-    pub(crate) fn note_created(&mut self, created: Vec<DocumentKey>) {
-        if created.len() > CREATED_IN_STEP_MAX {
-            return created.iter().for_each(|key| self.invalidate(key));
+    /// Records the cold documents of a step, and evicts earlier ones that were not written again, so that they do not fill
+    /// the cache. All changes must be in the transaction.
+    pub(crate) fn note_cold(&mut self, cold: Vec<DocumentKey>) {
+        if cold.len() > COLD_IN_STEP_MAX {
+            return cold.iter().for_each(|key| self.invalidate(key));
         }
-        for key in created {
+        for key in cold {
             let changes = self.histories.peek(&key).map_or(0, |history| history.changes());
-            self.created.push_back((key, changes));
+            self.cold.push_back((key, changes));
         }
-        while self.created.len() > CREATED_RECENTLY_MAX
-            && let Some((key, changes)) = self.created.pop_front()
+        while self.cold.len() > COLD_MAX
+            && let Some((key, changes)) = self.cold.pop_front()
         {
             if self.histories.peek(&key).is_none_or(|history| history.changes() == changes) {
                 self.invalidate(&key);
@@ -324,12 +316,12 @@ mod tests {
         let mut documents = Documents::new(Moment(0));
         let key =
             |number: usize| (SpaceIndex(0), DocumentName::new(number.to_string()).expect("a sound name"));
-        for number in 0..2 * CREATED_RECENTLY_MAX {
+        for number in 0..2 * COLD_MAX {
             documents.insert_history(key(number), DocumentHistory::default(), Vec::new());
-            documents.note_created(vec![key(number)]);
+            documents.note_cold(vec![key(number)]);
         }
-        let cached = (0..2 * CREATED_RECENTLY_MAX).filter(|number| documents.histories.holds(&key(*number)));
-        assert!(cached.eq(CREATED_RECENTLY_MAX..2 * CREATED_RECENTLY_MAX));
+        let cached = (0..2 * COLD_MAX).filter(|number| documents.histories.holds(&key(*number)));
+        assert!(cached.eq(COLD_MAX..2 * COLD_MAX));
     }
 
     #[test]

@@ -139,6 +139,8 @@ impl Core {
             // No peer is connected. Peers that connect later fetch the delta by anti-entropy.
             return Ok(());
         }
+        let written = deltas.iter().map(|delta| ItemKey::of(&delta.delta().document, sent.actor));
+        self.sessions().offer_during_listing(sent.space, written);
         let space = self.space(sent.space)?;
         let recent = space.own.as_ref().filter(|own| {
             own.incarnation.actor() == sent.actor
@@ -209,7 +211,7 @@ impl Core {
             self.write_record(step, space, &document, touch)?;
             self.save_caches(step, &(self.space(space)?.index, document));
         }
-        self.documents.note_created(std::mem::take(&mut step.created));
+        self.documents.note_cold(std::mem::take(&mut step.cold));
         Ok(())
     }
 
@@ -251,8 +253,8 @@ impl Core {
         let space = self.spaces.get_mut(&space_id).ok_or(Refusal::UnknownSpace(space_id))?;
         let key = space.index.document(document.as_str());
         let old = step.transaction.value(Table::Documents, &key)?;
-        if old.is_none() && known.is_some() {
-            step.created.push((space.index, document.clone()));
+        if known.as_ref().is_some_and(|known| old.is_none() || known.deleted) {
+            step.cold.push((space.index, document.clone()));
         }
         // A corrupt record is reported and overwritten, since it is derived from history.
         let old = old.and_then(|value| match document_record(document, &value) {

@@ -159,7 +159,7 @@ impl Sessions<'_> {
             } else if fingerprints.mine == fingerprints.theirs {
                 equal.insert(*id);
             } else if !self.is_stalled(now, key, *id, greeting.items) {
-                tasks.push(match total.filter(|total| self.should_list(*id, *total)) {
+                tasks.push(match total.filter(|total| self.begin_listing(*id, *total)) {
                     Some(total) => Task::List(ListTask { space: *id, fingerprints, total, after: None }),
                     None => self.reconcile_task(key, space, fingerprints),
                 });

@@ -10,11 +10,12 @@
 use std::time::Duration;
 
 use super::discovery::Tagged;
+use super::fetch::OFFERED_ITEMS_MAX;
 use super::stall::Fingerprints;
 use super::{Goal, Goals, InFlight, Sessions, Task};
 use crate::codec::Signable;
 use crate::exchange::notice::{LISTED_ITEMS_MAX, Notice};
-use crate::exchange::{Greeting, OfferedItem};
+use crate::exchange::{Greeting, OfferedItem, offered};
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::FETCH_WANTS_MAX;
@@ -34,11 +35,13 @@ pub(super) const BEHIND_OFFERS_MAX: usize = 64;
 
 /// The progress of a space's listing. Sessions with all peers share it, so one continues where another stopped.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Listing {
+pub(super) struct Listing {
     /// Fetches were planned up to this item.
-    After(Option<ItemKey>),
-    /// It reached the end of a peer with this many items. Those that are still missing may be unavailable.
-    Done(u64),
+    after: Option<ItemKey>,
+    /// The most items that a listed peer has declared.
+    total: u64,
+    /// Set at the end of that peer's items. Those that are still missing may be unavailable.
+    is_done: bool,
 }
 
 /// The task of requesting the next page.
@@ -66,29 +69,44 @@ pub(super) fn declared_size(greetings: &Tagged, tag: [u8; 16]) -> Option<u64> {
     greetings.get(&size_tag(tag)).map(|greeting| greeting.items)
 }
 
+fn lacks_many(items: u64, of: u64) -> bool {
+    of.saturating_sub(items) >= if is_planted("list-often") { 2 } else { BEHIND_ITEMS_MIN }
+}
+
 fn is_far_behind(items: u64, of: u64) -> bool {
-    let least = if is_planted("list-often") { 2 } else { BEHIND_ITEMS_MIN };
-    of.saturating_sub(items) >= least.max(of / BEHIND_SHARE)
+    lacks_many(items, of) && of - items >= of / BEHIND_SHARE
 }
 
 impl Sessions<'_> {
-    /// Returns true if this node should list the `total` items of a peer before it reconciles.
-    pub(super) fn should_list(&mut self, space: SpaceId, total: u64) -> bool {
-        let own = self.context.spaces.get(&space).map_or(0, |space| space.items.len() as u64);
-        let should = match self.state.listings.get(&space) {
-            _ if self.is_quota_exhausted(space) => false,
-            Some(Listing::After(_)) => total > own,
-            Some(Listing::Done(listed)) => is_far_behind(own.max(*listed), total),
-            None => is_far_behind(own, total),
-        };
-        if should && !self.is_listing(space) {
-            self.state.listings.insert(space, Listing::After(None));
-        }
-        should
+    fn item_count(&self, space: SpaceId) -> u64 {
+        self.context.spaces.get(&space).map_or(0, |space| space.items.len() as u64)
     }
 
+    /// Starts or resumes a listing, if this node should list the `total` items of a peer before it reconciles.
+    pub(super) fn begin_listing(&mut self, space: SpaceId, total: u64) -> bool {
+        let (own, last) = (self.item_count(space), self.state.listings.get(&space).copied());
+        let listing = match last.filter(|_| self.is_listing(space)) {
+            _ if self.is_quota_exhausted(space) => None,
+            Some(last) => lacks_many(own, total).then_some(Listing { total: total.max(last.total), ..last }),
+            None => {
+                let listed = last.filter(|last| last.is_done).map_or(0, |last| last.total);
+                is_far_behind(own.max(listed), total).then_some(Listing {
+                    after: None,
+                    total,
+                    is_done: false,
+                })
+            }
+        };
+        self.state.listings.extend(listing.map(|listing| (space, listing)));
+        listing.is_some()
+    }
+
+    /// Returns true if a listing has made progress and is still needed.
     pub(super) fn is_listing(&self, space: SpaceId) -> bool {
-        matches!(self.state.listings.get(&space), Some(Listing::After(_)))
+        let listing = self.state.listings.get(&space);
+        listing.is_some_and(|listing| {
+            listing.after.is_some() && !listing.is_done && self.item_count(space) < listing.total
+        })
     }
 
     /// Returns true if the peer, which has `total` items, is far behind and was reconciled with recently.
@@ -99,13 +117,36 @@ impl Sessions<'_> {
         space: SpaceId,
         total: Option<u64>,
     ) -> bool {
-        let own = self.context.spaces.get(&space).map_or(0, |space| space.items.len() as u64);
+        let own = self.item_count(space);
         let Some(peer) = self.state.peers.get_mut(&key) else { return false };
         if !total.is_some_and(|total| is_far_behind(total, own)) {
             peer.far_behind.remove(&space);
             return false;
         }
         now < *peer.far_behind.entry(space).or_insert(now)
+    }
+
+    /// Offers this node's own writes during a listing, because the peers then rarely reconcile with it.
+    pub(crate) fn offer_during_listing(&mut self, space: SpaceId, written: impl Iterator<Item = ItemKey>) {
+        let Some(held) = self.context.spaces.get(&space).filter(|_| self.is_listing(space)) else { return };
+        let written = Vec::from_iter(written.filter_map(|key| Some(offered(key, held.items.item(key)?))));
+        for (_, peer) in
+            self.state.peers.iter_mut().filter(|(key, peer)| peer.running && held.charter.is_member(**key))
+        {
+            let planned = peer.tasks.iter_mut().find_map(|task| match task {
+                Task::Offer { space: planned, items } if *planned == space => Some(items),
+                _ => None,
+            });
+            match planned {
+                Some(items) => {
+                    items.extend(written.iter().take(OFFERED_ITEMS_MAX.saturating_sub(items.len())))
+                }
+                // Not first, or constant writes would keep the fetches from running.
+                None => {
+                    peer.tasks.insert(peer.tasks.len().min(1), Task::Offer { space, items: written.clone() })
+                }
+            }
+        }
     }
 
     /// Records a finished reconciliation. Returns true if the peer is far behind.
@@ -116,8 +157,10 @@ impl Sessions<'_> {
 
     /// Builds the request for the next page. Plans the reconciliation instead if the listing is over.
     pub(super) fn list_request(&mut self, key: AuthorKey, task: ListTask) -> Option<(InFlight, Notice)> {
-        let listing = self.state.listings.get(&task.space).filter(|_| !self.is_quota_exhausted(task.space));
-        let Some(&Listing::After(after)) = listing.filter(|_| self.may_reconcile(key, task.space)) else {
+        let may_list = self.may_reconcile(key, task.space) && !self.is_quota_exhausted(task.space);
+        let Some(&Listing { after, is_done: false, .. }) =
+            self.state.listings.get(&task.space).filter(|_| may_list)
+        else {
             self.reconcile_after_listing(key, &task);
             return None;
         };
@@ -144,12 +187,15 @@ impl Sessions<'_> {
         };
         // Ignore the page if a session with another peer has moved on in the meantime.
         if let Some(listing) = self.state.listings.get_mut(&space)
-            && matches!(listing, Listing::After(after) if *after == task.after)
+            && listing.after == task.after
         {
             let (documents, cursor) = whole_documents(page, task.after);
-            *listing = cursor
-                .filter(|cursor| Some(*cursor) != task.after)
-                .map_or(Listing::Done(task.total), |cursor| Listing::After(Some(cursor)));
+            if cursor.is_none() || cursor == task.after {
+                // A peer that is catching up itself ends sooner than the others.
+                listing.is_done |= task.total >= listing.total;
+                return self.reconcile_after_listing(key, &task);
+            }
+            listing.after = cursor;
             let is_wanted = |listed: &&OfferedItem| {
                 held.items.item(listed.key).is_none_or(|item| item.tip.seq < listed.seq)
                     && !peer.is_refused(now, (space, listed.key), listed.seq)
