@@ -1,7 +1,7 @@
 //! The memory limit: finds its default, divides it among the caches, and detects that it is too low.
 //!
-//! After a fixed share for the program, the caches get at most half. The rest is for the sync index, which grows with the
-//! documents and cannot be evicted, and for work in progress.
+//! After fixed shares for the program and for work in progress, the caches get at most half. The rest is for the sync
+//! index, which grows with the documents and cannot be evicted.
 
 use std::fs;
 use std::path::Path;
@@ -13,6 +13,8 @@ use crate::config::{ByteSize, DOCUMENTS_MEMORY_DEFAULT};
 const MIB: u64 = 1 << 20;
 /// Memory of an idle node without documents.
 const PROGRAM_BYTES: u64 = 48 * MIB;
+/// Memory of a bulk write in progress: queued requests, one step, the WAL's rows and the allocator's free pages.
+const WORK_BYTES: u64 = 40 * MIB;
 /// Size of the cache of filtered values: enough for about 100,000 documents of 200 bytes.
 const VALUES_BYTES: u64 = 32 * MIB;
 /// All caches at their full sizes. Readers take a further eighth of the document cache for older versions.
@@ -49,7 +51,7 @@ impl MemoryBudget {
     /// size keeps its size.
     pub(crate) fn new(limit: Option<ByteSize>, documents: ByteSize) -> Self {
         let limit = limit.map(ByteSize::bytes).or_else(|| available(Path::new("/"))).unwrap_or(u64::MAX);
-        let caches = CACHES_BYTES.min(limit.saturating_sub(PROGRAM_BYTES) / 2);
+        let caches = CACHES_BYTES.min(limit.saturating_sub(PROGRAM_BYTES + WORK_BYTES) / 2);
         let scaled = |full: u64| (full * caches / CACHES_BYTES).max(CACHE_BYTES_MIN);
         let documents =
             if documents == DOCUMENTS_MEMORY_DEFAULT { scaled(documents.bytes()) } else { documents.bytes() };
@@ -65,7 +67,9 @@ impl MemoryBudget {
 
     /// Returns the shortage if the sync index does not fit beside full caches, or the process already exceeds the limit.
     pub(crate) fn shortage(&self, index: u64, resident: Option<u64>) -> Option<Shortage> {
-        let needed = (PROGRAM_BYTES + index + index.min(CACHES_BYTES)).max(resident.unwrap_or(0));
+        // A node with few documents has had no bulk writes, and may run under a very low limit.
+        let work = WORK_BYTES.min(4 * index);
+        let needed = (PROGRAM_BYTES + work + index + index.min(CACHES_BYTES)).max(resident.unwrap_or(0));
         (needed > self.limit).then_some(Shortage { limit: self.limit, index, needed })
     }
 }
@@ -119,17 +123,18 @@ mod tests {
             [budget.documents, budget.histories, budget.values, budget.pages].map(|bytes| bytes >> 20)
         };
         assert_eq!(mib(budget("16TiB", "256MiB")), [256, 64, 32, 8]);
-        assert_eq!(mib(budget("440MiB", "256MiB")), [128, 32, 16, 4]);
-        assert_eq!(mib(budget("128MiB", "256MiB")), [26, 6, 3, 2]);
+        assert_eq!(mib(budget("480MiB", "256MiB")), [128, 32, 16, 4]);
+        assert_eq!(mib(budget("128MiB", "256MiB")), [13, 3, 2, 2]);
         assert_eq!(mib(budget("1", "256MiB")), [2, 2, 2, 2]);
-        assert_eq!(mib(budget("440MiB", "1GiB")), [1_024, 256, 16, 4]);
+        assert_eq!(mib(budget("480MiB", "1GiB")), [1_024, 256, 16, 4]);
     }
 
     #[test]
     fn the_advised_limit_ends_a_shortage() {
         let small = budget("128MiB", "256MiB");
-        assert_eq!(small.shortage(40 * MIB, Some(128 * MIB)), None);
-        for (index, resident, needed) in [(41, 90, 130), (1_000, 90, 1_440), (0, 129, 129)] {
+        assert_eq!(small.shortage(20 * MIB, Some(128 * MIB)), None);
+        assert_eq!(budget("64MiB", "256MiB").shortage(2 * MIB, Some(55 * MIB)), None);
+        for (index, resident, needed) in [(21, 90, 130), (1_000, 90, 1_480), (0, 129, 129)] {
             let (index, resident) = (index * MIB, Some(resident * MIB));
             assert_eq!(small.shortage(index, resident).map(|short| short.needed / MIB), Some(needed));
             assert_eq!(budget(&format!("{needed}MiB"), "256MiB").shortage(index, resident), None);

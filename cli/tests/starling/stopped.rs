@@ -4,6 +4,29 @@ use crate::node_with_shop;
 use crate::support::run;
 
 #[test]
+fn damage_fails_only_the_reads_that_reach_it_and_doctor_finds_it() {
+    let (directory, mut node) = node_with_shop("a");
+    let text = "a value that nothing else in the store repeats";
+    node.run(&["put", "damaged", &format!(r#"{{"text":"{text}{}"}}"#, ".".repeat(9_000))]).expect(0);
+    node.run(&["put", "other", "{}"]).expect(0);
+    let pid = rustix::process::Pid::from_child(node.process());
+    rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("a running node");
+    node.process().wait().expect("it stops");
+    let path = directory.path().join("store.redb");
+    let mut bytes = std::fs::read(&path).expect("a store");
+    // The first copy is in the WAL.
+    let at = bytes.windows(text.len()).rposition(|found| found == text.as_bytes()).expect("the value");
+    bytes[at] ^= 1;
+    std::fs::write(&path, bytes).expect("a store");
+    let offline =
+        |args: &[&str]| run([&["--data-dir", directory.path().to_str().expect("UTF-8")], args].concat());
+    offline(&["status"]).expect(0);
+    offline(&["get", "other"]).expect(0);
+    assert!(offline(&["get", "damaged"]).expect(1).stderr.contains("checksum"));
+    assert!(offline(&["doctor"]).stdout.contains("checksum"));
+}
+
+#[test]
 fn a_space_name_means_the_same_on_a_running_and_a_stopped_node() {
     let (directory, node) = node_with_shop("a");
     node.run(&["put", "doc", r#"{"space":1}"#]).expect(0);

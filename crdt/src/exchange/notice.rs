@@ -110,3 +110,20 @@ fn decode_items<'b, C, T: Decode<'b, C>>(
 ) -> Result<Vec<T>, minicbor::decode::Error> {
     decode_list(d, ctx, NOTICE_ITEMS_MAX, "items in a notice")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::encode;
+    use crate::gossip::ExtendedFrame;
+
+    #[test]
+    fn listings_and_combined_deltas_have_their_documented_encoding() {
+        let list = Notice::List { space: SpaceId([1; 32]), after: Some(ItemKey([2; 16])), limit: 3 };
+        assert_eq!(
+            encode(&list),
+            [&[0x82, 24, 41, 0x83, 0x58, 32][..], &[1; 32], &[0x50], &[2; 16], &[3]].concat()
+        );
+        assert_eq!(encode(&ExtendedFrame::Deltas(None, Vec::new())), [0x82, 17, 0x82, 0xf6, 0x80]);
+    }
+}

@@ -31,7 +31,7 @@ pub(crate) enum ExtendedFrame {
     Entry(#[n(0)] Envelope),
 }
 
-/// Maximum deltas in one frame. Queues count messages, so a larger value would lengthen steps under a bulk load.
+/// Maximum deltas in one frame. A frame is admitted in one step, and forwarded only as a whole.
 pub(crate) const FRAME_DELTAS_MAX: usize = 16;
 
 fn decode_deltas<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Delta>, minicbor::decode::Error> {

@@ -15,7 +15,7 @@ use starling_crdt::limits::STEP_BYTES_MAX;
 use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
 
-use super::lanes::Lanes;
+use super::lanes::{Lanes, weight};
 use super::precedence::{Precedence, Throttle};
 use crate::handle::AskError;
 
@@ -99,13 +99,14 @@ impl State {
     fn take_due(&mut self, inputs_max: usize, now: Instant) -> Vec<Event> {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
-        let (mut inputs, mut taken_bytes) = (Vec::new(), 0);
+        let (mut inputs, mut taken, mut taken_bytes) = (Vec::new(), 0, 0);
         let mut local_round = local.round(now, Throttle::Pauses);
         let mut remote_round = remote.round(now, Throttle::ShortSteps);
-        while inputs.len() < inputs_max && taken_bytes < STEP_BYTES_MAX {
+        while taken < inputs_max && taken_bytes < STEP_BYTES_MAX {
             let next = [local.pop(&mut local_round, precedence), remote.pop(&mut remote_round, precedence)];
             let before = inputs.len();
             for (input, bytes) in next.into_iter().flatten() {
+                taken += weight(&input);
                 taken_bytes += bytes;
                 inputs.push(input);
             }

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
+use starling_crdt::gossip::ScreenedMessage;
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use starling_crdt::replica::Event;
@@ -30,9 +31,18 @@ const RESERVED_BYTES: usize = INBOX_BYTES_MAX / 8;
 const SHORT_LANE_INPUTS: usize = 64;
 const SHORT_LANE_BYTES: usize = 1024 * 1024;
 
+/// The number of inputs that an event counts as: one for each delta of a gossip message.
+pub(super) fn weight(event: &Event) -> usize {
+    match event {
+        Event::Gossip { message: ScreenedMessage::Deltas(deltas), .. } => deltas.len().max(1),
+        _ => 1,
+    }
+}
+
 #[derive(Default)]
 struct Lane {
     waiting: VecDeque<(Event, usize)>,
+    inputs: usize,
     bytes: usize,
     /// Set if more than `LANE_SHARE` inputs have been queued at once since the lane was last empty.
     is_flooded: bool,
@@ -64,9 +74,10 @@ impl Lanes {
     /// Returns true if an input of `bytes` fits.
     pub(super) fn has_capacity(&self, space: Option<SpaceId>, bytes: usize) -> bool {
         let fits = |inputs: usize, all: usize| self.inputs < inputs && self.bytes + bytes <= all;
-        let is_short_lane = self.lanes.get(&space).is_none_or(|lane| {
-            lane.waiting.len() < SHORT_LANE_INPUTS && lane.bytes + bytes <= SHORT_LANE_BYTES
-        });
+        let is_short_lane = self
+            .lanes
+            .get(&space)
+            .is_none_or(|lane| lane.inputs < SHORT_LANE_INPUTS && lane.bytes + bytes <= SHORT_LANE_BYTES);
         if is_short_lane {
             fits(INBOX_INPUTS_MAX, INBOX_BYTES_MAX)
         } else {
@@ -82,11 +93,12 @@ impl Lanes {
         bytes: usize,
         now: Instant,
     ) {
-        let lane = self.lanes.entry(space).or_default();
-        lane.waiting.push_back((input.into(), bytes));
+        let (lane, input) = (self.lanes.entry(space).or_default(), input.into());
+        lane.inputs += weight(&input);
+        self.inputs += weight(&input);
+        lane.waiting.push_back((input, bytes));
         lane.bytes += bytes;
-        lane.is_flooded |= lane.waiting.len() > LANE_SHARE;
-        self.inputs += 1;
+        lane.is_flooded |= lane.inputs > LANE_SHARE;
         self.bytes += bytes;
         if let Some(space) = space {
             self.active.insert(space, now);
@@ -136,16 +148,17 @@ impl Lanes {
         }
         let lane = self.lanes.get_mut(&space)?;
         let (input, bytes) = lane.waiting.pop_front()?;
+        lane.inputs -= weight(&input);
         lane.bytes -= bytes;
         if lane.waiting.is_empty() {
             self.lanes.remove(&space);
         }
-        self.inputs -= 1;
+        self.inputs -= weight(&input);
         self.bytes -= bytes;
         match space {
             Some(space) => {
                 self.last_served = Some(space);
-                *round.taken.entry(space).or_default() += 1;
+                *round.taken.entry(space).or_default() += weight(&input);
             }
             None => round.spaceless += bytes,
         }
@@ -165,6 +178,9 @@ pub(super) struct Round {
 
 #[cfg(test)]
 mod tests {
+    use starling_crdt::gossip::{Refused, ScreenedDelta};
+    use starling_crdt::id::AuthorKey;
+    use starling_crdt::replica::MessageToken;
     use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
 
     use super::*;
@@ -264,5 +280,27 @@ mod tests {
         assert_eq!(step(&mut lanes, 10, now), [3], "what comes later waits behind it");
         assert_eq!(step(&mut lanes, 10, now), [4, 5]);
         assert!(lanes.is_empty());
+    }
+
+    #[test]
+    fn each_delta_of_a_message_counts_as_an_input() {
+        let (space, now, mut lanes) = (Some(SpaceId([1; 32])), Instant::now(), Lanes::default());
+        for _ in 0..2 {
+            let message = ScreenedMessage::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE]);
+            let (from, token) = (AuthorKey([1; 32]), MessageToken(1));
+            lanes.push(space, Event::gossip(from, token, (space, message)), 0, now);
+        }
+        assert_eq!((lanes.len(), lanes.is_flooded(SpaceId([1; 32]))), (2 * LANE_SHARE, true));
+        lanes.pop(
+            &mut Round {
+                now,
+                throttle: Throttle::ShortSteps,
+                share: 1,
+                taken: BTreeMap::new(),
+                spaceless: 0,
+            },
+            &mut Precedence::default(),
+        );
+        assert_eq!(lanes.len(), LANE_SHARE);
     }
 }

@@ -140,7 +140,7 @@ impl<'a> Directory<'a> {
                 STORE.warning("not created yet; the first start creates it").with_fix("starling up"),
             ];
         }
-        let node = match StoppedNode::open(self.path) {
+        let node = match StoppedNode::open_verified(self.path) {
             Ok(node) => node,
             Err(failure) => return vec![STORE.failed(failure.summary())],
         };

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::Path;
+use std::sync::Arc;
 
 use starling_api::ExitCode as Exit;
 use starling_api::space::Space;
 use starling_crdt::id::{AuthorKey, SpaceId};
 use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
-use starling_crdt::store::StoreError;
+use starling_crdt::store::{StoreError, StoreRead};
 use starling_crdt::time::WallTime;
 use starling_crdt::view::Reader;
 use starling_node::service::{ServiceError, read};
-use starling_store::{OpenError, RedbStore};
+use starling_store::{OpenError, RedbStore, StoreOptions};
 
 use super::store_path;
 use crate::failure::Failure;
@@ -27,15 +28,26 @@ pub(crate) struct StoppedNode {
 }
 
 impl StoppedNode {
-    /// Opens the store of a data directory.
+    /// Opens the store of a data directory. Its pages are verified as they are read.
     pub(crate) fn open(directory: &Path) -> Result<Self, Failure> {
+        Self::open_with(directory, RedbStore::read)
+    }
+
+    /// Opens the store as a starting node would, which verifies every page.
+    pub(crate) fn open_verified(directory: &Path) -> Result<Self, Failure> {
+        Self::open_with(directory, |path| Ok(Arc::new(RedbStore::open(path, StoreOptions::existing())?)))
+    }
+
+    fn open_with(
+        directory: &Path,
+        open: fn(&Path) -> Result<Arc<dyn StoreRead>, OpenError>,
+    ) -> Result<Self, Failure> {
         if is_locked_by_node(directory) {
             let what = "the node is starting, stopping or serving another socket";
             return Err(Failure::new(Exit::TryLater, "store-unavailable", what)
                 .next("try again in a moment, or name its socket with --node"));
         }
-        let reader =
-            Reader::new(RedbStore::read(&store_path(directory)).map_err(refused)?, DOCUMENTS_BYTES_MAX);
+        let reader = Reader::new(open(&store_path(directory)).map_err(refused)?, DOCUMENTS_BYTES_MAX);
         let (position, spaces) = (read::position(&reader)?.to_string(), read::space_names(&reader)?);
         Ok(Self { reader, position, spaces })
     }
