@@ -63,7 +63,7 @@ fn a_node_that_is_far_behind_catches_up_in_name_order_and_continues_after_a_cut(
         arrived.iter().filter_map(|(name, _)| name.as_str().strip_prefix("d/")?.parse::<usize>().ok()),
     );
     let jumps = numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]).count();
-    assert!(jumps < 300, "{jumps} of {COUNT} documents did not follow their predecessor");
+    assert!(jumps < COUNT / 4, "{jumps} of {COUNT} documents did not follow their predecessor");
 }
 
 #[test]

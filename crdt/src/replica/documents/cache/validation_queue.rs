@@ -92,14 +92,15 @@ impl ValidationQueue {
         now: Moment,
     ) -> Result<(), StoreError> {
         let (before, mut outdated) = (std::mem::take(self), BTreeSet::new());
+        let unchecked = meta.checked.saturating_add(1)..meta.commit.saturating_add(1);
         for space in spaces {
-            if !changed_between(store, space, meta.checked.saturating_add(1)..u64::MAX, 1)?.is_empty() {
+            if !changed_between(store, space, unchecked.clone(), 1)?.is_empty() {
                 self.schedule(now);
-                self.backlog.insert(space, meta.checked.saturating_add(1));
+                self.backlog.insert(space, unchecked.start);
             }
             with_outdated_quarantine(store, space, &mut outdated)?;
         }
-        self.refill(store, u64::MAX)?;
+        self.refill(store, unchecked.end)?;
         for document in &outdated {
             self.note(now, meta.commit, document.clone());
         }
@@ -152,11 +153,10 @@ impl ValidationQueue {
             // After a failed read, these documents are validated on first use.
             self.backlog.remove(&space);
             let changed = changed_between(store, space, from..current, REFILL_DOCUMENTS)?;
-            match changed.last() {
-                Some((commit, _)) => self.backlog.insert(space, commit + 1),
-                None if self.spilled == Some(current) => self.backlog.insert(space, current),
-                None => None,
-            };
+            let next = changed.last().map_or(current, |(commit, _)| commit + 1);
+            if next < current || self.spilled == Some(current) {
+                self.backlog.insert(space, next);
+            }
             changed.into_iter().for_each(|(commit, name)| self.waiting.insert((space, name), commit));
         }
         Ok(())
@@ -323,7 +323,12 @@ mod tests {
         }
         let mut reloaded = ValidationQueue::default();
         reloaded
-            .reload(&store, [0, 1].map(SpaceIndex).into_iter(), &MetaRecord::default(), Moment(0))
+            .reload(
+                &store,
+                [0, 1].map(SpaceIndex).into_iter(),
+                &MetaRecord { commit: 70, ..MetaRecord::default() },
+                Moment(0),
+            )
             .expect("memory");
         // Without a reload, the last commit is still open at first, and its rows may be incomplete.
         for (mut queue, rounds) in [(validation_queue, &[(70, 100), (71, 0)][..]), (reloaded, &[(71, 0)])] {
