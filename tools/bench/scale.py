@@ -37,7 +37,7 @@ def name(number: int) -> str:
 
 
 def sale(number: int) -> dict[str, object]:
-    """A value of about 110 bytes."""
+    """A value of about 90 bytes."""
     receipt = f"{number * 2654435761 % 2**64:032x}"
     return {"sku": f"A-{number % 9973:05}", "cents": 100 + number % 4900, "till": number % 7, "receipt": receipt}
 
