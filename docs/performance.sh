@@ -6,7 +6,7 @@
 # OLD is a release build of 0.2.0, the baseline. The sections are: fleet sites writes scale memory histories revocation
 # simulator. Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
-# Exits 1 if a benchmark fails or misses its bound.
+# Exits 1 if a benchmark fails. Most benchmarks only report figures, and do not check the goals.
 set -uo pipefail
 if (($# == 0)) || [[ ! -x $1 ]]; then
     echo "usage: docs/performance.sh OLD [SECTION...], where OLD is a release build of starling 0.2.0" >&2

@@ -27,7 +27,7 @@ use std::thread::{self, JoinHandle};
 use mimalloc::MiMalloc;
 use starling_api::ExitCode as Exit;
 
-/// Nodes and simulations make many small allocations; see `docs/performance.md`.
+/// Nodes and simulations make many small allocations.
 #[global_allocator]
 static GLOBAL: MiMalloc = MiMalloc;
 

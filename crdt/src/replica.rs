@@ -116,8 +116,9 @@ impl<S: Store> Replica<S> {
     ) -> Result<Self, StoreError> {
         let mut core = Core::new(&store, identity, options, seed, nonces, now)?;
         for space in core.spaces.values_mut().filter(|space| !space.has_catalog) {
-            // Without a catalog, listings are only slower. The next start tries again.
-            if Catalog(space.index).rebuild(&mut store, space.totals).is_err() {
+            // Without a catalog, listings are slower and unsafe names may go unreported. The next start tries again.
+            if let Err(error) = Catalog(space.index).rebuild(&mut store, space.totals) {
+                space.faults.push(error);
                 break;
             }
             space.has_catalog = true;

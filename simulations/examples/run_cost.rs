@@ -1,4 +1,4 @@
-//! Runs a scenario file with the given seeds and prints the cost of each run, as reported in `docs/performance.md`.
+//! Runs a scenario file with the given seeds and prints the cost of each run.
 
 use starling_simulations::runner;
 

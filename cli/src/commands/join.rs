@@ -27,6 +27,8 @@ const PAUSE_FACTOR: u32 = 9;
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(2);
 /// Interval between lines of progress if stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
+/// Version prefixes of the nodes whose status omits first syncs.
+const RELEASES_WITHOUT_PROGRESS: [&str; 2] = ["0.1.", "0.2."];
 
 /// Join a space with a ticket.
 ///
@@ -62,10 +64,13 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     let refused = witnessed(&session, &mut joined).await?;
     check_refusal(refused)?;
     let is_watched = joined.state == JoinState::Joined && out.is_terminal() && !out.is_json();
-    let time_max = if args.wait { Duration::MAX } else { PROGRESS_TIME_MAX };
-    let progress = match args.wait || is_watched {
-        true => Some(follow_first_sync(&session, &mut joined, time_max).await?),
-        false => None,
+    let progress = if args.wait {
+        Some(follow_first_sync(&session, &mut joined, None).await?)
+    } else if is_watched {
+        // The join has succeeded, even if its progress cannot be shown.
+        follow_first_sync(&session, &mut joined, Some(PROGRESS_TIME_MAX)).await.ok()
+    } else {
+        None
     };
     if out.is_json() {
         out.json(&joined)?;
@@ -97,25 +102,26 @@ fn check_refusal(reason: Option<String>) -> Result<(), Failure> {
 async fn follow_first_sync(
     session: &Session,
     joined: &mut Joined,
-    time_max: Duration,
+    time_max: Option<Duration>,
 ) -> Result<Option<SyncProgress>, Failure> {
     let (began, indicator, mut next_line) = (Instant::now(), activity_indicator("syncing"), LINE_INTERVAL);
     loop {
         let asked = Instant::now();
-        let progress = session
-            .client
-            .full_status()
-            .await?
-            .first_syncs
-            .into_iter()
-            .find(|progress| progress.space == joined.space);
+        let full = session.client.full_status().await?;
+        if RELEASES_WITHOUT_PROGRESS.iter().any(|release| full.status.version.starts_with(release)) {
+            return Err(Failure::usage("cannot wait for the first sync")
+                .because(format!("the node runs {}, which does not report it", full.status.version))
+                .next("the join continues; restart the node with this release to follow it"));
+        }
+        let progress = full.first_syncs.into_iter().find(|progress| progress.space == joined.space);
         let space = session.client.space(&joined.space).await?;
         joined.state = space.state;
         check_refusal(space.join_refused.filter(|_| space.state == JoinState::Joining))?;
-        let Some(unfinished) = progress.as_ref().filter(|_| began.elapsed() < time_max) else {
+        let Some(unfinished) = progress.as_ref().filter(|_| time_max.is_none_or(|max| began.elapsed() < max))
+        else {
             return Ok(progress);
         };
-        if space.bytes_max.is_some_and(|quota| space.bytes >= quota) && time_max == Duration::MAX {
+        if space.bytes_max.is_some_and(|quota| space.bytes >= quota) && time_max.is_none() {
             return Err(Failure::new(Exit::TryLater, "space-full", "the first sync cannot finish")
                 .because(format!(
                     "the space has used up its quota on this node, at {}",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
 
+use super::Note;
 use super::authority::forks::state::{Forks, cuts};
 use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
@@ -288,16 +289,20 @@ impl Space {
         old: Option<&DocumentRecord>,
         new: Option<&DocumentRecord>,
     ) {
-        let (transaction, catalog, key) =
-            (&mut step.transaction, Catalog(self.index), self.index.document(name.as_str()));
+        let (catalog, key) = (Catalog(self.index), self.index.document(name.as_str()));
         match new {
-            Some(new) => transaction.put(Table::Documents, key, new),
-            None => transaction.remove(Table::Documents, key),
+            Some(new) => step.transaction.put(Table::Documents, key, new),
+            None => step.transaction.remove(Table::Documents, key),
         }
         let exists = |record: Option<&DocumentRecord>| record.is_some_and(|record| !record.deleted);
-        if self.has_catalog && !(exists(new) && (exists(old) || self.usage.deleted_documents == 0)) {
-            self.has_catalog = catalog.update_runs(transaction, name, new).is_ok();
+        if self.has_catalog
+            && !(exists(new) && (exists(old) || self.usage.deleted_documents == 0))
+            && let Err(error) = catalog.update_runs(&mut step.transaction, name, new)
+        {
+            self.has_catalog = false;
+            step.note(Note::StoreFault { error });
         }
+        let transaction = &mut step.transaction;
         if name.has_dot_segment() {
             catalog.update_dot_segment(transaction, name, new);
         }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::feature::VERSION;
 use starling_crdt::id::{SpaceId, StoreId};
-use starling_crdt::replica::{Condition, LocalRequest, Write};
+use starling_crdt::replica::{Condition, Effect, LocalRequest, Note, Write};
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table, WriteBatch};
 use starling_crdt::view::Reader;
 use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::failing::How;
 
 /// Puts `json` in each document in one step, or deletes them.
 fn write_all(mesh: &mut Mesh, space: SpaceId, names: impl Iterator<Item = String>, json: Option<&str>) {
@@ -161,6 +162,12 @@ fn what_an_earlier_release_wrote_is_listed_and_its_deletions_are_skipped_after_a
     mesh.nodes[0].commit(&undo);
     let expected = vec!["a/../b".to_owned(), name(150)];
     assert_eq!(listed(&mesh, space).0, expected);
+    mesh.nodes[0].store_now(How::Full);
+    mesh.restart(0);
+    let is_fault = |effect: &Effect| matches!(effect, Effect::Note(Note::StoreFault { .. }));
+    assert!(mesh.nodes[0].replica.standing_effects().iter().any(is_fault), "a failed rebuild is reported");
+    assert_eq!(listed(&mesh, space).0, expected);
+    mesh.nodes[0].store_now(How::Works);
     mesh.restart(0);
     assert_eq!(listed(&mesh, space), (expected, 16));
     assert_eq!(mesh.nodes[0].reader.dot_segment_documents(space, 9).unwrap().len(), 1);

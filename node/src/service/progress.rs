@@ -23,6 +23,10 @@ impl SyncRates {
     /// Adds a sample, and returns the changes per second if the count has grown.
     fn measure(&self, space: SpaceId, now: Duration, changes: u64) -> Option<f64> {
         let mut spaces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !spaces.contains_key(&space) {
+            // Nothing else removes a space that was left during its first sync.
+            spaces.retain(|_, samples| samples.back().is_some_and(|(at, _)| now < *at + WINDOW));
+        }
         let samples = spaces.entry(space).or_default();
         // Waiting for a peer says nothing about the rate, and neither does a count from before a prune.
         if changes == 0 || samples.back().is_some_and(|(_, before)| changes < *before) {
@@ -85,5 +89,7 @@ mod tests {
         let slower = (1..=40).map(|second| at(11 + second, 200 + 10 * second)).collect::<Vec<_>>();
         assert_eq!(slower.last(), Some(&Some(10.0)));
         assert_eq!(at(100, 600), None, "a stalled sync has no estimate");
+        rates.measure(SpaceId([2; 32]), Duration::from_secs(200), 1);
+        assert_eq!(rates.0.lock().unwrap().len(), 1, "a space without recent samples is dropped");
     }
 }

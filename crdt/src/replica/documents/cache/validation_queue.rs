@@ -83,7 +83,7 @@ pub(crate) struct ValidationQueue {
 }
 
 impl ValidationQueue {
-    /// Rebuilds the queue from the store.
+    /// Rebuilds the queue from the store. A failed read leaves it unchanged.
     pub(super) fn reload(
         &mut self,
         store: &dyn StoreRead,
@@ -91,21 +91,22 @@ impl ValidationQueue {
         meta: &MetaRecord,
         now: Moment,
     ) -> Result<(), StoreError> {
-        let (before, mut outdated) = (std::mem::take(self), BTreeSet::new());
+        let (mut queue, mut outdated) = (Self::default(), BTreeSet::new());
         let unchecked = meta.checked.saturating_add(1)..meta.commit.saturating_add(1);
         for space in spaces {
             if !changed_between(store, space, unchecked.clone(), 1)?.is_empty() {
-                self.schedule(now);
-                self.backlog.insert(space, unchecked.start);
+                queue.schedule(now);
+                queue.backlog.insert(space, unchecked.start);
             }
             with_outdated_quarantine(store, space, &mut outdated)?;
         }
-        self.refill(store, unchecked.end)?;
+        queue.refill(store, unchecked.end)?;
         for document in &outdated {
-            self.note(now, meta.commit, document.clone());
+            queue.note(now, meta.commit, document.clone());
         }
-        self.outdated = outdated;
-        self.carry_over(&before);
+        queue.outdated = outdated;
+        queue.carry_over(self);
+        *self = queue;
         Ok(())
     }
 

@@ -32,6 +32,10 @@ const BYTES_PER_ITEM: u64 = 128;
 const BEHIND_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Most items offered to a peer that is far behind, or accepted from an offer during a listing.
 pub(super) const BEHIND_OFFERS_MAX: usize = 64;
+/// A listing is abandoned once it has listed twice this node's items and this many more.
+const UNFETCHED_ITEMS_MAX: u64 = 4 * LISTED_ITEMS_MAX;
+/// An unfinished listing expires after this time without a page. Its peer may be gone for good.
+const IDLE_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The progress of a space's listing. Sessions with all peers share it, so one continues where another stopped.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +44,35 @@ pub(super) struct Listing {
     after: Option<ItemKey>,
     /// The most items that a listed peer has declared.
     total: u64,
+    /// Items in the pages so far.
+    listed: u64,
+    /// Time of the last page.
+    at: Moment,
     /// Set at the end of that peer's items. Those that are still missing may be unavailable.
     is_done: bool,
+}
+
+impl Listing {
+    fn new(total: u64, now: Moment) -> Self {
+        Self { after: None, total, listed: 0, at: now, is_done: false }
+    }
+
+    /// Returns true if it has made progress and is still needed by a node with `own` items.
+    fn is_active(&self, now: Moment, own: u64) -> bool {
+        self.after.is_some() && !self.is_done && own < self.total && now < self.at + IDLE_MAX
+    }
+
+    /// Records a page. Returns false if the listed items do not arrive: the peer may repeat or invent them.
+    fn advance(&mut self, now: Moment, cursor: ItemKey, items: usize, own: u64) -> bool {
+        (self.after, self.at) = (Some(cursor), now);
+        self.listed += items as u64;
+        self.listed <= 2 * own + UNFETCHED_ITEMS_MAX
+    }
+
+    /// Returns the number of items that need no further listing. A declared total counts only as far as it was listed.
+    fn covered(&self) -> u64 {
+        if self.is_done { self.total.min(self.listed) } else { 0 }
+    }
 }
 
 /// The task of requesting the next page.
@@ -88,14 +119,8 @@ impl Sessions<'_> {
         let listing = match last.filter(|_| self.is_listing(space)) {
             _ if self.is_quota_exhausted(space) => None,
             Some(last) => lacks_many(own, total).then_some(Listing { total: total.max(last.total), ..last }),
-            None => {
-                let listed = last.filter(|last| last.is_done).map_or(0, |last| last.total);
-                is_far_behind(own.max(listed), total).then_some(Listing {
-                    after: None,
-                    total,
-                    is_done: false,
-                })
-            }
+            None => is_far_behind(own.max(last.map_or(0, |last| last.covered())), total)
+                .then_some(Listing::new(total, self.context.now)),
         };
         self.state.listings.extend(listing.map(|listing| (space, listing)));
         listing.is_some()
@@ -104,9 +129,7 @@ impl Sessions<'_> {
     /// Returns true if a listing has made progress and is still needed.
     pub(super) fn is_listing(&self, space: SpaceId) -> bool {
         let listing = self.state.listings.get(&space);
-        listing.is_some_and(|listing| {
-            listing.after.is_some() && !listing.is_done && self.item_count(space) < listing.total
-        })
+        listing.is_some_and(|listing| listing.is_active(self.context.now, self.item_count(space)))
     }
 
     /// Returns true if the peer, which has `total` items, is far behind and was reconciled with recently.
@@ -190,12 +213,15 @@ impl Sessions<'_> {
             && listing.after == task.after
         {
             let (documents, cursor) = whole_documents(page, task.after);
-            if cursor.is_none() || cursor == task.after {
+            let Some(cursor) = cursor.filter(|cursor| Some(*cursor) != task.after) else {
                 // A peer that is catching up itself ends sooner than the others.
                 listing.is_done |= task.total >= listing.total;
                 return self.reconcile_after_listing(key, &task);
+            };
+            if !listing.advance(now, cursor, page.len(), held.items.len() as u64) {
+                self.state.listings.remove(&space);
+                return self.reconcile_after_listing(key, &task);
             }
-            listing.after = cursor;
             let is_wanted = |listed: &&OfferedItem| {
                 held.items.item(listed.key).is_none_or(|item| item.tip.seq < listed.seq)
                     && !peer.is_refused(now, (space, listed.key), listed.seq)
@@ -255,6 +281,28 @@ mod tests {
             after = cursor.or(after);
         }
         assert_eq!((fetched, after), (vec![(9, 1), (3, 2), (1, 3), (5, 1)], Some(key((2, 0)))));
+    }
+
+    #[test]
+    fn a_listing_goes_on_only_while_its_items_arrive() {
+        let pages = |own: fn(u64) -> u64| {
+            let mut listing = Listing::new(u64::MAX, Moment(0));
+            (0..1_000)
+                .take_while(|page| listing.advance(Moment(0), ItemKey::LOWEST, 4_096, own(*page)))
+                .count()
+        };
+        assert_eq!(pages(|_| 0), 4, "nothing arrives");
+        assert_eq!(pages(|_| 40_960), 24, "the node's own items are repeated");
+        assert_eq!(pages(|page| page.saturating_sub(2) * 4_096), 1_000, "the fetches lag by two pages");
+    }
+
+    #[test]
+    fn a_declared_total_has_no_lasting_effect() {
+        let mut listing = Listing::new(u64::MAX, Moment(0));
+        let now = Moment(0) + IDLE_MAX;
+        assert!(listing.advance(now, ItemKey::LOWEST, 10, 0));
+        assert_eq!([now, now + IDLE_MAX].map(|now| listing.is_active(now, 10)), [true, false]);
+        assert_eq!([listing, Listing { is_done: true, ..listing }].map(|listing| listing.covered()), [0, 10]);
     }
 
     #[test]
