@@ -60,7 +60,7 @@ for section in "$@"; do
         run tools/bench/scale.py "$new" join 100000 1000000 --old "$old"
         run tools/bench/scale.py "$new" deleted 100000 --old "$old"
         ;;
-    memory) run tools/bench/scale.py "$new" churn 200000 ;;
+    memory) run tools/bench/scale.py "$new" churn 1000000 ;;
     histories) run python3 tools/bench/aging.py "$new" status 1000 1000000 ;;
     revocation) run python3 tools/bench/revocation.py "$new" ;;
     simulator)
