@@ -61,6 +61,22 @@ impl Address {
         }
     }
 
+    /// The host part of a multiaddr, a URL or `HOST[:PORT]`, to compare addresses by.
+    pub(crate) fn host(&self) -> &str {
+        if let Some(multiaddr) = self.0.strip_prefix('/') {
+            return multiaddr.split('/').nth(1).unwrap_or(multiaddr);
+        }
+        let authority = match self.0.split_once("://") {
+            Some((_, rest)) => rest.split('/').next().unwrap_or(rest),
+            None => &self.0,
+        };
+        match (authority.strip_prefix('['), authority.split_once(':')) {
+            (Some(rest), _) => rest.split(']').next().unwrap_or(rest),
+            (None, Some((host, port))) if !port.contains(':') => host,
+            _ => authority,
+        }
+    }
+
     /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -104,6 +120,16 @@ pub(crate) fn decode_addresses<'b, C>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_form_of_address_has_its_host() {
+        for (host, forms) in [
+            ("hub", &["hub", "hub:1", "/dns4/hub/tcp/1", "wss://hub", "ws://hub:1/a:b"][..]),
+            ("::1", &["::1", "[::1]", "[::1]:1", "/ip6/::1/udp/1/quic-v1", "wss://[::1]:1/"]),
+        ] {
+            forms.iter().for_each(|form| assert_eq!(Address::new(*form).unwrap().host(), host, "{form}"));
+        }
+    }
 
     #[test]
     fn addresses_follow_the_rules() {

@@ -3,19 +3,21 @@
 //! A *wanted* peer is a member of one of this node's spaces. The node's *degree* is its number of direct connections to
 //! wanted peers.
 //!
-//! Seeds, known peers and members are redialled indefinitely, so a partition of any length heals by itself. Below its
-//! target degree, the node dials each at least once a minute. At the target, it dials only to *bridge* a possible
-//! partition: one away member, or one seed that leads to no live member, at a time. A *stranded* node (one that has
-//! lost all or most of its peers) redials within seconds. Concurrent dials are few and jittered, so a heal causes no
-//! storm.
+//! Seeds and hosts that once answered are redialled indefinitely, so a partition of any length heals by itself. Other
+//! addresses get a few attempts. Below its target degree, the node dials each at least once a minute. At the target, it
+//! dials only to *bridge* a possible partition: one away member, or one seed that leads to no live member, at a time. A
+//! *stranded* node (one that has lost all or most of its peers) redials within seconds at first. Concurrent dials are
+//! few and jittered, so a heal causes no storm. A *metered* node dials its hubs only.
 //!
 //! Blocked peers are disconnected and never dialled. Excess connections are *pruned* (closed), but between members only
 //! if both have plenty of others. All state is bounded.
 //!
 //! The shell (the `node` crate) interprets addresses, owns the sockets and enforces the limit on total connections.
 
+mod attempts;
 mod block;
 mod known;
+mod metered;
 mod plan;
 mod retry;
 mod wanted;
@@ -157,7 +159,8 @@ pub struct ConnectPolicy {
     closing: BTreeSet<AuthorKey>,
     /// Members of this node's spaces, other than itself.
     wanted: WantedPeers,
-    /// Earliest time for the next dial to bridge a partition.
+    is_metered: bool,
+    /// Earliest time for the next dial to bridge a partition or, on a metered node, to find a hub.
     bridge_next: Moment,
     /// Earliest time for the next pruning round.
     prune_next: Moment,
@@ -181,6 +184,7 @@ impl ConnectPolicy {
             blocked: BTreeMap::new(),
             closing: BTreeSet::new(),
             wanted: WantedPeers::default(),
+            is_metered: false,
             bridge_next: Moment(0),
             prune_next: Moment(0),
             redial_next: Moment(0),
@@ -188,6 +192,24 @@ impl ConnectPolicy {
             well_connected: false,
             wakeup: Some(Moment(0)),
         }
+    }
+
+    pub(crate) fn set_metered(&mut self) {
+        self.is_metered = true;
+    }
+
+    pub(crate) fn is_metered(&self) -> bool {
+        self.is_metered
+    }
+
+    /// Returns true if a dial has ever reached the peer.
+    pub(crate) fn has_reached(&self, peer: AuthorKey) -> bool {
+        self.known.backoff_if_reached(peer).is_some()
+    }
+
+    /// Returns true if this node follows a member's liveness. A metered node follows only that of its neighbours and hubs.
+    pub(crate) fn follows(&self, member: AuthorKey) -> bool {
+        !self.is_metered || self.is_connected(member) || self.has_reached(member)
     }
 
     /// Adds a seed address from the operator or a ticket. It is dialled immediately and retried indefinitely. Adding it
@@ -353,6 +375,13 @@ impl ConnectPolicy {
         self.wake(now);
     }
 
+    /// Records the source address of a direct inbound connection. That of a WebSocket is usually a reverse proxy's.
+    pub(crate) fn on_connection_from(&mut self, peer: AuthorKey, address: &Address) {
+        if !address.as_str().contains("/ws") && !address.as_str().contains("-ws/") {
+            self.known.on_connection_from(peer, address);
+        }
+    }
+
     /// Marks the connection to a peer as relayed.
     pub(crate) fn on_relayed(&mut self, peer: AuthorKey) {
         if let Some(connection) = self.connected.get_mut(&peer) {
@@ -410,11 +439,25 @@ impl ConnectPolicy {
         if peer == self.own {
             return;
         }
+        let has_changed = self.wanted.contains(peer) && self.wanted.is_present(peer) == away;
         if self.wanted.insert(peer, away) {
+            self.wake(now);
+        }
+        // On a metered node, the states of other members change whenever it asks for them.
+        if has_changed && !self.is_metered {
+            self.known.renew_attempts(peer);
             self.wake(now);
         }
         if let Some(connection) = self.connected.get_mut(&peer) {
             connection.wanted = true;
+        }
+    }
+
+    /// Records whether a wanted peer has announced its departure.
+    pub(crate) fn set_left(&mut self, now: Moment, peer: AuthorKey, has_left: bool) {
+        if self.wanted.set_left(peer, has_left) && !has_left {
+            self.known.renew_attempts(peer);
+            self.wake(now);
         }
     }
 

@@ -24,6 +24,7 @@ mod deadlines;
 mod health;
 mod memory;
 mod probe;
+mod roster;
 mod schedule;
 mod state;
 mod view;
@@ -35,6 +36,7 @@ use rand_chacha::ChaCha8Rng;
 
 pub use beacon::{Beacon, BeaconError, Facts, Lost, VerifiedBeacon};
 pub use memory::{Everybody, SightingRecord};
+pub use roster::Roster;
 pub use schedule::{
     BEACON_MEMBERS_FLAT, BEACON_PERIOD_MAX, BEACON_PERIOD_MIN, BEACON_PERIOD_PER_MEMBER, BEACON_SPACING_MIN,
     CALM_DOUBLINGS_MAX, Holdings, own_beacon_period,
@@ -75,6 +77,7 @@ pub struct Presence {
     space: SpaceId,
     own: AuthorKey,
     schedule: HeartbeatSchedule,
+    last_sent: Option<VerifiedBeacon>,
     /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
@@ -98,6 +101,7 @@ impl Presence {
             space,
             own,
             schedule: HeartbeatSchedule::new(counter, now),
+            last_sent: None,
             belongs: false,
             members: BTreeMap::new(),
             connected: BTreeSet::new(),
@@ -408,7 +412,7 @@ impl Presence {
             time: now.wall,
             signature: Signature([0; Signature::LEN]),
         };
-        VerifiedBeacon::sign(beacon, identity)
+        self.last_sent.insert(VerifiedBeacon::sign(beacon, identity)).clone()
     }
 
     /// Applies one loss report from the heartbeat of `reporter`.

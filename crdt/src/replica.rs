@@ -170,6 +170,7 @@ impl<S: Store> Replica<S> {
 
     fn handle_all(&mut self, now: Now, inputs: Vec<Event>) -> Result<Vec<Effect>, StoreError> {
         self.ready(now)?;
+        self.probe_if_due(now.monotonic);
         if !self.core.commit_uncertain {
             return self.handle(now, inputs);
         }
@@ -371,6 +372,14 @@ impl<S: Store> Replica<S> {
     pub fn begin_run(&mut self, nonce: u32) {
         let last_commit = self.core.last_commit();
         self.core.timeline.begin_run(last_commit, nonce);
+    }
+
+    /// Makes this a metered node, which connects to its hubs only and follows no other member's liveness. Call it once
+    /// after opening.
+    pub fn set_metered(&mut self) {
+        self.core.peers.set_metered();
+        self.core.anti_entropy.set_metered();
+        self.core.waits.set_metered();
     }
 
     /// Like [`Command::AwaitSync`], for a stored space. Call it after opening, so that it precedes every peer's request.

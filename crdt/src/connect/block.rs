@@ -120,13 +120,17 @@ impl ConnectPolicy {
     pub(crate) fn stored(&self, now: Now, peer: AuthorKey) -> Option<StoredPeer> {
         let PeerRecord { addresses, last_contact, blocked, blocked_until } = self.record(now, peer)?;
         let reached = self.known.backoff_if_reached(peer).map(|_| true);
-        Some(StoredPeer { addresses, last_contact, blocked, blocked_until, reached })
+        let answered = self.known.answered_bits(peer);
+        Some(StoredPeer { addresses, last_contact, blocked, blocked_until, reached, answered })
     }
 
     /// Like [`Self::restore`], but from the stored format.
     pub(crate) fn restore_stored(&mut self, now: Now, peer: AuthorKey, stored: StoredPeer) {
-        let StoredPeer { addresses, last_contact, blocked, blocked_until, reached } = stored;
+        let StoredPeer { addresses, last_contact, blocked, blocked_until, reached, answered } = stored;
+        let marked = (0..u16::BITS).zip(&addresses).filter(|(bit, _)| answered.unwrap_or(0) >> bit & 1 == 1);
+        let hosts = marked.map(|(_, address)| address.host().to_owned()).collect();
         self.restore(now, peer, PeerRecord { addresses, last_contact, blocked, blocked_until });
+        self.known.restore_answered(peer, hosts);
         if reached == Some(true) {
             self.known.restore_reached(peer);
         }

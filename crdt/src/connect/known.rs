@@ -6,6 +6,7 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 use rand_chacha::ChaCha8Rng;
 
+use super::attempts::Attempts;
 use super::retry::Retry;
 use super::{PRUNE_RETURN_MAX, SPARED_TIME};
 use crate::address::{Address, decode_addresses};
@@ -16,9 +17,6 @@ use crate::time::{Moment, Now, WallTime};
 /// Time for which an address keeps the rank of its source without being seen again. It is twice the longest heartbeat
 /// interval; heartbeats list all of a member's addresses.
 const ADDRESS_TRUSTED: Duration = Duration::from_secs(2 * 60 * 60);
-
-/// Added to the backoff of a member behind NAT that could not be dialled. Only its own network can reach it.
-const BEHIND_NAT_PAUSE: Duration = Duration::from_secs(60 * 60);
 
 /// The source of an address, from least to most trusted.
 ///
@@ -75,6 +73,9 @@ pub(crate) struct StoredPeer {
     /// `Some(true)` if this node has ever dialled the peer successfully. Release 0.1.0 ignores this field.
     #[n(4)]
     pub(super) reached: Option<bool>,
+    /// One bit for each address, from the lowest, which is set if its host has answered. Earlier releases ignore it.
+    #[n(5)]
+    pub(super) answered: Option<u16>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -89,13 +90,29 @@ struct KnownPeer {
     prune_exempt_until: Moment,
     /// The relayed addresses in the peer's last heartbeat.
     relayed: Vec<Address>,
-    /// True if the peer has ever announced a relayed address.
-    behind_nat: bool,
+    /// The hosts at which a dial has reached the peer, or from which it has connected. The peer is dialled there
+    /// indefinitely.
+    answered: BTreeSet<String>,
+    attempts: Attempts,
     /// True if a dial has ever reached the peer.
     reached: bool,
 }
 
 impl KnownPeer {
+    fn has_answered(&self, address: &Address) -> bool {
+        // Earlier releases did not store the host that answered.
+        self.answered.contains(address.host()) || (self.reached && self.answered.is_empty())
+    }
+
+    /// Records the host of `address` as one that has answered, and forgets those of no known address. Returns true if
+    /// it is new.
+    fn add_answered(&mut self, address: &Address) -> bool {
+        let addresses = &self.addresses;
+        self.answered
+            .retain(|host| host == address.host() || addresses.keys().any(|known| known.host() == host));
+        self.answered.insert(address.host().to_owned())
+    }
+
     /// Adds or refreshes an address. Returns true if it was added.
     fn add(&mut self, address: &Address, source: AddressSource, now: Moment) -> bool {
         if let Some((stored_source, last_seen)) = self.addresses.get_mut(address) {
@@ -131,13 +148,66 @@ pub(super) struct KnownPeers {
 }
 
 impl KnownPeers {
-    /// Returns the earliest time for the next dial and the failure count, if the peer has an address.
-    pub(super) fn next_attempt(&self, peer: AuthorKey) -> Option<(Moment, u32)> {
-        let known = self.peers.get(&peer).filter(|known| !known.addresses.is_empty())?;
-        // A peer behind NAT that has failed repeatedly and was never reached is probably on another network.
-        let is_futile = known.behind_nat && known.retry.failures() > 1 && !known.reached;
-        let pause = if is_futile { BEHIND_NAT_PAUSE } else { Duration::ZERO };
+    /// Returns the earliest time for the next dial and the failure count, if the peer has an address to dial among those
+    /// that `is_usable` accepts. The unverified addresses of a peer that has left are not dialled.
+    pub(super) fn next_attempt(
+        &self,
+        peer: AuthorKey,
+        has_left: bool,
+        is_usable: impl Fn(&Address) -> bool,
+    ) -> Option<(Moment, u32)> {
+        let known = self.peers.get(&peer)?;
+        let usable = || known.addresses.keys().filter(|address| is_usable(address));
+        let pause = match !known.answered.is_empty() || known.reached {
+            true if usable().any(|address| known.has_answered(address)) => Duration::ZERO,
+            _ => known.attempts.pause().filter(|_| !has_left && usable().next().is_some())?,
+        };
         Some((known.retry.due() + pause, known.retry.failures()))
+    }
+
+    /// Returns the addresses for a dial, best first, and counts it as an attempt at the unverified ones.
+    pub(super) fn begin_dial(&mut self, now: Moment, peer: AuthorKey, has_left: bool) -> Vec<Address> {
+        let mut addresses = self.addresses(peer);
+        if let Some(known) = self.peers.get_mut(&peer) {
+            if has_left || known.attempts.pause().is_none() {
+                addresses.retain(|address| known.has_answered(address));
+            }
+            known.attempts.on_dial(now);
+        }
+        addresses
+    }
+
+    pub(super) fn attempts(&self, peer: AuthorKey) -> Option<&Attempts> {
+        self.peers.get(&peer).map(|known| &known.attempts)
+    }
+
+    /// Allows new attempts at a member that has failed or returned, unless it is behind NAT.
+    pub(super) fn renew_attempts(&mut self, peer: AuthorKey) {
+        if let Some(known) = self.peers.get_mut(&peer).filter(|known| !known.attempts.is_behind_nat()) {
+            known.attempts.renew();
+        }
+    }
+
+    /// Records the source address of a peer's connection. If the peer announces the same host, no NAT lies in between.
+    pub(super) fn on_connection_from(&mut self, peer: AuthorKey, address: &Address) {
+        let known = self.peers.get_mut(&peer).filter(|known| !known.attempts.is_behind_nat());
+        // The hosts of a record from an earlier release all count, until a dial shows the right one.
+        let known = known.filter(|known| !(known.reached && known.answered.is_empty()));
+        if known.is_some_and(|known| known.add_answered(address)) {
+            self.mark_dirty(peer);
+        }
+    }
+
+    /// The value of [`StoredPeer::answered`].
+    pub(super) fn answered_bits(&self, peer: AuthorKey) -> Option<u16> {
+        let known = self.peers.get(&peer)?;
+        let bit = |address: &Address| u16::from(known.answered.contains(address.host()));
+        Some(self.addresses(peer).iter().rev().fold(0, |bits, address| bits << 1 | bit(address)))
+            .filter(|bits| *bits != 0)
+    }
+
+    pub(super) fn restore_answered(&mut self, peer: AuthorKey, hosts: BTreeSet<String>) {
+        self.peers.entry(peer).and_modify(|known| known.answered = hosts);
     }
 
     /// The backoff of a peer that this node has dialled successfully before.
@@ -155,7 +225,8 @@ impl KnownPeers {
     }
 
     pub(super) fn forget_reached(&mut self, peer: AuthorKey) {
-        if self.peers.get_mut(&peer).is_some_and(|known| std::mem::take(&mut known.reached)) {
+        if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.reached) {
+            (known.reached, known.answered) = (false, BTreeSet::new());
             self.mark_dirty(peer);
         }
     }
@@ -172,13 +243,6 @@ impl KnownPeers {
 
     pub(super) fn has_address(&self, peer: AuthorKey, address: &Address) -> bool {
         self.peers.get(&peer).is_some_and(|known| known.addresses.contains_key(address))
-    }
-
-    /// Returns true if the peer has an address that is not in `taken`.
-    pub(super) fn has_address_outside(&self, peer: AuthorKey, taken: &BTreeSet<&Address>) -> bool {
-        self.peers
-            .get(&peer)
-            .is_some_and(|known| known.addresses.keys().any(|address| !taken.contains(address)))
     }
 
     pub(super) fn relayed(&self, peer: AuthorKey) -> &[Address] {
@@ -220,12 +284,21 @@ impl KnownPeers {
         let (relayed, direct): (Vec<_>, Vec<_>) =
             addresses.iter().take(ADDRESSES_MAX).partition(|address| address.is_relayed());
         if source == AddressSource::Beacon {
-            known.behind_nat |= !relayed.is_empty();
+            if !relayed.is_empty() {
+                known.attempts.on_relayed_address();
+                // A firewall lets connections out of a host that it lets none into.
+                known.answered.retain(|_| known.reached);
+            }
             known.relayed = relayed.into_iter().cloned().collect();
         }
         for address in direct {
             new |= known.add(address, source, now);
+            new |= source >= AddressSource::Dialled && known.add_answered(address);
         }
+        if new || source == AddressSource::Operator {
+            known.attempts.renew();
+        }
+        let may_retry = source == AddressSource::Beacon && known.attempts.on_heartbeat(now);
         match source {
             AddressSource::Operator => known.retry.reset_now(now),
             _ if new && known.retry.failures() > 0 => known.retry.reset_soon(now, rng, Duration::ZERO),
@@ -234,7 +307,7 @@ impl KnownPeers {
         if new {
             self.mark_dirty(peer);
         }
-        new || source == AddressSource::Operator
+        new || may_retry || source == AddressSource::Operator
     }
 
     /// Records a connection. Returns the number of preceding failed dials.
@@ -272,6 +345,7 @@ impl KnownPeers {
     pub(super) fn reset_now(&mut self, now: Moment, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer) {
             known.retry.reset_now(now);
+            known.attempts.renew();
         }
     }
 

@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{
     BRIDGE_SPACING, ConnectAction, ConnectPolicy, Connection, DIAL_TIMEOUT, DialTarget, DisconnectReason,
-    PRUNE_AGE_MIN, PRUNE_SPACING, PRUNES_MAX,
+    PRUNE_AGE_MIN, PRUNE_SPACING, PRUNES_MAX, metered,
 };
 use crate::address::Address;
 use crate::id::AuthorKey;
@@ -28,15 +28,15 @@ const REDIAL_SPACING: Duration = Duration::from_millis(500);
 const STRANDED_TIME: Duration = Duration::from_secs(30 * 60);
 
 /// A target that could be dialled.
-struct Candidate {
-    target: DialTarget,
-    due: Moment,
-    failures: u32,
+pub(super) struct Candidate {
+    pub(super) target: DialTarget,
+    pub(super) due: Moment,
+    pub(super) failures: u32,
 }
 
 /// The kind of connection that the node needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+pub(super) enum Need {
     /// Below the target degree: dial any wanted peer.
     Connections,
     /// At the target degree: dial only peers that may be behind a partition.
@@ -51,9 +51,13 @@ pub(super) fn tick(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng
     give_up_overdue_dials(policy, now, rng);
     let mut actions = disconnect_blocked(policy, now);
     actions.extend(prune(policy, now, rng));
-    let next_dial = dial(policy, now, rng, &mut actions);
-    let next_redial = redial(policy, now, rng, &mut actions);
-    policy.wakeup = next_wakeup(policy, next_dial.into_iter().chain(next_redial).min());
+    let next_dial = if policy.is_metered {
+        metered::dial(policy, now, rng, &mut actions)
+    } else {
+        let next_dial = dial(policy, now, rng, &mut actions);
+        next_dial.into_iter().chain(redial(policy, now, rng, &mut actions)).min()
+    };
+    policy.wakeup = next_wakeup(policy, next_dial);
     actions
 }
 
@@ -128,7 +132,7 @@ fn excess(policy: &ConnectPolicy) -> usize {
 }
 
 /// Returns every target that could meet the need, whether or not its dial is due.
-fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidate> {
+pub(super) fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidate> {
     let is_dialable = |peer: AuthorKey| {
         !policy.connected.contains_key(&peer)
             && !policy.is_blocked(now, peer)
@@ -149,8 +153,10 @@ fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidat
     let mut add = |peer: AuthorKey| {
         if is_dialable(peer)
             && !in_flight.contains(&peer)
-            && let Some((due, failures)) = policy.known.next_attempt(peer)
-            && policy.known.has_address_outside(peer, &taken)
+            && let Some((due, failures)) =
+                policy
+                    .known
+                    .next_attempt(peer, policy.wanted.has_left(peer), |address| !taken.contains(address))
         {
             found.push(Candidate { target: DialTarget::Peer(peer), due, failures });
         }
@@ -259,7 +265,7 @@ fn redial(
 }
 
 /// Dials at most `dials_max` of the candidates, fewest failures first.
-fn dial_some(
+pub(super) fn dial_some(
     policy: &mut ConnectPolicy,
     now: Moment,
     rng: &mut ChaCha8Rng,
@@ -288,15 +294,18 @@ fn dial_some(
 }
 
 /// The addresses at which connected peers were reached. Sites reuse private addresses, so a dial to a peer at another
-/// site could reach a neighbour, which would mistake repeated dials for a cloned key.
+/// site could reach a neighbour, which would mistake repeated dials for a cloned key. A metered node also leaves the
+/// addresses of its seeds to their own dials.
 fn taken_addresses(policy: &ConnectPolicy, now: Moment) -> BTreeSet<&Address> {
-    policy.connected.keys().flat_map(|peer| policy.known.recently_reached_at(now, *peer)).collect()
+    let reached = policy.connected.keys().flat_map(|peer| policy.known.recently_reached_at(now, *peer));
+    reached.chain(policy.seeds.keys().filter(|_| policy.is_metered)).collect()
 }
 
-fn action(policy: &ConnectPolicy, now: Moment, target: &DialTarget) -> ConnectAction {
+fn action(policy: &mut ConnectPolicy, now: Moment, target: &DialTarget) -> ConnectAction {
     let (peer, addresses) = match target {
         DialTarget::Peer(peer) => {
-            let (taken, mut addresses) = (taken_addresses(policy, now), policy.known.addresses(*peer));
+            let mut addresses = policy.known.begin_dial(now, *peer, policy.wanted.has_left(*peer));
+            let taken = taken_addresses(policy, now);
             addresses.retain(|address| !taken.contains(address));
             (Some(*peer), addresses)
         }

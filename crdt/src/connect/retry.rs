@@ -13,8 +13,10 @@ pub const RETRY_FIRST: Duration = Duration::from_millis(250);
 /// Maximum delay, so that a healed partition is detected within a minute. A peer that is gone permanently costs one
 /// attempt every 30 to 60 seconds.
 pub const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Maximum delay while this node is stranded, for targets that are likely to work.
+/// Maximum delay while this node is stranded, for targets that are likely to work and have failed only briefly.
 pub(super) const RETRY_STRANDED_MAX: Duration = Duration::from_secs(3);
+/// That delay grows to the time for which the target has failed, divided by this. It reaches [`RETRY_MAX`] in 100 minutes.
+const STRANDED_DELAY_DIVISOR: u32 = 100;
 /// Minimum interval between backoff resets triggered by peers, so that a peer that announces a new address in every
 /// heartbeat cannot cause constant dialling.
 const RESET_SPACING_MIN: Duration = Duration::from_secs(10);
@@ -27,6 +29,8 @@ pub(super) struct Retry {
     last_reset: Option<Moment>,
     /// Time of the next attempt for a stranded node; absent unless the last attempt failed.
     stranded_due: Option<Moment>,
+    /// Time of the first of the counted failures.
+    failing_since: Moment,
 }
 
 impl Retry {
@@ -47,11 +51,15 @@ impl Retry {
     pub(super) fn fail(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         let doubled = RETRY_FIRST.saturating_mul(1 << self.failures.min(16));
         let delay = doubled.min(RETRY_MAX);
+        if self.failures == 0 {
+            self.failing_since = now;
+        }
         self.failures = self.failures.saturating_add(1);
         let jittered = between(rng, delay / 2, delay);
         self.due = now + jittered;
-        // The same jittered delay, scaled down so that it is at most `RETRY_STRANDED_MAX`.
-        self.stranded_due = Some(now + jittered.mul_f64(RETRY_STRANDED_MAX.div_duration_f64(delay).min(1.0)));
+        // The same jittered delay, scaled down to the limit for a stranded node.
+        let limit = RETRY_STRANDED_MAX.max(now.since(self.failing_since) / STRANDED_DELAY_DIVISOR);
+        self.stranded_due = Some(now + jittered.mul_f64(limit.div_duration_f64(delay).min(1.0)));
         if is_planted("never-retry-seed") {
             (self.due, self.stranded_due) = (Moment(u64::MAX), None);
         }
@@ -76,18 +84,13 @@ impl Retry {
         let too_soon = self.last_reset.is_some_and(|last| now.since(last) < RESET_SPACING_MIN);
         if !too_soon {
             let due = now + between(rng, Duration::ZERO, spread);
-            *self = Self {
-                failures: 0,
-                due: due.min(self.due.max(now)),
-                last_reset: Some(now),
-                stranded_due: None,
-            };
+            *self = Self { due: due.min(self.due.max(now)), last_reset: Some(now), ..Self::default() };
         }
     }
 
     /// Resets the backoff unconditionally and makes an attempt due immediately.
     pub(super) fn reset_now(&mut self, now: Moment) {
-        *self = Self { failures: 0, due: now, last_reset: Some(now), stranded_due: None };
+        *self = Self { due: now, last_reset: Some(now), ..Self::default() };
     }
 }
 
@@ -112,6 +115,18 @@ mod tests {
         assert!(retry.due().since(Moment(5)) >= RETRY_MAX / 2);
         retry.on_connection_lost(Moment(5), &mut rng, true);
         assert!(retry.due().since(Moment(5)) <= RETRY_FIRST);
+    }
+
+    #[test]
+    fn a_stranded_node_redials_more_slowly_as_an_outage_lasts() {
+        let (mut retry, mut rng) = (Retry::default(), ChaCha8Rng::from_seed([1; 32]));
+        (0..10).for_each(|_| retry.fail(Moment(0), &mut rng));
+        for (minutes, longest) in [(1, 3), (5, 3), (50, 30), (100, 60), (10_000, 60)] {
+            let (now, longest) =
+                (Moment(0) + Duration::from_secs(minutes * 60), Duration::from_secs(longest));
+            retry.fail(now, &mut rng);
+            assert!((longest / 2..=longest).contains(&retry.due_when_stranded().since(now)), "{minutes}");
+        }
     }
 
     #[test]

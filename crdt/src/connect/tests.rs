@@ -1,5 +1,6 @@
 //! Tests of the connection policy: single decisions, and whole networks in virtual time.
 
+mod backoff;
 mod leaves;
 mod network;
 mod pruning;
@@ -210,6 +211,9 @@ fn dials_stop_at_the_degree_and_few_run_at_once() {
 fn with_connections_enough_only_bridges_are_dialled_one_at_a_time() {
     let mut policy = knowing(1..40);
     let mut rng = rng();
+    for n in [38, 39] {
+        policy.on_connection_from(key(n), &address(&format!("host-{n}:2")));
+    }
     for n in 1..=DEGREE_TARGET as u64 {
         connect(&mut policy, 0.0, n);
     }
@@ -232,6 +236,7 @@ fn with_connections_enough_only_bridges_are_dialled_one_at_a_time() {
 #[test]
 fn a_dial_nobody_reports_on_is_taken_as_failed() {
     let mut policy = knowing(1..2);
+    policy.on_connection_from(key(1), &address("host-1:2"));
     assert_eq!(tick(&mut policy, at(1.0), &mut rng(), &wanted([1])).len(), 1);
     assert_eq!(policy.next_wakeup(), Some(at(1.0) + DIAL_TIMEOUT));
     assert!(tick(&mut policy, at(30.0), &mut rng(), &wanted([1])).is_empty());

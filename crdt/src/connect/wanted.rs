@@ -11,6 +11,8 @@ pub(super) struct WantedPeers {
     /// Maps each member to true if it is away.
     peers: BTreeMap<AuthorKey, bool>,
     away: BTreeSet<AuthorKey>,
+    /// The members that announced their departure.
+    left: BTreeSet<AuthorKey>,
 }
 
 impl WantedPeers {
@@ -31,7 +33,17 @@ impl WantedPeers {
     /// Removes a member. Returns true if it was in the set.
     pub(super) fn remove(&mut self, peer: AuthorKey) -> bool {
         self.away.remove(&peer);
+        self.left.remove(&peer);
         self.peers.remove(&peer).is_some()
+    }
+
+    /// Returns true if that changes anything.
+    pub(super) fn set_left(&mut self, peer: AuthorKey, has_left: bool) -> bool {
+        if has_left && self.contains(peer) { self.left.insert(peer) } else { self.left.remove(&peer) }
+    }
+
+    pub(super) fn has_left(&self, peer: AuthorKey) -> bool {
+        self.left.contains(&peer)
     }
 
     pub(super) fn contains(&self, peer: AuthorKey) -> bool {

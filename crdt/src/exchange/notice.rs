@@ -10,7 +10,7 @@ use super::retention::RetentionRequest;
 use crate::bounded::decode_list;
 use crate::history::ItemKey;
 use crate::id::SpaceId;
-use crate::presence::{Liveness, Progress, View};
+use crate::presence::{Liveness, Progress, Roster, View};
 use crate::proof::ForkProof;
 use crate::seal::EpochKey;
 
@@ -102,6 +102,9 @@ pub(crate) enum Notice {
         #[n(2)]
         limit: u64,
     },
+    /// The sender's roster. It goes only to a metered node whose greeting showed another.
+    #[n(42)]
+    Roster(#[n(0)] SpaceId, #[n(1)] Roster),
 }
 
 fn decode_items<'b, C, T: Decode<'b, C>>(

@@ -107,6 +107,8 @@ pub enum ScreenedNotice {
     List(SpaceId, Option<ItemKey>, u64),
     /// The notice was rejected.
     Refused(Refused),
+    /// A hub's summary of each member's name, version and addresses.
+    Roster(SpaceId, crate::presence::Roster),
 }
 
 impl ScreenedNotice {
@@ -149,6 +151,7 @@ impl ScreenedNotice {
             }
             Notice::Retention(space, request) => Self::Retention(space, request),
             Notice::List { space, after, limit } => Self::List(space, after, limit),
+            Notice::Roster(space, roster) => Self::Roster(space, roster),
             Notice::View { space, view } => Self::View(space, view),
             Notice::WellConnected(well_connected) => Self::WellConnected(well_connected),
         })
@@ -163,6 +166,7 @@ impl ScreenedNotice {
             | Self::Acks(space, _)
             | Self::GossipKey(space, ..)
             | Self::View(space, _)
+            | Self::Roster(space, _)
             | Self::Heartbeats(space, _) => Some(*space),
             Self::Fork(verified) => Some(verified.fork.space),
             Self::EntryDigest(space, ..) | Self::Entries(space, _) => Some(*space),

@@ -49,6 +49,7 @@ impl Presence {
         let beacon = record.beacon.and_then(|bytes| VerifiedBeacon::from_bytes(&bytes).ok());
         let beacon = beacon.filter(|beacon| beacon.author == author && beacon.space == self.space);
         sighting.heard = record.heard.filter(|_| beacon.is_some()).map(|heard| Seen::from_wall(now, heard));
+        sighting.summary = beacon.as_deref().map(super::roster::summary);
         sighting.beacon = beacon;
         sighting.clock_offset_ms = record.clock_offset_ms;
         match record.state {

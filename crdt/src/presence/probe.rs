@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::{Presence, Progress, Reason, State, StateChange};
+use super::{BEACON_SPACING_MIN, Presence, Progress, Reason, State, StateChange};
 use crate::id::AuthorKey;
 use crate::limits::BEACON_LOST_MAX;
 use crate::time::Moment;
@@ -17,10 +17,21 @@ impl Presence {
     /// Records the progress that a member has reported.
     pub(crate) fn on_progress(&mut self, now: Moment, author: AuthorKey, progress: Progress) {
         let Some(sighting) = self.members.get_mut(&author) else { return };
-        (sighting.confirmed, sighting.delivered) = (Some((progress, now)), 0);
+        (sighting.confirmed, sighting.delivered, sighting.greeted) = (Some((progress, now)), 0, None);
         // The member was only slow. Cancel the prompt, which would make it send a heartbeat to the whole fleet.
         if sighting.unanswered_since.take().is_some() && self.schedule.lost.get(&author) == Some(&0) {
             self.schedule.cancel_report(author);
+        }
+    }
+
+    /// Records a neighbour's items fingerprint that differs from this node's, unless a report has just arrived that may
+    /// have overtaken it.
+    pub(crate) fn on_other_fingerprint(&mut self, now: Moment, author: AuthorKey, fingerprint: u64) {
+        let Some(sighting) = self.members.get_mut(&author) else { return };
+        let ages =
+            [sighting.heard.map(|heard| heard.age(now)), sighting.confirmed.map(|(_, at)| now.since(at))];
+        if ages.into_iter().flatten().all(|age| age >= BEACON_SPACING_MIN) {
+            sighting.greeted = Some(fingerprint);
         }
     }
 

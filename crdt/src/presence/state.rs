@@ -168,6 +168,10 @@ pub struct Sighting {
     pub(super) heartbeats: Bucket,
     /// The progress that the member has confirmed since its last heartbeat, and the time of that confirmation.
     pub(crate) confirmed: Option<(Progress, Moment)>,
+    /// The items fingerprint in a greeting that is newer than both, if it differed from this node's.
+    pub(crate) greeted: Option<u64>,
+    /// The roster's summary of the last heartbeat.
+    pub(super) summary: Option<u32>,
     /// Number of changes that the member has written or sent to this node since it last reported its progress.
     pub(crate) delivered: u64,
     /// Time since which confirmation requests have gone unanswered.
@@ -197,6 +201,8 @@ impl Sighting {
             modified: false,
             last_correction: None,
             confirmed: None,
+            greeted: None,
+            summary: None,
             delivered: 0,
             unanswered_since: None,
             second_hand: false,
@@ -228,6 +234,9 @@ impl Sighting {
         {
             self.delivered = 0;
         }
+        self.summary = Some(super::roster::summary(&beacon));
+        // A heartbeat that a neighbour passes on may be older than the greeting.
+        self.greeted = self.greeted.filter(|_| !heard.before.is_zero());
         (self.beacon, self.heard) = (Some(beacon), Some(heard));
         (self.modified, self.second_hand, self.unanswered_since) = (true, false, None);
         self.loss_reports = 0;

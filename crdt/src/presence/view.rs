@@ -16,7 +16,7 @@ use crate::id::AuthorKey;
 use crate::time::Moment;
 
 /// Maximum members in one membership view. The rest are kept current by their heartbeats alone.
-const ENTRIES_MAX: usize = 4_096;
+pub(super) const ENTRIES_MAX: usize = 4_096;
 /// Maximum time for which a member counts as alive on other nodes' reports alone, if it was this node's neighbour
 /// before this node restarted. This node may have been its only neighbour, so no other node would have seen it fail.
 const FORMER_NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,16 +45,26 @@ pub(crate) enum Liveness {
 }
 
 /// A member, the counter of its latest heartbeat, and its liveness.
-type Entry = (ShortKey, u64, Liveness);
+pub(super) type Entry = (ShortKey, u64, Liveness);
 
 /// One node's membership view of a space.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct View {
     #[cbor(n(0), decode_with = "decode_entries")]
-    entries: Vec<Entry>,
+    pub(super) entries: Vec<Entry>,
     /// True if this is a reply to another membership view. A reply gets no reply.
     #[n(1)]
-    is_reply: bool,
+    pub(super) is_reply: bool,
+}
+
+impl View {
+    pub(crate) fn is_reply(&self) -> bool {
+        self.is_reply
+    }
+
+    pub(crate) fn into_reply(self) -> Self {
+        Self { is_reply: true, ..self }
+    }
 }
 
 fn decode_entries<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Entry>, minicbor::decode::Error> {
@@ -80,7 +90,7 @@ pub(crate) struct Merged {
     pub(crate) reply: Option<View>,
 }
 
-fn liveness(sighting: &Sighting) -> Liveness {
+pub(super) fn liveness(sighting: &Sighting) -> Liveness {
     match (sighting.state, sighting.reason) {
         (State::Alive, _) => Liveness::Up,
         (State::Suspect, _) | (_, Reason::NeverHeard) => Liveness::Unknown,
@@ -118,7 +128,7 @@ impl Presence {
                 merged.newer.push(Hearsay { beacon, age: heard.age(now), liveness: liveness(sighting) });
             }
         }
-        merged.reply = (differs && !view.is_reply).then(|| View { is_reply: true, ..self.view() });
+        merged.reply = (differs && !view.is_reply).then(|| self.view().into_reply());
         merged
     }
 

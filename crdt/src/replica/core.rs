@@ -154,7 +154,7 @@ impl Core {
         for (id, space) in &mut spaces {
             if let Some(old) = self.spaces.remove(id) {
                 space.presence.resume(old.presence);
-                (space.views, space.routes) = (old.views, old.routes);
+                (space.views, space.metered, space.routes) = (old.views, old.metered, old.routes);
                 space.views.reload();
                 (space.join_refused, space.first_sync) = (old.join_refused, old.first_sync);
                 space.members_changed(now.monotonic);
@@ -225,6 +225,7 @@ impl Core {
             documents,
             peers,
             connected: self.anti_entropy.peers(),
+            failures: self.anti_entropy.failures(),
         }
     }
 

@@ -13,7 +13,7 @@ use super::sync::waits::WaitRequest;
 use crate::address::Address;
 use crate::charter::IssueError;
 use crate::document::Annotation;
-use crate::gossip::ScreenedMessage;
+use crate::gossip::{ScreenedFrame, ScreenedMessage};
 use crate::id::{AuthorKey, SpaceId};
 use crate::store::StoreError;
 
@@ -82,6 +82,12 @@ impl Core {
                 self.comparisons.cancel(ticket);
             }
             Input::Gossip { from, token, space, frame } => {
+                if let (ScreenedFrame::Beacon(heartbeat), Some(held)) =
+                    (&frame, space.and_then(|id| self.spaces.get(&id)))
+                {
+                    let except = held.metered.withheld_from(&held.presence, heartbeat);
+                    step.actions.extend((!except.is_empty()).then(|| Action::Withhold(token, except)));
+                }
                 let outcome = self.gossip(step, from, space, frame);
                 // The network expects exactly one verdict, even after an error.
                 let verdict = outcome.as_ref().map_or(Verdict::Ignore, |verdict| *verdict);
@@ -237,6 +243,7 @@ impl Core {
         self.entries.on_peer_down(peer);
         self.spaces.values_mut().for_each(|space| space.retention.on_peer_down(peer));
         self.notices.close(peer);
+        self.anti_entropy.record_loss(step, peer);
         for in_flight in self.anti_entropy.disconnect(peer) {
             // Retry the request in case the peer reconnects immediately.
             if let InFlight::Compare(pending) = in_flight {

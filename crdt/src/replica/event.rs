@@ -170,6 +170,29 @@ pub enum Action {
         /// Its relayed and direct addresses.
         addresses: Vec<Address>,
     },
+    /// Like [`Effect::Publish`], but not to the metered neighbours in `except`. Only a replica with such neighbours
+    /// emits it.
+    #[non_exhaustive]
+    Publish {
+        /// The topic.
+        topic: Topic,
+        /// The sealed message.
+        payload: Vec<u8>,
+        /// The neighbours that do not need it.
+        except: Vec<AuthorKey>,
+    },
+    /// These metered neighbours do not need the gossip message that the step accepts under this token.
+    Withhold(MessageToken, Vec<AuthorKey>),
+    /// The number of consecutive failures to sync with a member, across connections, has changed. Zero ends them.
+    #[non_exhaustive]
+    SyncFailures {
+        /// The member.
+        peer: AuthorKey,
+        /// The new number.
+        count: u32,
+    },
+    /// The last connection that this node opened to the member did not carry a sync. Prefer another transport for the next.
+    Reroute(AuthorKey),
 }
 
 impl Action {

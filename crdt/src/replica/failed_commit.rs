@@ -61,6 +61,18 @@ impl<S: Store> Replica<S> {
         (others, refused)
     }
 
+    /// Probes a failed store at the end of its backoff, before any session can download what it could not store.
+    pub(super) fn probe_if_due(&mut self, now: Moment) {
+        if self.core.anti_entropy.probe_due().is_none_or(|due| due > now) {
+            return;
+        }
+        self.core.now = now;
+        match self.probe_store(&WriteBatch::default()) {
+            Ok(()) => self.core.sessions().on_probe_passed(),
+            Err(_) => self.core.sessions().on_probe_failed(now),
+        }
+    }
+
     /// Commits an empty batch, which lets the store reopen its file. If the store's last commit then differs from the
     /// one in memory, marks the state as stale and fails.
     fn probe_store(&mut self, empty: &WriteBatch) -> Result<(), StoreError> {

@@ -11,6 +11,7 @@ use super::space::Space;
 use super::spaces::Spaces;
 use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
 use super::sync::sessions::Connected;
+use super::sync::sessions::failures::SyncFailures;
 use crate::charter::{InviteState, Label, Member, StatementKind};
 use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Progress, Reason, Sighting, State};
@@ -24,6 +25,7 @@ pub(super) struct Reporter<'a> {
     pub(super) documents: &'a Documents,
     pub(super) peers: &'a Peers,
     pub(super) connected: &'a Connected,
+    pub(super) failures: &'a SyncFailures,
 }
 
 impl Reporter<'_> {
@@ -117,7 +119,8 @@ impl Reporter<'_> {
 
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let sighting = space.presence.member(member.key);
-        let standing = sighting.map(|sighting| match space.presence.isolated_since() {
+        let followed = sighting.filter(|_| self.peers.policy().follows(member.key));
+        let standing = followed.map(|sighting| match space.presence.isolated_since() {
             // An isolated node would not learn of a failure, so it reports no member as alive.
             Some(since) if sighting.state == State::Alive => {
                 (State::Suspect, Reason::Remembered, now.since(since))
@@ -133,13 +136,20 @@ impl Reporter<'_> {
             state: standing.map(|(state, ..)| state),
             since: standing.map(|(.., since)| since),
             reason: standing.map(|(_, reason, _)| reason),
-            last_word: sighting
-                .and_then(|sighting| last_word(space, now, sighting).map(|word| credited(word, sighting))),
+            last_word: sighting.and_then(|sighting| {
+                let word = credited(last_word(space, now, sighting)?, sighting);
+                Some(LastWord { in_sync: word.in_sync && !self.cannot_sync(member.key), ..word })
+            }),
             connected: self.connected.contains_key(&member.key),
             round_trip: self.connected.get(&member.key).and_then(|peer| peer.round_trip),
             clock_offset_ms: sighting.and_then(|sighting| sighting.clock_offset_ms),
             member,
         }
+    }
+
+    /// One failure of a member that is gone may be just its departure.
+    fn cannot_sync(&self, member: AuthorKey) -> bool {
+        self.failures.of(member) > u32::from(!self.connected.contains_key(&member))
     }
 
     /// Reports the peers that are connected, blocked or have penalty points, sorted by key.
@@ -218,8 +228,19 @@ fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
             && facts.statements == space.charter.fingerprint(),
     };
-    let Some((progress, at)) = sighting.confirmed else { return Some(heartbeat) };
-    let in_sync = progress.fingerprint == space.items.fingerprint();
-    let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
-    Some(LastWord { age: now.since(at), documents, changes, in_sync, ..heartbeat })
+    let word = match sighting.confirmed {
+        Some((progress, at)) => {
+            let in_sync = progress.fingerprint == space.items.fingerprint();
+            let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
+            LastWord { age: now.since(at), documents, changes, in_sync, ..heartbeat }
+        }
+        None => heartbeat,
+    };
+    Some(match sighting.greeted {
+        Some(theirs) if theirs == space.items.fingerprint() => {
+            LastWord { documents: word.own_documents, changes: word.own_changes, in_sync: true, ..word }
+        }
+        Some(_) => LastWord { in_sync: false, ..word },
+        None => word,
+    })
 }

@@ -10,6 +10,7 @@ use super::authority::forks::state::{Forks, cuts};
 use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
 use super::documents::stale_base::SpareActors;
+use super::members::metered::MeteredNeighbours;
 use super::members::views::schedule::ViewSchedule;
 use super::retention::Retention;
 use super::retention::report::Usage;
@@ -56,6 +57,7 @@ pub(super) struct Space {
     pub(super) presence: Presence,
     /// The schedule for sending membership views.
     pub(super) views: ViewSchedule,
+    pub(super) metered: MeteredNeighbours,
     /// Return routes for write confirmations.
     pub(super) routes: Routes,
     /// Sums over the document records.
@@ -174,6 +176,7 @@ impl Space {
             items: Items::new(id),
             presence: Presence::new(id, own, counter, now.monotonic),
             views: ViewSchedule::default(),
+            metered: MeteredNeighbours::default(),
             routes: Routes::default(),
             totals: Totals::default(),
             has_catalog: true,
@@ -367,6 +370,8 @@ impl Space {
         if progress.fingerprint == fingerprint {
             self.presence.on_progress(now, peer, progress);
             self.first_sync.on_equal_items();
+        } else {
+            self.presence.on_other_fingerprint(now, peer, fingerprint);
         }
     }
 

@@ -200,8 +200,17 @@ impl Mesh {
         let inputs = std::mem::take(&mut self.nodes[index].inbox);
         let at = self.clock();
         let actions = self.nodes[index].replica.advance(at, inputs).expect("memory stores do not fail");
+        let (mut heartbeats, mut withheld) = (Vec::new(), BTreeMap::new());
         for action in &actions {
             match action {
+                Action::Publish { topic, payload, except, .. } => {
+                    heartbeats.push((*topic, payload.clone(), except.clone()))
+                }
+                Action::Withhold(token, except) => _ = withheld.insert(token.0, except.clone()),
+                Action::SyncFailures { peer, count, .. } => {
+                    _ = self.nodes[index].sync_failures.insert(*peer, *count)
+                }
+                Action::Reroute(_) => self.nodes[index].reroutes += 1,
                 Action::Entry { name, entry: Some(_), .. } => {
                     _ = self.nodes[index].entries.insert(name.to_string())
                 }
@@ -221,11 +230,14 @@ impl Mesh {
         *most = answered.sum::<usize>().max(*most);
         for effect in effects {
             self.trace.update(format!("{} {index} {effect:?}", self.now));
-            self.effect(index, effect);
+            self.effect(index, effect, &withheld);
+        }
+        for (topic, payload, except) in heartbeats {
+            self.spread(index, topic, &payload, index, &except);
         }
     }
 
-    fn effect(&mut self, index: usize, effect: Effect) {
+    fn effect(&mut self, index: usize, effect: Effect, withheld: &BTreeMap<u64, Vec<AuthorKey>>) {
         self.nodes[index].effects.push(format!("{effect:?}"));
         match effect {
             Effect::Reply { ticket, reply } => {
@@ -239,13 +251,19 @@ impl Mesh {
             }
             Effect::Publish { topic, payload } => {
                 self.published.push((topic, payload.clone()));
-                self.spread(index, topic, &payload, index);
+                self.spread(index, topic, &payload, index, &[]);
             }
             Effect::Verdict { token, verdict } => {
                 if let Some((topic, payload, from)) = self.held.remove(&(index, token.0))
                     && verdict == Verdict::Accept
                 {
-                    self.spread(index, topic, &payload, from);
+                    self.spread(
+                        index,
+                        topic,
+                        &payload,
+                        from,
+                        withheld.get(&token.0).map_or(&[], Vec::as_slice),
+                    );
                 }
             }
             Effect::Ask { peer, id, body } => {
@@ -258,6 +276,7 @@ impl Mesh {
                 let traffic = &mut self.nodes[index].exchanged;
                 (traffic.answers, traffic.bytes) = (traffic.answers + 1, traffic.bytes + body.len());
                 if let Some(to) = self.index_of(peer).filter(|to| self.linked(index, *to)) {
+                    self.nodes[to].exchanged.bytes_received += body.len();
                     let time = self.line.map_or(0, |line| body.len() as u64 * 1_000_000 / line);
                     let peer = self.nodes[index].key;
                     let answer = match time < REQUEST_TIMEOUT {
@@ -295,16 +314,20 @@ impl Mesh {
         }
     }
 
-    fn spread(&mut self, index: usize, topic: Topic, payload: &[u8], from: usize) {
+    fn spread(&mut self, index: usize, topic: Topic, payload: &[u8], from: usize, except: &[AuthorKey]) {
         self.gossip_seen.insert((index, payload.to_vec()), ());
         for to in 0..self.nodes.len() {
             if to == from || !self.linked(index, to) || !self.nodes[to].topics.contains(&topic) {
+                continue;
+            }
+            if except.contains(&self.nodes[to].key) {
                 continue;
             }
             let lost = self.draws.below(100) < self.gossip_loss;
             if lost || self.gossip_seen.insert((to, payload.to_vec()), ()).is_some() {
                 continue;
             }
+            self.nodes[to].exchanged.bytes_received += payload.len();
             let screener = self.nodes[to].replica.screener();
             let screened = if self.released.contains(&to) {
                 let (space, frame) = screener.screen_gossip(topic, payload);
@@ -343,6 +366,7 @@ impl Mesh {
         }
         match self.index_of(peer).filter(|to| self.linked(index, *to)) {
             Some(to) => {
+                self.nodes[to].exchanged.bytes_received += body.len();
                 let peer = self.nodes[index].key;
                 let screener = self.nodes[to].replica.screener();
                 if self.released.contains(&to) {

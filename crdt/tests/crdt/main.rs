@@ -26,6 +26,7 @@ mod leave;
 mod liars;
 mod long_histories;
 mod merging;
+mod metered;
 mod old_rules;
 mod online_repair;
 mod out_of_space;

@@ -214,6 +214,7 @@ fn an_hour_with_full_quota(pause: Option<Duration>) -> (Exchanged, Duration) {
     }
     let [one, other] = [mesh.nodes[0].exchanged, mesh.nodes[1].exchanged];
     let traffic = Exchanged {
+        bytes_received: one.bytes_received + other.bytes_received,
         requests_sent: one.requests_sent + other.requests_sent,
         answers: one.answers + other.answers,
         bytes: one.bytes + other.bytes,

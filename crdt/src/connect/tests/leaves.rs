@@ -15,15 +15,14 @@ fn a_hub_never_closes_the_connection_of_a_leaf() {
 fn a_leaf_redials_its_hub_within_seconds_while_dials_to_other_leaves_hang() {
     let (mut leaf, mut rng, mut last) = (knowing(1..30), rng(), at(0.0));
     leaf.add_seed(at(0.0), address("hub:1")).unwrap();
-    while let Some(moment) = leaf.next_wakeup().map(|next| next.max(last)).filter(|next| *next < at(3_600.0))
-    {
+    while let Some(moment) = leaf.next_wakeup().map(|next| next.max(last)).filter(|next| *next < at(300.0)) {
         if targets(&tick(&mut leaf, moment, &mut rng, &wanted(1..30))).contains(&seed("hub:1")) {
             assert!(moment.since(last) <= RETRY_STRANDED_MAX);
             leaf.on_dial_failed(moment, &mut rng, &seed("hub:1"));
             last = moment;
         }
     }
-    assert!(last > at(3_590.0));
+    assert!(last > at(290.0));
 }
 
 #[test]
@@ -39,7 +38,7 @@ fn a_member_behind_nat_is_dialled_rarely_and_never_through_its_relay() {
             dials += 1;
         }
     }
-    assert_eq!(dials, 3);
+    assert_eq!(dials, 2);
 }
 
 #[test]
@@ -54,7 +53,7 @@ fn a_restarted_leaf_redials_a_hub_that_is_no_seed_even_after_its_revocation() {
             leaf.restore_stored(now(0.0), peer, decode(&row, "peer").unwrap());
         }
         while let Some(moment) =
-            leaf.next_wakeup().map(|next| next.max(last)).filter(|next| *next < at(600.0))
+            leaf.next_wakeup().map(|next| next.max(last)).filter(|next| *next < at(300.0))
         {
             let hub = DialTarget::Peer(key(1));
             if targets(&tick(&mut leaf, moment, &mut rng, &wanted(members.clone()))).contains(&hub) {
@@ -63,7 +62,7 @@ fn a_restarted_leaf_redials_a_hub_that_is_no_seed_even_after_its_revocation() {
                 last = moment;
             }
         }
-        assert!(last > at(590.0));
+        assert!(last > at(290.0));
     }
 }
 

@@ -14,6 +14,7 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::presence::{Facts, Reason, StateChange, VerifiedBeacon};
 use crate::replica::effect::{Counted, Effect};
+use crate::replica::event::Action;
 use crate::replica::options::Options;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
@@ -92,7 +93,13 @@ impl Membership<'_> {
             space.presence.beacon(step.now, self.rng, self.identity, facts)
         };
         let payload = Frame::Beacon(beacon.to_bytes().into()).seal(space.key.current());
-        step.effects.push(Effect::Publish { topic: space.topic, payload });
+        let except =
+            space.metered.own_withheld_from(step.now.monotonic, &beacon, space.presence.members().count());
+        if except.is_empty() {
+            step.effects.push(Effect::Publish { topic: space.topic, payload });
+        } else {
+            step.actions.push(Action::Publish { topic: space.topic, payload, except });
+        }
     }
 
     fn facts(&self, space: SpaceId, commit: u64) -> Option<Facts> {
@@ -205,6 +212,7 @@ impl Membership<'_> {
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             let Some(space_state) = self.spaces.get_mut(&space) else { continue };
             space_state.views.on_peer_down(peer);
+            space_state.metered.on_peer_down(peer);
             // Closing an unused connection changes no state. Often it only lost the race between TCP and QUIC.
             if space_state.presence.is_connected(peer) {
                 let change = space_state.presence.on_peer_down(step.now.monotonic, self.rng, peer);
@@ -245,6 +253,9 @@ impl Membership<'_> {
         let now = step.now.monotonic;
         for change in changes {
             self.peers.want(now, self.spaces, change.author);
+            if !self.peers.policy().follows(change.author) {
+                continue;
+            }
             // Unless a heartbeat caused the change, neighbours may disagree, so compare membership views.
             if !change.is_doubt()
                 && change.reason != Reason::Heard

@@ -56,6 +56,10 @@ impl Peers {
         &self.connect
     }
 
+    pub(crate) fn set_metered(&mut self) {
+        self.connect.set_metered();
+    }
+
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
     }
@@ -95,7 +99,9 @@ impl Peers {
     ) {
         if address.is_relayed() {
             self.connect.on_relayed(peer);
-        } else if !inbound {
+        } else if inbound {
+            self.connect.on_connection_from(peer, address);
+        } else {
             self.connect.on_addresses(now, rng, peer, std::slice::from_ref(address), AddressSource::Dialled);
         }
     }
@@ -149,14 +155,19 @@ impl Peers {
             return None;
         }
         let (now, mut counts, mut present) = (step.now.monotonic, BTreeMap::new(), BTreeSet::new());
+        let mut staying = BTreeSet::new();
         for (member, sighting) in spaces.values().flat_map(|space| space.presence.members()) {
+            staying.extend((sighting.state != State::Left).then_some(member));
             *counts.entry(member).or_default() += 1;
             present.extend((!is_away(sighting)).then_some(member));
         }
         for member in Vec::from_iter(self.connect.wanted().filter(|member| !counts.contains_key(member))) {
             self.connect.unwant(now, member);
         }
-        counts.keys().for_each(|member| self.connect.want(now, *member, !present.contains(member)));
+        for member in counts.keys() {
+            self.connect.want(now, *member, !present.contains(member));
+            self.connect.set_left(now, *member, !staying.contains(member));
+        }
         step.actions.push(Action::Members(self.connect.wanted().collect()));
         let members = |space: &Space| space.presence.members().map(|(member, _)| member).collect();
         step.actions
@@ -171,8 +182,9 @@ impl Peers {
         if sighting.peek().is_none() {
             self.connect.unwant(now, member);
         } else {
-            let away = sighting.all(is_away);
-            self.connect.want(now, member, away);
+            let has_left = sighting.clone().all(|sighting| sighting.state == State::Left);
+            self.connect.want(now, member, sighting.all(is_away));
+            self.connect.set_left(now, member, has_left);
         }
     }
 

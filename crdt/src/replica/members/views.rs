@@ -12,20 +12,34 @@ use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Hearsay, State, StateChange, View};
 use crate::replica::step::Step;
+use crate::time::Moment;
 
 impl Membership<'_> {
     pub(crate) fn send_membership_views(&mut self, step: &Step<'_>) {
         self.spaces.each_awake(|space| {
-            for peer in space.views.take_fetched(step.now.monotonic) {
-                if space.charter.is_member(peer) {
+            if let Some(neighbours) = space.views.take_fetched(step.now.monotonic) {
+                let all = neighbours.into_iter().chain(space.metered.keys());
+                for peer in all.filter(|peer| space.charter.is_member(*peer)) {
                     self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
                 }
             }
             let due = space.views.take_due(step.now.monotonic, self.rng, &space.presence);
+            let due = due.filter(|_| !self.peers.policy().is_metered());
             if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
                 self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
             }
         });
+    }
+
+    /// Records that a neighbour has accepted this node as a member. A metered node sends no membership view by which
+    /// the neighbour could notice a missed heartbeat, so it sends one on each connection.
+    pub(crate) fn on_accepted(&mut self, now: Moment, space: SpaceId, peer: AuthorKey) {
+        if let Some(held) = self.spaces.get_mut(&space).filter(|held| !held.metered.contains(peer))
+            && held.views.on_greeting(now, peer)
+            && self.peers.policy().is_metered()
+        {
+            held.presence.speak_soon(now, self.rng);
+        }
     }
 
     pub(crate) fn receive_membership_view(
@@ -36,18 +50,29 @@ impl Membership<'_> {
         view: &View,
     ) {
         let Some(space_state) = self.spaces.get_mut(&space) else { return };
+        if self.peers.policy().is_metered() {
+            return self.adopt_view(step, space, peer, view);
+        }
+        if space_state.metered.contains(peer) {
+            return self.answer_metered(step.now.monotonic, space, peer, view);
+        }
         let merged = space_state.presence.merge(step.now.monotonic, peer, view);
+        self.send_heartbeats(space, peer, &merged.newer);
+        if let Some(view) = merged.reply {
+            self.notices.push(peer, Notice::View { space, view });
+        }
+        self.apply_corrections(step, space, peer, merged.changes);
+    }
+
+    /// Queues the heartbeats that a neighbour lacks, in place of any that are still queued.
+    pub(super) fn send_heartbeats(&mut self, space: SpaceId, peer: AuthorKey, newer: &[Hearsay]) {
         self.notices.drop_heartbeats(peer, space);
-        for page in merged.newer.chunks(NOTICE_ITEMS_MAX) {
+        for page in newer.chunks(NOTICE_ITEMS_MAX) {
             let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
                 (beacon.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
             });
             self.notices.push(peer, Notice::Heartbeats { space, heartbeats: heartbeats.collect() });
         }
-        if let Some(view) = merged.reply {
-            self.notices.push(peer, Notice::View { space, view });
-        }
-        self.apply_corrections(step, space, peer, merged.changes);
     }
 
     pub(crate) fn receive_relayed_heartbeats(

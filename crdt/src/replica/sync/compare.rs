@@ -263,7 +263,9 @@ impl Comparing {
             context.sessions.spaces().get(&self.params.space).and_then(|space| space.presence.member(peer));
         // A live member is briefly suspect whenever a neighbour closes its connection to it.
         let may_answer = sighting.is_some_and(|sighting| {
-            matches!(sighting.state, State::Alive | State::Suspect) && sighting.reason != Reason::Remembered
+            let is_up = matches!(sighting.state, State::Alive | State::Suspect)
+                && sighting.reason != Reason::Remembered;
+            is_up || !context.peers.policy().follows(peer)
         }) && !context.peers.policy().is_blocked(now, peer);
         if !may_answer || self.round_trips > 0 || now >= self.until {
             return false;

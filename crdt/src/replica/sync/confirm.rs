@@ -107,6 +107,11 @@ impl Core {
 
     /// Finishes completed or expired waits, and sends confirmation requests to neighbours for the rest.
     pub(crate) fn wait_tick(&mut self, step: &mut Step<'_>) {
+        for space in self.waits.take_liveness_requests(step.now.monotonic) {
+            if !self.membership().request_liveness(space) {
+                self.waits.on_liveness(space);
+            }
+        }
         let mut from = 0;
         while let Some(Departure { ticket, space, holders, resume_at }) =
             self.waits.finish(step, &self.spaces, from)

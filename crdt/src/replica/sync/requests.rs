@@ -114,7 +114,11 @@ impl Core {
                     self.entries.on_page(step.now, &self.spaces, space, page)
                 }
                 ScreenedNotice::View(space, view) => {
-                    self.membership().receive_membership_view(step, space, peer, &view)
+                    self.membership().receive_membership_view(step, space, peer, &view);
+                    self.waits.on_liveness(space);
+                }
+                ScreenedNotice::Roster(space, roster) => {
+                    self.membership().receive_roster(space, peer, &roster)
                 }
                 ScreenedNotice::Heartbeats(space, relayed) => {
                     self.membership().receive_relayed_heartbeats(step, space, peer, relayed)
@@ -208,7 +212,10 @@ impl Core {
         let mut common = sessions.recognise(peer, &tagged);
         sessions.on_hello(peer, &tagged, &common);
         common.retain(|space, _| self.spaces.shared_with(peer, *space).is_some());
-        common.keys().for_each(|space| self.record_greeting(step, *space, peer));
+        for (space, greeting) in &common {
+            self.record_greeting(step, *space, peer);
+            self.membership().on_mark(*space, peer, greeting, &tagged);
+        }
         let ends_wait = |(space, greeting): (&SpaceId, &Greeting)| {
             self.spaces.get(space).is_some_and(|space| space.first_sync.is_awaited())
                 && Freshness::of(&tagged, greeting.tag) == Freshness::Current
@@ -216,9 +223,9 @@ impl Core {
         if common.iter().any(ends_wait) {
             self.sessions().sync_soon(step.now.monotonic, peer);
         }
-        let own = self.identity.key();
+        let (own, is_metered) = (self.identity.key(), self.peers.policy().is_metered());
         let spaces = common.iter().filter_map(|(space, theirs)| Some((self.spaces.get(space)?, theirs)));
-        let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space));
+        let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space), is_metered);
         let differing = spaces.filter(|(space, theirs)| {
             space.items.fingerprint() != theirs.items && space.charter.is_member(own) && space.serves(peer)
         });

@@ -77,6 +77,7 @@ impl Core {
                 {
                     self.anti_entropy.fetch_lost(key, *space);
                 }
+                self.anti_entropy.record_failure(step, key);
                 self.sessions().session_failed(step.now.monotonic, key, None);
             }
             Ok(ScreenedAnswer::Malformed(error)) => {
@@ -86,6 +87,7 @@ impl Core {
                     self.peers.offend(step, key, Offence::Garbage, "malformed_answer");
                 }
                 step.note(Note::ExchangeRefused { peer: key, reason: error.to_string() });
+                self.anti_entropy.record_failure(step, key);
                 self.sessions().session_failed(step.now.monotonic, key, None);
             }
             Ok(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
@@ -179,6 +181,7 @@ impl Core {
             }
         } else {
             step.note(Note::ExchangeRefused { peer: key, reason });
+            self.anti_entropy.record_failure(step, key);
         }
         self.sessions().session_failed(step.now.monotonic, key, None);
     }
@@ -222,7 +225,13 @@ impl Core {
             ) => {
                 let after = pull.after + statements.len() as u64;
                 let continues = more && after > pull.after && after < STATEMENTS_MAX as u64;
+                let charter = |core: &Self| core.spaces.get(&space).map(|space| space.charter.fingerprint());
+                let before = charter(self);
                 self.receive_statements(step, space, key, statements);
+                if self.peers.policy().is_metered() && charter(self) != before {
+                    // The next greeting gets this node the heartbeats of new members.
+                    self.sessions().sync_soon(step.now.monotonic, key);
+                }
                 if continues {
                     let pull = Pull { after, ..pull };
                     self.sessions().push_task(key, Task::Statements { space, pull });
@@ -275,14 +284,18 @@ impl Core {
         let theirs = self.sessions().recognise(key, greetings);
         for (space, greeting) in &theirs {
             self.record_greeting(step, *space, key);
+            self.membership().on_mark(*space, key, greeting, greetings);
+            self.membership().on_accepted(step.now.monotonic, *space, key);
             if let Some(space_state) = self.spaces.get_mut(space) {
-                space_state.views.on_greeting(step.now.monotonic, key);
                 self.entries.on_greeting(step.now.monotonic, *space, key);
                 if greeting.statements == space_state.charter.fingerprint() {
                     space_state.note_fingerprint(step.now.monotonic, key, greeting.items);
                 }
             }
         }
+        let is_equal =
+            theirs.iter().all(|(space, theirs)| self.items_fingerprint(*space) == Some(theirs.items));
+        self.anti_entropy.record_progress(step, key, is_equal);
         self.sessions().plan_statements(key, &theirs);
         self.sessions().plan_first_syncs(key, &theirs, greetings);
         self.sessions().plan_reconciliations(step.now.monotonic, key, &theirs, greetings);
@@ -333,6 +346,7 @@ impl Core {
             && let Some(space_state) = self.spaces.get_mut(&space)
         {
             space_state.views.on_fetched(step.now.monotonic);
+            self.anti_entropy.record_progress(step, key, true);
         }
         if let Some(mut round) = round {
             round.on_response(goals, &received, !grown.is_empty());

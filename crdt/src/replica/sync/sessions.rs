@@ -11,6 +11,7 @@
 
 mod backoff;
 pub(crate) mod discovery;
+pub(crate) mod failures;
 mod fetch;
 mod follow_up;
 pub(crate) mod greetings;
@@ -29,6 +30,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 use self::backoff::StoreBackoff;
+use self::failures::SyncFailures;
 use self::listing::{ListTask, Listing};
 use self::peer::Peer;
 use self::rounds::Round;
@@ -55,6 +57,8 @@ const SYNC_INTERVAL: (Duration, Duration) = (Duration::from_secs(20), Duration::
 /// Peer count above which the interval grows proportionally. A node then starts a session about every seven seconds,
 /// and serves as many.
 const SYNC_INTERVAL_PEERS: u32 = 4;
+/// Factor for the interval on a metered node.
+const METERED_INTERVAL_FACTOR: u32 = 4;
 /// Maximum doublings of the interval while nothing changes locally and sessions find nothing.
 const IDLE_DOUBLINGS_MAX: u32 = 3;
 /// Maximum interval between sessions with a peer, after scaling and backoff.
@@ -150,6 +154,8 @@ pub(crate) struct AntiEntropy {
     last_request_id: u64,
     /// Backoff while commits fail.
     backoff: StoreBackoff,
+    failures: SyncFailures,
+    is_metered: bool,
     /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
     last_fingerprint: u64,
     /// The sessions of this step that may complete the first sync of a space.
@@ -176,6 +182,10 @@ impl AntiEntropy {
         Sessions { state: self, context }
     }
 
+    pub(crate) fn set_metered(&mut self) {
+        self.is_metered = true;
+    }
+
     /// Discards state that may derive from a failed commit, and records the peers whose data was lost with it.
     pub(crate) fn reload(&mut self, lost_from: impl Iterator<Item = AuthorKey>) {
         // Every field is named, so that a new one cannot be missed. Requests in flight still get their responses.
@@ -183,6 +193,8 @@ impl AntiEntropy {
             peers,
             backoff,
             completed,
+            failures: _,
+            is_metered: _,
             fetching: _,
             listings: _,
             last_request_id: _,
@@ -204,6 +216,11 @@ impl AntiEntropy {
     /// Returns `due`, or the end of the backoff if that is later.
     pub(crate) fn after_backoff(&self, due: Moment) -> Moment {
         self.backoff.after(due)
+    }
+
+    /// The time at which a failed store is to be probed.
+    pub(crate) fn probe_due(&self) -> Option<Moment> {
+        self.backoff.probe_due()
     }
 
     pub(crate) fn peers(&self) -> &Connected {
@@ -311,7 +328,7 @@ impl AntiEntropy {
     pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
         let may_start = self.may_start(spaces);
         let due = self.peers.values().filter(|peer| may_start(peer)).map(|peer| peer.due).min();
-        due.map(|due| self.backoff.after(due))
+        due.map(|due| self.backoff.after(due)).into_iter().chain(self.probe_due()).min()
     }
 }
 
@@ -325,12 +342,19 @@ impl<'a> Sessions<'a> {
         self.context.spaces
     }
 
-    /// Returns true if the space has used up its quota on this node.
-    fn is_quota_exhausted(&self, space: SpaceId) -> bool {
+    /// The state of the space's quota on this node. A store that accepts no commit counts as an exhausted quota.
+    fn quota_state(&self, space: SpaceId) -> QuotaState {
         let Context { spaces, options, .. } = self.context;
-        spaces
-            .get(&space)
-            .is_some_and(|space| space.quota_state(options.space_bytes_max) == QuotaState::Exhausted)
+        match spaces.get(&space) {
+            _ if self.state.backoff.is_unwritable() => QuotaState::Exhausted,
+            Some(space) => space.quota_state(options.space_bytes_max),
+            None => QuotaState::Available,
+        }
+    }
+
+    /// Returns true if this node could not store further changes of the space.
+    fn is_quota_exhausted(&self, space: SpaceId) -> bool {
+        self.quota_state(space) == QuotaState::Exhausted
     }
 
     pub(crate) fn peers(&self) -> &Connected {
@@ -387,7 +411,9 @@ impl<'a> Sessions<'a> {
     /// Returns a jittered interval between sessions, scaled by the number of peers.
     fn sync_interval(&mut self) -> Duration {
         let peers = u32::try_from(self.state.peers.len()).unwrap_or(u32::MAX).max(SYNC_INTERVAL_PEERS);
-        between(self.context.rng, SYNC_INTERVAL.0, SYNC_INTERVAL.1).saturating_mul(peers)
+        let factor = if self.state.is_metered { METERED_INTERVAL_FACTOR } else { 1 };
+        between(self.context.rng, SYNC_INTERVAL.0, SYNC_INTERVAL.1)
+            .saturating_mul(peers.saturating_mul(factor))
             / SYNC_INTERVAL_PEERS
     }
 
@@ -515,6 +541,12 @@ impl<'a> Sessions<'a> {
             peer.pace.clear_losses();
             peer.is_first_session = false;
             peer.expire_deferrals();
+            if failures::is_long_lived(step.now.monotonic, peer.since) {
+                self.state.failures.clear(step, key);
+            }
+            if self.state.backoff.is_unwritable() {
+                peer.first_syncs.clear();
+            }
             for (space, theirs) in std::mem::take(&mut peer.first_syncs) {
                 // Items that were left to another peer arrive with that peer's session.
                 let next_fetch = self.state.fetching.range((space, ItemKey::LOWEST)..).next();

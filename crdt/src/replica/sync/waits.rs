@@ -7,6 +7,7 @@
 //! A wait that precedes leaving a space accepts only direct responses, because a heartbeat may be stale. A node that is
 //! about to leave never confirms the whole space, so nodes that leave concurrently cannot rely on each other's copies.
 
+mod liveness;
 mod polls;
 mod remote;
 pub(crate) mod waiter;
@@ -53,6 +54,7 @@ const BUSY_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Waits {
     waiters: Vec<Waiter>,
     polls: Polls,
+    is_metered: bool,
 }
 
 /// A request to wait for confirmation.
@@ -104,6 +106,9 @@ impl Waits {
                 return Err(Refusal::UnknownDocument(document));
             }
             waiter.document = Some(DocumentHeads { document, heads });
+        }
+        if self.is_metered {
+            liveness::plan(&mut waiter);
         }
         self.waiters.push(waiter);
         Ok(())

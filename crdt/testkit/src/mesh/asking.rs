@@ -186,7 +186,7 @@ impl Mesh {
     pub fn announce_leave(&mut self, index: usize) {
         let at = self.clock();
         let effects = self.nodes[index].replica.leave(at).expect("its store works");
-        effects.into_iter().for_each(|effect| self.effect(index, effect));
+        effects.into_iter().for_each(|effect| self.effect(index, effect, &Default::default()));
         self.run(Duration::from_millis(20));
     }
 }

@@ -28,6 +28,10 @@ pub struct Node {
     pub entries: BTreeSet<String>,
     /// The spaces that have completed a sync in this run.
     pub synced: BTreeSet<SpaceId>,
+    /// The last reported number of sync failures with each member.
+    pub sync_failures: BTreeMap<AuthorKey, u32>,
+    /// Number of times that it asked for another transport.
+    pub reroutes: usize,
     pub(super) recovery: Recovery,
     pub(super) retention: RetentionStatus,
     pub key: AuthorKey,
@@ -45,6 +49,8 @@ pub struct Exchanged {
     pub requests_sent: usize,
     pub answers: usize,
     pub bytes: usize,
+    /// Bytes of the gossip, requests and responses that were sent to it.
+    pub bytes_received: usize,
 }
 
 /// The version label of a node.
@@ -115,6 +121,8 @@ impl Node {
             exchanged: Exchanged::default(),
             entries: BTreeSet::new(),
             synced: BTreeSet::new(),
+            sync_failures: BTreeMap::new(),
+            reroutes: 0,
             recovery: Recovery::default(),
             retention: RetentionStatus::default(),
             key,

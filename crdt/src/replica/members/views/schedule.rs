@@ -42,12 +42,15 @@ pub(crate) struct ViewSchedule {
 }
 
 impl ViewSchedule {
-    /// Records that a peer has accepted this node as a member. Queues one membership view per connection.
-    pub(crate) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) {
-        if self.neighbours.insert(peer) {
+    /// Records that a peer has accepted this node as a member. Queues one membership view per connection, and returns
+    /// true if it did.
+    pub(super) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) -> bool {
+        let is_new = self.neighbours.insert(peer);
+        if is_new {
             self.enqueue(now, peer);
             self.check_at.get_or_insert(now + CHECK_PERIOD_MIN);
         }
+        is_new
     }
 
     pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
@@ -66,12 +69,10 @@ impl ViewSchedule {
     }
 
     /// Returns the neighbours to notify of fetched changes, if a report is due.
-    pub(super) fn take_fetched(&mut self, now: Moment) -> BTreeSet<AuthorKey> {
-        if self.fetched_at.take_if(|at| *at <= now).is_none() {
-            return BTreeSet::new();
-        }
+    pub(super) fn take_fetched(&mut self, now: Moment) -> Option<BTreeSet<AuthorKey>> {
+        self.fetched_at.take_if(|at| *at <= now)?;
         self.fetched_not_before = now + FETCHED_SPACING;
-        self.neighbours.clone()
+        Some(self.neighbours.clone())
     }
 
     /// Schedules a comparison of membership views with a few random neighbours.

@@ -1,8 +1,9 @@
 //! Anti-entropy backoff while commits fail. Fetched changes could not be stored, so fetching them repeatedly would only
 //! load peers and the network.
 //!
-//! The backoff records the peers whose data was lost. After each delay this node syncs with one of them, which also
-//! probes the store. Once a commit succeeds, it syncs with each of them once.
+//! The backoff records the peers whose data was lost. After each delay this node *probes* the store with an empty
+//! commit, which fails on a full disk. While probes fail, sessions fetch nothing. Otherwise it syncs with one of those
+//! peers, and once a commit succeeds, with each of them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,12 +21,19 @@ const DELAY_FIRST: Duration = Duration::from_secs(1);
 /// Maximum doublings, giving a longest delay of 16 to 24 s. With more, a node without writes or gossip would be slow to
 /// notice that its disk has recovered.
 const DOUBLINGS_MAX: u32 = 4;
+/// Failures after which the delay doubles further, if the store passes its probes. Each then costs a download.
+const PERSISTENT_FAILURES: u32 = 12;
+/// Maximum further doublings, giving a longest delay of 9 to 13 minutes.
+const PERSISTENT_DOUBLINGS_MAX: u32 = 5;
 
 /// Backoff state while commits fail.
 #[derive(Debug, Default)]
 pub(crate) struct StoreBackoff {
     until: Option<Moment>,
     failures: u32,
+    probe_at: Option<Moment>,
+    /// Number of consecutive failed probes.
+    failed_probes: u32,
     /// Peers whose data was lost, up to the number of concurrent sessions. A few suffice, because most peers hold the
     /// same data and periodic syncs find the rest.
     lost: BTreeSet<AuthorKey>,
@@ -37,9 +45,23 @@ impl StoreBackoff {
         if self.until.is_some_and(|until| now < until) {
             return;
         }
-        let backoff = DELAY_FIRST * 2_u32.pow(self.failures.min(DOUBLINGS_MAX));
+        let further = self.failures.saturating_sub(PERSISTENT_FAILURES).min(PERSISTENT_DOUBLINGS_MAX);
+        let backoff = DELAY_FIRST * 2_u32.pow(self.failures.min(DOUBLINGS_MAX) + further);
         self.failures = self.failures.saturating_add(1);
+        if self.is_unwritable() {
+            self.failures = self.failures.min(DOUBLINGS_MAX);
+        }
         self.until = Some(now + between(rng, backoff, backoff * 3 / 2));
+        self.probe_at = self.probe_at.or(self.until);
+    }
+
+    pub(super) fn probe_due(&self) -> Option<Moment> {
+        self.probe_at
+    }
+
+    /// Returns true if the last probe failed.
+    pub(super) fn is_unwritable(&self) -> bool {
+        self.failed_probes > 0
     }
 
     /// Records peers whose data was lost in a failed commit.
@@ -72,8 +94,31 @@ impl Sessions<'_> {
         }
     }
 
+    pub(crate) fn on_probe_failed(&mut self, now: Moment) {
+        let backoff = &mut self.state.backoff;
+        backoff.probe_at = Some(now + DELAY_FIRST * 2_u32.pow(backoff.failed_probes.min(DOUBLINGS_MAX)));
+        backoff.failed_probes = backoff.failed_probes.saturating_add(1);
+    }
+
+    /// Handles a probe that succeeded. The failure count stays, because the next commit may fail again.
+    pub(crate) fn on_probe_passed(&mut self) {
+        self.resume_fetching();
+        (self.state.backoff.probe_at, self.state.backoff.failed_probes) = (None, 0);
+    }
+
+    /// Schedules a sync with every peer, if their sessions fetched nothing for a while.
+    fn resume_fetching(&mut self) {
+        if self.state.backoff.is_unwritable() {
+            self.state.peers.values_mut().for_each(|peer| peer.stalls.clear());
+            Vec::from_iter(self.state.peers.keys().copied())
+                .into_iter()
+                .for_each(|peer| self.sync_soon(self.context.now, peer));
+        }
+    }
+
     /// Ends the backoff after a successful commit, and schedules a sync with each peer whose data was lost.
     pub(crate) fn store_recovered(&mut self) {
+        self.resume_fetching();
         for peer in self.state.backoff.store_recovered() {
             self.sync_soon(self.context.now, peer);
         }

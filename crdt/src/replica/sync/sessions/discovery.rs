@@ -69,9 +69,9 @@ impl Peer {
 /// The greetings of a received `Hello`, by tag.
 pub(crate) type Tagged = BTreeMap<[u8; 16], Greeting>;
 
-/// Indexes a `Hello`. It has up to three greetings for each space.
+/// Indexes a `Hello`. It has up to four greetings for each space.
 pub(crate) fn tagged(greetings: &[Greeting]) -> Tagged {
-    greetings.iter().take(3 * SPACES_MAX + 1).map(|greeting| (greeting.tag, *greeting)).collect()
+    greetings.iter().take(4 * SPACES_MAX + 1).map(|greeting| (greeting.tag, *greeting)).collect()
 }
 
 impl Sessions<'_> {
@@ -127,18 +127,18 @@ impl Sessions<'_> {
 
     /// Builds the greetings that open a session.
     pub(super) fn hello(&mut self, key: AuthorKey) -> Vec<Greeting> {
-        let (spaces, own) = (self.spaces(), self.own_key());
+        let (spaces, own, is_metered) = (self.spaces(), self.own_key(), self.state.is_metered);
         let Some(Peer { discovery, .. }) =
             self.state.peers.get_mut(&key).filter(|_| spaces.len() > FEW_SPACES_MAX)
         else {
-            return greetings_for(own, key, spaces.values());
+            return greetings_for(own, key, spaces.values(), is_metered);
         };
         let greeted = spaces.values().filter(|space| {
             space.charter.is_member(key)
                 || discovery.named.contains(&space.id)
                 || (discovery.has_many && space.charter.is_member(own) && discovery.probed.insert(space.id))
         });
-        let mut greetings = greetings_for(own, key, greeted);
+        let mut greetings = greetings_for(own, key, greeted, is_metered);
         greetings.push(HAS_MANY);
         greetings
     }

@@ -11,6 +11,7 @@ use crate::charter::VerifiedStatement;
 use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::jitter::between;
+use crate::replica::members::metered;
 use crate::replica::space::Space;
 use crate::replica::sync::first_sync::Freshness;
 use crate::time::Moment;
@@ -185,13 +186,14 @@ impl Sessions<'_> {
 }
 
 /// Builds the greetings for `peer`: one for each of `spaces` in which this node is a member, and then one for each of
-/// those that awaits a sync.
+/// those that awaits a sync. A metered node adds its marks.
 pub(crate) fn greetings_for<'s>(
     own: AuthorKey,
     peer: AuthorKey,
     spaces: impl Iterator<Item = &'s Space>,
+    is_metered: bool,
 ) -> Vec<Greeting> {
-    let (mut greetings, mut awaiting) = (Vec::new(), Vec::new());
+    let (mut greetings, mut extra) = (Vec::new(), Vec::new());
     for space in spaces.filter(|space| space.charter.is_member(own)) {
         let tag = greeting_tag(space.id, own, peer);
         greetings.push(Greeting {
@@ -199,8 +201,9 @@ pub(crate) fn greetings_for<'s>(
             statements: space.charter.fingerprint(),
             items: space.items.fingerprint(),
         });
-        awaiting.extend(space.first_sync.greeting(tag));
+        extra.extend(space.first_sync.greeting(tag));
+        extra.extend((is_metered && space.charter.is_member(peer)).then(|| metered::mark(tag, space, own)));
     }
-    greetings.append(&mut awaiting);
+    greetings.append(&mut extra);
     greetings
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::discovery::Discovery;
+use super::failures::ConnectionHealth;
 use super::pace::Pace;
 use super::stall::Stall;
 use super::{FETCHES_MAX, Goals, InFlight, Task};
@@ -48,6 +49,7 @@ pub(crate) struct Peer {
     /// Start time of the current or last session.
     pub(super) session_started_at: Moment,
     pub(super) failures: u32,
+    pub(super) health: ConnectionHealth,
     /// Number of fetch responses that added changes to a history.
     pub(super) productive_fetches: u64,
     pub(super) pace: Pace,
@@ -90,6 +92,7 @@ impl Peer {
             running: false,
             session_started_at: now,
             failures: 0,
+            health: ConnectionHealth::default(),
             productive_fetches: 0,
             pace: Pace::default(),
             found_work: false,

@@ -97,7 +97,7 @@ impl Sessions<'_> {
             return false;
         };
         let fingerprints = Fingerprints { mine: held.items.fingerprint(), theirs };
-        let quota_state = held.quota_state(self.context.options.space_bytes_max);
+        let quota_state = self.quota_state(space);
         peer.stalls.get(&space).is_some_and(|stall| stall.waits(now, fingerprints, quota_state))
     }
 
@@ -117,14 +117,7 @@ impl Sessions<'_> {
         space: SpaceId,
         fingerprints: Fingerprints,
     ) {
-        let Some(quota_state) = self
-            .context
-            .spaces
-            .get(&space)
-            .map(|held| held.quota_state(self.context.options.space_bytes_max))
-        else {
-            return;
-        };
+        let quota_state = self.quota_state(space);
         let Some(peer) = self.state.peers.get_mut(&peer) else { return };
         let known = peer.stalls.get(&space);
         let noted =

@@ -32,6 +32,10 @@ pub(super) struct Waiter {
     pub(super) poll_at: Option<Moment>,
     /// Members that have responded, whether or not they confirmed.
     pub(super) acknowledged: BTreeSet<AuthorKey>,
+    /// On a metered node, the time of the next request for the members' liveness.
+    pub(super) liveness_at: Option<Moment>,
+    /// Set until the first such request is answered.
+    pub(super) awaits_liveness: bool,
 }
 
 /// The action to take once enough nodes have confirmed.
@@ -65,6 +69,8 @@ impl Waiter {
             retry_at: BTreeMap::new(),
             poll_at: None,
             acknowledged: BTreeSet::new(),
+            liveness_at: None,
+            awaits_liveness: false,
         }
     }
 
@@ -110,6 +116,7 @@ impl Waiter {
     pub(super) fn is_satisfied(&self, not_waited_for: &[AuthorKey]) -> bool {
         match self.nodes {
             Nodes::Count(count) => self.holders.len() >= count,
+            Nodes::All if self.awaits_liveness => false,
             // If every other member is absent, "all" is not satisfied by zero confirmations.
             Nodes::All => self.missing.is_empty() && (not_waited_for.is_empty() || !self.holders.is_empty()),
         }

@@ -1,0 +1,67 @@
+//! The dials of a metered node, which wants connections to its *hubs* only: its seeds, and the peers that it has
+//! reached before.
+//!
+//! With fewer than two connections it also looks for another hub, by trying one member at a time.
+
+use std::time::Duration;
+
+use rand_chacha::ChaCha8Rng;
+
+use super::plan::{Candidate, Need, candidates, dial_some};
+use super::{ConnectAction, ConnectPolicy, DialTarget};
+use crate::limits::DIALS_MAX;
+use crate::time::Moment;
+
+/// Number of connections at which the search for hubs stops. Two tolerate one failure.
+const HUBS_WANTED: usize = 2;
+/// Minimum interval between dials to members that may be hubs.
+const SEARCH_SPACING: Duration = Duration::from_secs(30);
+/// Failures after which the backoff of a hub is at its usual maximum.
+const FAILURES_AT_MAX: u32 = 8;
+/// While another hub is connected, each further failure adds this to the backoff.
+const SPARE_PAUSE_STEP: Duration = Duration::from_secs(60);
+/// Maximum number of such steps, so that a spare hub is found within ten minutes of its return.
+const SPARE_PAUSE_STEPS_MAX: u32 = 9;
+
+/// Dials the due targets, and returns the time at which another dial may be due.
+pub(super) fn dial(
+    policy: &mut ConnectPolicy,
+    now: Moment,
+    rng: &mut ChaCha8Rng,
+    actions: &mut Vec<ConnectAction>,
+) -> Option<Moment> {
+    let degree = policy.degree();
+    let mut all = candidates(policy, now, Need::Connections);
+    all.retain_mut(|candidate| {
+        let steps = candidate.failures.saturating_sub(FAILURES_AT_MAX).min(SPARE_PAUSE_STEPS_MAX);
+        match candidate.target {
+            DialTarget::Peer(peer) if !policy.has_reached(peer) => {
+                candidate.due = candidate.due.max(policy.bridge_next);
+                policy.known.attempts(peer).is_some_and(|attempts| {
+                    let is_promising = attempts.is_untried() && policy.wanted.is_present(peer);
+                    !attempts.is_behind_nat() && (degree == 0 || (degree < HUBS_WANTED && is_promising))
+                })
+            }
+            _ if degree > 0 => {
+                candidate.due = candidate.due + SPARE_PAUSE_STEP * steps;
+                true
+            }
+            _ => true,
+        }
+    });
+    let later = all.iter().map(|candidate| candidate.due).filter(|due| *due > now).min();
+    all.retain(|candidate| candidate.due <= now);
+    let is_hub = |candidate: &Candidate| match candidate.target {
+        DialTarget::Peer(peer) => policy.has_reached(peer),
+        DialTarget::Seed(_) => true,
+    };
+    let (hubs, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_hub);
+    // The result of each dial wakes the policy, which then dials the targets that were left out.
+    let slots = DIALS_MAX.saturating_sub(policy.dialling.len());
+    actions.extend(dial_some(policy, now, rng, hubs, slots));
+    if !others.is_empty() && policy.dialling.len() < DIALS_MAX {
+        actions.extend(dial_some(policy, now, rng, others, 1));
+        policy.bridge_next = now + SEARCH_SPACING;
+    }
+    later
+}

@@ -1,0 +1,118 @@
+//! The parts of membership that a metered node learns without following heartbeats.
+//!
+//! A member's *summary* is a hash of the name, version and direct addresses in its latest heartbeat. A *roster* lists
+//! the summaries of a space. A metered node compares rosters with its hub, and fetches the heartbeats that differ. It
+//! asks for the members' liveness only while it waits for confirmations.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Decoder, Encode};
+
+use super::view::{ENTRIES_MAX, liveness};
+use super::{Beacon, Hearsay, Liveness, Presence, Reason, ShortKey, State, StateChange, View};
+use crate::bounded::decode_list;
+use crate::codec::Signable;
+use crate::id::AuthorKey;
+use crate::time::Moment;
+
+/// The summary of each member that a node has a heartbeat of.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Roster(#[cbor(n(0), decode_with = "decode_entries")] Vec<(ShortKey, u32)>);
+
+fn decode_entries<C>(
+    d: &mut Decoder<'_>,
+    ctx: &mut C,
+) -> Result<Vec<(ShortKey, u32)>, minicbor::decode::Error> {
+    decode_list(d, ctx, ENTRIES_MAX, "members in a roster")
+}
+
+pub(super) fn summary(heartbeat: &Beacon) -> u32 {
+    let facts = &heartbeat.facts;
+    let head = Signable::new("starling/summary")
+        .bytes(heartbeat.author.as_bytes())
+        .bytes(facts.name.as_str().as_bytes())
+        .bytes(facts.version.as_str().as_bytes());
+    let direct = facts.addresses.iter().filter(|address| !address.is_relayed());
+    let hash = direct.fold(head, |all, address| all.bytes(address.as_str().as_bytes())).hash();
+    u32::from_be_bytes(std::array::from_fn(|at| hash[at]))
+}
+
+impl Presence {
+    fn summaries(&self) -> impl Iterator<Item = (AuthorKey, u32)> {
+        let own = self.last_sent.iter().map(|heartbeat| (self.own, summary(heartbeat)));
+        own.chain(self.members().filter_map(|(key, sighting)| Some((key, sighting.summary?))))
+    }
+
+    /// The digest of the roster without the metered node `except`.
+    pub(crate) fn roster_digest(&self, except: AuthorKey) -> u64 {
+        self.summaries().filter(|(key, _)| *key != except).map(|(_, summary)| u64::from(summary)).sum()
+    }
+
+    pub(crate) fn roster(&self) -> Roster {
+        Roster(self.summaries().map(|(key, summary)| (key.into(), summary)).take(ENTRIES_MAX).collect())
+    }
+
+    /// Returns true if a heartbeat would change its author's summary.
+    pub(crate) fn changes_roster(&self, heartbeat: &Beacon) -> bool {
+        self.member(heartbeat.author).is_none_or(|known| known.summary != Some(summary(heartbeat)))
+    }
+
+    /// Builds the request for the heartbeats whose summaries differ in a hub's roster.
+    pub(crate) fn request_differing(&self, roster: &Roster) -> Option<View> {
+        let theirs: BTreeMap<_, _> = roster.0.iter().copied().collect();
+        self.request(|key, own| theirs.get(&key).is_some_and(|theirs| Some(*theirs) != own.summary))
+    }
+
+    /// Builds the request for the heartbeats that are newer in a neighbour's membership view.
+    pub(crate) fn request_newer(&self, view: &View) -> Option<View> {
+        let theirs: BTreeMap<_, _> = view.entries.iter().map(|(key, counter, _)| (*key, *counter)).collect();
+        self.request(|key, own| theirs.get(&key).is_some_and(|theirs| *theirs > own.counter()))
+    }
+
+    /// A request for heartbeats is a membership view that lists only their authors, and asks for no view in reply.
+    fn request(&self, is_wanted: impl Fn(ShortKey, &super::Sighting) -> bool) -> Option<View> {
+        let all = self.members().map(|(key, sighting)| (ShortKey::from(key), sighting));
+        let wanted = all.filter(|(key, sighting)| is_wanted(*key, sighting));
+        let entries = wanted.map(|(key, sighting)| (key, sighting.counter(), Liveness::Unknown));
+        let entries = Vec::from_iter(entries.take(ENTRIES_MAX));
+        (!entries.is_empty()).then_some(View { entries, is_reply: true })
+    }
+
+    /// Returns the heartbeats that a metered node asks for, including this node's own.
+    pub(crate) fn requested(&self, now: Moment, request: &View) -> Vec<Hearsay> {
+        let theirs: BTreeMap<_, _> =
+            request.entries.iter().map(|(key, counter, _)| (*key, *counter)).collect();
+        let own = self.last_sent.clone().zip(self.schedule.last);
+        let own = own.map(|(beacon, sent)| Hearsay { beacon, age: now.since(sent), liveness: Liveness::Up });
+        let others = self.members.values().filter_map(|sighting| {
+            let (beacon, heard) = sighting.beacon.clone().zip(sighting.heard)?;
+            Some(Hearsay { beacon, age: heard.age(now), liveness: liveness(sighting) })
+        });
+        let is_newer = |hearsay: &Hearsay| {
+            theirs.get(&hearsay.beacon.author.into()).is_some_and(|theirs| hearsay.beacon.counter > *theirs)
+        };
+        own.into_iter().chain(others).filter(is_newer).collect()
+    }
+
+    /// Builds the request for a neighbour's membership view. Every release since 0.2 replies with its own view to one
+    /// that has a higher counter.
+    pub(crate) fn request_liveness(&self) -> View {
+        View { entries: vec![(self.own.into(), u64::MAX, Liveness::Up)], is_reply: false }
+    }
+
+    /// Takes the liveness of the members that are not connected from a hub's membership view.
+    pub(crate) fn adopt_liveness(&mut self, now: Moment, hub: AuthorKey, view: &View) -> Vec<StateChange> {
+        let theirs: BTreeMap<_, _> =
+            view.entries.iter().map(|(key, _, liveness)| (*key, *liveness)).collect();
+        let remote = self.members().filter(|(key, _)| !self.is_connected(*key));
+        let remote = Vec::from_iter(remote.map(|(key, sighting)| (key, sighting.state)));
+        let adopt = |(key, state): (AuthorKey, State)| match (theirs.get(&key.into())?, state) {
+            (Liveness::Up, _) => self.set_state(key, now, State::Alive, Reason::Heard),
+            (Liveness::Down, State::Alive | State::Suspect) => {
+                self.set_state(key, now, State::Away, Reason::ReportedLost(hub))
+            }
+            (Liveness::Down | Liveness::Unknown, _) => None,
+        };
+        remote.into_iter().filter_map(adopt).collect()
+    }
+}

@@ -1,0 +1,149 @@
+//! Membership between a hub and its *metered* neighbours, which pay for every byte and follow no member's liveness.
+//!
+//! A metered node marks its greetings with the digest of its roster (see `presence::roster`). The hub then withholds
+//! the heartbeats that would tell it nothing else, and sends its own roster if the digests differ. Older releases
+//! ignore the mark and forward everything.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::heartbeats::Membership;
+use crate::codec::Signable;
+use crate::exchange::Greeting;
+use crate::exchange::notice::Notice;
+use crate::id::{AuthorKey, SpaceId};
+use crate::presence::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::replica::sync::sessions::discovery::Tagged;
+use crate::time::Moment;
+
+/// Interval at which a hub's own heartbeats reach its metered neighbours if they report no change.
+const UNCHANGED_SPACING: Duration = Duration::from_secs(10 * 60);
+
+fn mark_tag(tag: [u8; 16]) -> [u8; 16] {
+    let hash = Signable::new("starling/metered").bytes(&tag).hash();
+    std::array::from_fn(|at| hash[at])
+}
+
+/// The extra greeting by which the metered node `own` marks the greeting with this `tag`.
+pub(crate) fn mark(tag: [u8; 16], space: &Space, own: AuthorKey) -> Greeting {
+    Greeting { tag: mark_tag(tag), statements: [0; 8], items: space.presence.roster_digest(own) }
+}
+
+/// The connected metered members of one space.
+#[derive(Default)]
+pub(crate) struct MeteredNeighbours {
+    /// Each with both roster digests at the time when it was last sent the roster.
+    neighbours: BTreeMap<AuthorKey, Option<(u64, u64)>>,
+    /// The time and fingerprints of the last heartbeat of this node that they were sent.
+    last_sent: Option<(Moment, Holdings)>,
+}
+
+impl MeteredNeighbours {
+    pub(crate) fn contains(&self, peer: AuthorKey) -> bool {
+        self.neighbours.contains_key(&peer)
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = AuthorKey> {
+        self.neighbours.keys().copied()
+    }
+
+    pub(super) fn on_peer_down(&mut self, peer: AuthorKey) {
+        self.neighbours.remove(&peer);
+    }
+
+    /// The neighbours that a heartbeat is not about. One that it reports lost must refute that, and one whose key signed
+    /// it has a duplicate.
+    fn unconcerned(&self, heartbeat: &Beacon) -> Vec<AuthorKey> {
+        let is_named =
+            |key: AuthorKey| heartbeat.author == key || heartbeat.lost.iter().any(|lost| lost.author == key);
+        self.keys().filter(|key| !is_named(*key)).collect()
+    }
+
+    /// The neighbours that are not sent another member's heartbeat. Call it before the heartbeat is applied.
+    pub(crate) fn withheld_from(&self, presence: &Presence, heartbeat: &Beacon) -> Vec<AuthorKey> {
+        if self.neighbours.is_empty() || presence.changes_roster(heartbeat) {
+            return Vec::new();
+        }
+        self.unconcerned(heartbeat)
+    }
+
+    /// The neighbours that are not sent this node's own heartbeat. A hub sends one whenever any of its connections
+    /// breaks.
+    pub(super) fn own_withheld_from(
+        &mut self,
+        now: Moment,
+        heartbeat: &Beacon,
+        members: usize,
+    ) -> Vec<AuthorKey> {
+        let holdings = (heartbeat.facts.statements, heartbeat.facts.documents);
+        let is_due = self.last_sent.is_none_or(|(at, sent)| {
+            now.since(at) >= if sent == holdings { UNCHANGED_SPACING } else { own_beacon_period(members) / 2 }
+        });
+        if is_due || heartbeat.leaving {
+            self.last_sent = Some((now, holdings));
+            return Vec::new();
+        }
+        self.unconcerned(heartbeat)
+    }
+}
+
+impl Membership<'_> {
+    /// Handles the mark of a metered member's greeting, if it has one.
+    pub(crate) fn on_mark(&mut self, space: SpaceId, peer: AuthorKey, greeting: &Greeting, all: &Tagged) {
+        let Some(theirs) = all.get(&mark_tag(greeting.tag)).map(|mark| mark.items) else { return };
+        let Some(held) = self.spaces.get_mut(&space).filter(|held| held.charter.is_member(peer)) else {
+            return;
+        };
+        let sent = held.metered.neighbours.entry(peer).or_default();
+        // With different charters the rosters differ anyway. The peer greets again once it has the statements.
+        if self.peers.policy().is_metered() || greeting.statements != held.charter.fingerprint() {
+            return;
+        }
+        let own = held.presence.roster_digest(peer);
+        if own != theirs && sent.replace((own, theirs)) != Some((own, theirs)) {
+            self.notices.push(peer, Notice::Roster(space, held.presence.roster()));
+        }
+    }
+
+    pub(crate) fn receive_roster(&mut self, space: SpaceId, hub: AuthorKey, roster: &Roster) {
+        if let Some(view) = self.spaces.get(&space).and_then(|held| held.presence.request_differing(roster)) {
+            self.notices.push(hub, Notice::View { space, view });
+        }
+    }
+
+    /// Asks a hub which members are up. Returns false if every connected member is on 0.1, and so forwards all
+    /// heartbeats.
+    pub(crate) fn request_liveness(&mut self, space: SpaceId) -> bool {
+        let Some(held) = self.spaces.get(&space) else { return true };
+        let members = held.presence.members().map(|(key, _)| key);
+        let hubs = members.filter(|key| held.presence.is_connected(*key) && !held.metered.contains(*key));
+        let hubs = Vec::from_iter(hubs);
+        let Some(hub) = hubs.iter().find(|hub| self.notices.queued(**hub).is_some()) else {
+            return hubs.is_empty();
+        };
+        self.notices.push(*hub, Notice::View { space, view: held.presence.request_liveness() });
+        true
+    }
+
+    /// Answers a metered neighbour's request, for heartbeats or for liveness.
+    pub(super) fn answer_metered(&mut self, now: Moment, space: SpaceId, peer: AuthorKey, request: &View) {
+        let Some(held) = self.spaces.get(&space) else { return };
+        if request.is_reply() {
+            self.send_heartbeats(space, peer, &held.presence.requested(now, request));
+        } else {
+            self.notices.push(peer, Notice::View { space, view: held.presence.view().into_reply() });
+        }
+    }
+
+    /// Handles a hub's membership view on a metered node. Only a hub on 0.2 sends one unasked.
+    pub(super) fn adopt_view(&mut self, step: &mut Step<'_>, space: SpaceId, hub: AuthorKey, view: &View) {
+        let Some(held) = self.spaces.get_mut(&space) else { return };
+        let changes = held.presence.adopt_liveness(step.now.monotonic, hub, view);
+        if let Some(view) = held.presence.request_newer(view).filter(|_| !view.is_reply()) {
+            self.notices.push(hub, Notice::View { space, view });
+        }
+        self.member_changes(step, space, changes);
+    }
+}
