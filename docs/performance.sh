@@ -3,7 +3,7 @@
 #
 #     docs/performance.sh OLD [SECTION...]
 #
-# OLD is a release build of 0.2.0, the baseline. The sections are: fleet sites writes scale memory histories revocation
+# OLD is a release build of 0.2.0, the baseline. The sections are: fleet metered sites writes scale memory histories revocation
 # simulator. Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
 # Exits 1 if a benchmark fails. Most benchmarks only report figures, and do not check the goals.
@@ -14,7 +14,7 @@ if (($# == 0)) || [[ ! -x $1 ]]; then
 fi
 old=$(realpath "$1")
 shift
-(($#)) || set -- fleet sites writes scale memory histories revocation simulator
+(($#)) || set -- fleet metered sites writes scale memory histories revocation simulator
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -50,6 +50,12 @@ for section in "$@"; do
     fleet)
         run tools/bench/fleet.py "$new" --hubs 1 --leaves 30
         run tools/bench/fleet.py "$new" --hubs 2 --leaves 30 --loss 5 --delay 80
+        ;;
+    metered)
+        for fleet in '--leaves 30' '--leaves 100' '--leaves 30 --dead 30' '--leaves 30 --hubs 2'; do
+            # shellcheck disable=SC2086
+            run tools/bench/metered.py "$new" $fleet
+        done
         ;;
     sites) run tools/bench/sites.py "$new" --old "$old" ;;
     writes)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|clients|console|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|proxies|clients|console|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, npm and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -126,6 +126,12 @@ check_deploy() {
     python3 tools/release/deployment.py "$target/dist/starling"
 }
 
+# A shop behind Squid reaches a hub behind nginx. Needs root and Debian's squid, nginx, openssl, iproute2 and nftables.
+check_proxies() {
+    cargo build --locked
+    python3 tools/release/proxies.py "$target/debug/starling"
+}
+
 # An operator's procedures in random combinations, also during an upgrade from the last release.
 check_drill() {
     cargo build --locked
@@ -146,10 +152,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc install deploy clients console drill torture
+(($#)) || set -- upgrade semver rustdoc install deploy proxies clients console drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, clients, console, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, proxies, clients, console, drill or torture" >&2
         exit 2
     fi
 done

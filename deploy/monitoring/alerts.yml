@@ -36,7 +36,7 @@ groups:
           summary: "{{ $labels.instance }} is not catching up"
           runbook: docs/monitoring.md#starlingreplicationlag
       - alert: StarlingSiteBehind
-        expr: max by (job) (starling_warnings{code="falling-behind"}) > 0
+        expr: max by (job) (starling_warnings{code=~"falling-behind|cannot-sync"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

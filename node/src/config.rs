@@ -27,7 +27,7 @@ pub use error::ConfigError;
 pub use extras::{ExtraKey, Extras};
 use file::ConfigFile;
 pub use origin::{ConfigFault, Explained, Origin, Setting};
-pub use profile::{LISTEN_DEFAULT, LISTEN_LOCAL, Profile};
+pub use profile::{LISTEN_DEFAULT, LISTEN_LOCAL, PROFILE_METERED, Profile};
 pub use size::{ByteSize, ByteSizeError};
 
 /// Name of the configuration file in a data directory.

@@ -23,7 +23,7 @@ use starling_crdt::limits::STEP_INPUTS_MAX;
 use starling_crdt::replica::{Effect, Event, Input, Replica};
 use starling_crdt::store::{Store, StoreError};
 
-pub(crate) use effects::{Intake, Outlet, Shared, reachable};
+pub(crate) use effects::{Intake, Outlet, Shared};
 pub(crate) use inbox::Inbox;
 pub(crate) use screening::Screening;
 pub(crate) use timed::TimedStore;

@@ -38,6 +38,11 @@ impl Explained {
         if let Err((key, message)) = Exposure::of(config, &extras) {
             fault(key, Some(message));
         }
+        let is_blocked = extras.proxy.is_some() && extras.egress().dials_nothing();
+        fault(
+            "dial_transports",
+            is_blocked.then(|| "quic cannot pass a proxy; add tcp or websocket".to_owned()),
+        );
         for path in extras.bootstrap_paths() {
             fault("bootstrap", Secrets::check(&path).err());
         }

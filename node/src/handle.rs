@@ -12,7 +12,7 @@ use crate::clock::Clock;
 use crate::driver::{Inbox, Shared};
 use crate::entries::LiveEntries;
 use crate::metrics::Metrics;
-use crate::network::{PeerBytes, TrafficByPeer};
+use crate::network::{Link, PeerBytes, TrafficByPeer};
 use crate::recovery::RecoveryReports;
 
 /// Maximum commits a watcher may lag behind before it must catch up from the store.
@@ -59,6 +59,7 @@ pub struct NodeHandle {
     clock: Clock,
     metrics: Metrics,
     traffic: TrafficByPeer,
+    link: Link,
 }
 
 impl NodeHandle {
@@ -83,7 +84,16 @@ impl NodeHandle {
             clock,
             metrics,
             traffic: TrafficByPeer::default(),
+            link: Link::default(),
         }
+    }
+
+    pub(crate) fn with_link(self, link: Link) -> Self {
+        Self { link, ..self }
+    }
+
+    pub(crate) fn link(&self) -> &Link {
+        &self.link
     }
 
     /// This node's key.

@@ -27,14 +27,18 @@ mod behaviour;
 mod canary;
 mod command;
 mod counters;
+mod detours;
+mod diagnostics;
 mod dials;
 mod direct;
 mod directory;
+mod egress;
 mod event;
 mod exchange;
 mod gossip;
 mod handle;
 mod instances;
+mod interfaces;
 mod introductions;
 mod lasting;
 mod limits;
@@ -47,11 +51,15 @@ mod nat;
 mod outbox;
 mod peer;
 mod pending_gossip;
+mod pings;
 mod places;
+mod probes;
+mod proxy;
 mod push;
 mod quic;
 mod relays;
 mod requests;
+mod streams;
 mod sweep;
 mod task;
 #[cfg(test)]
@@ -59,6 +67,9 @@ mod tests;
 mod topics;
 mod traffic;
 mod transport;
+mod websocket;
+
+use std::time::{Duration, Instant};
 
 use starling_crdt::id::AuthorKey;
 use starling_crdt::limits::{CONNECTIONS_INBOUND_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_PEER_MAX};
@@ -67,10 +78,13 @@ use zeroize::Zeroizing;
 
 pub use command::{Command, MessageToken, Verdict};
 pub use counters::NetworkCounts;
+pub(crate) use diagnostics::{Diagnostics, FailedDial, Faults};
+pub use egress::{Egress, Transports, TransportsError};
 pub use event::{DialFailure, Discovery, Event, Offence, RequestFailure};
 pub use handle::{NetworkHandle, SendError};
 pub(crate) use listen::probe_listeners;
 pub use liveness::Patience;
+pub use proxy::{Proxy, ProxyError};
 pub(crate) use sweep::sweep_seeds;
 pub use traffic::{PeerBytes, TrafficByPeer};
 
@@ -141,6 +155,31 @@ impl NetworkConfig {
     }
 }
 
+/// The settings that [`NetworkConfig`] has no fields for, and the network's reports. Clones share the reports.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Link {
+    pub(crate) egress: Egress,
+    pub(crate) is_metered: bool,
+    pub(crate) diagnostics: Diagnostics,
+}
+
+impl Link {
+    fn sample_traffic(&self) {
+        self.diagnostics.sample_traffic(self.egress.totals.read(), Instant::now());
+    }
+
+    /// The time since the start, up to a day, and an estimate of the bytes on the wire in that time.
+    pub(crate) fn recent_traffic(&self) -> (Duration, PeerBytes) {
+        self.diagnostics.recent_traffic(self.egress.totals.read(), Instant::now())
+    }
+
+    /// The addresses for heartbeats and tickets, best first, unless some are advertised. A metered node has none, so
+    /// that nobody dials it.
+    pub(crate) fn announced(&self, listening: &[String]) -> Vec<String> {
+        if self.is_metered { Vec::new() } else { interfaces::announced(listening) }
+    }
+}
+
 /// Error from starting the network. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
@@ -181,7 +220,7 @@ pub enum NetworkError {
 ///
 /// # Errors
 /// [`NetworkError`], in particular if addresses are configured and listening fails on all of them. If only some fail,
-/// each is reported as an [`Event::ListenFailed`].
+/// or the host does not have an address yet, each is reported as an [`Event::ListenFailed`] and retried.
 pub fn start<F>(
     runtime: &Handle,
     config: &NetworkConfig,
@@ -191,8 +230,20 @@ pub fn start<F>(
 where
     F: FnMut(Event) -> Result<(), Box<Event>> + Send + 'static,
 {
+    start_on(Link::default(), runtime, config, registry, deliver)
+}
+
+/// Like [`start`], with further settings.
+pub(crate) fn start_on(
+    link: Link,
+    runtime: &Handle,
+    config: &NetworkConfig,
+    registry: &mut Registry,
+    deliver: impl FnMut(Event) -> Result<(), Box<Event>> + Send + 'static,
+) -> Result<NetworkHandle, NetworkError> {
     let _inside = runtime.enter();
-    let (task, handle) = task::SwarmTask::new(config, registry, Box::new(deliver))?;
+    link.sample_traffic();
+    let (task, handle) = task::SwarmTask::new(config, link, registry, Box::new(deliver))?;
     runtime.spawn(task.run());
     Ok(handle)
 }

@@ -26,7 +26,7 @@ use crate::http::{Http, ListenError};
 use crate::identity::{self, IdentityError};
 use crate::memory::MemoryBudget;
 use crate::metrics::Metrics;
-use crate::network::{self, NetworkConfig, NetworkError, NetworkHandle};
+use crate::network::{self, Link, NetworkConfig, NetworkError, NetworkHandle, Patience};
 use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
@@ -265,6 +265,9 @@ impl NodeBuilder {
         });
         let mut replica = Replica::open(store, author, options, random()?, nonces, clock.now())?;
         replica.begin_run(u32::from_le_bytes(random()?));
+        if self.extras.is_metered {
+            replica.set_metered();
+        }
         // Half for the replica thread's document cache, half for the readers' cache.
         let documents_bytes = memory.documents / 2;
         replica.bound_documents(documents_bytes);
@@ -282,7 +285,12 @@ impl NodeBuilder {
             .for_each(|(space, (_, awaited))| replica.await_sync(space, awaited));
         let shared = Shared::default();
         let handle =
-            NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock);
+            NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock)
+                .with_link(Link {
+                    egress: self.extras.egress(),
+                    is_metered: self.extras.is_metered,
+                    ..Link::default()
+                });
         let network =
             start_network(config, &self.extras, seed, &replica.screener(), &handle, &inbox, &shared)?;
         let outlet = Outlet {
@@ -322,7 +330,9 @@ impl NodeBuilder {
             if let Some((_, error)) = failed.into_iter().find(|(path, _)| paths.contains(path)) {
                 return Err(unusable(error.to_string()));
             }
-            tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), config.join.clone()));
+            if self.extras.proxy.is_none() && !self.extras.is_metered {
+                tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), config.join.clone()));
+            }
         }
         if let Some(hangups) = hangups {
             tokio::spawn(node.service().reload_secrets(hangups, directories, joining));
@@ -520,10 +530,11 @@ fn start_network(
         screening,
         metrics: handle.metrics().clone(),
         advertise: config.advertise.clone(),
+        link: handle.link().clone(),
         own: handle.key(),
         peer_count: 0,
     };
-    let network = NetworkConfig {
+    let mut network = NetworkConfig {
         listen: config.listen.clone(),
         advertise: config.advertise.clone(),
         mdns: config.mdns,
@@ -535,11 +546,21 @@ fn start_network(
         traffic: handle.traffic().clone(),
         ..NetworkConfig::new(seed)
     };
+    if extras.is_metered {
+        // Each further connection to a hub would be pinged too.
+        (network.patience, network.connections.per_peer) = (Patience::METERED, 1);
+    }
     handle.metrics().mdns_enabled(config.mdns);
     let deliver = move |event| intake.take(event);
-    let started = handle
-        .metrics()
-        .register(|registry| network::start(&tokio::runtime::Handle::current(), &network, registry, deliver));
+    let started = handle.metrics().register(|registry| {
+        network::start_on(
+            handle.link().clone(),
+            &tokio::runtime::Handle::current(),
+            &network,
+            registry,
+            deliver,
+        )
+    });
     Ok(started?)
 }
 

@@ -4,6 +4,7 @@
 //! triggered it. The caller collects the state.
 
 mod hosts;
+mod network;
 mod recovery;
 
 use std::collections::BTreeMap;
@@ -14,8 +15,8 @@ use starling_api::{
     status::{SyncProgress, Warning},
     warning::{
         self, BAD_BOOTSTRAP, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING,
-        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM, NO_PEERS, NO_ROOM,
-        NOT_JOINED, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT,
+        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM, NO_ROOM, NOT_JOINED,
+        QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT,
         TURNED_AWAY, UNSAFE_NAME,
     },
 };
@@ -32,6 +33,7 @@ use starling_crdt::{
 pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};
 pub(crate) use self::recovery::{RecoverySnapshot, warning_for};
 use crate::memory::Shortage;
+use crate::network::Faults;
 
 /// Free bytes on the store's file system below which `status` warns. A busy node writes a few hundred megabytes a day.
 pub(crate) const FREE_LOW_BYTES: u64 = 256 * 1024 * 1024;
@@ -101,6 +103,7 @@ pub(crate) struct NodeSnapshot {
     pub(crate) turned_away: Option<(Duration, AuthorKey)>,
     /// Time since gossip to a slow peer was last dropped, and its key.
     pub(crate) slow_peer: Option<(Duration, AuthorKey)>,
+    pub(crate) network: Faults,
     /// Time since a slow watch last fell behind.
     pub(crate) slow_watch: Option<Duration>,
     /// True if the store's file still holds erased data.
@@ -135,6 +138,8 @@ impl NodeSnapshot {
         warnings.extend(self.turned_away());
         warnings.extend(self.clock_unset());
         warnings.extend(self.no_peers());
+        warnings.extend(self.not_listening());
+        warnings.extend(self.cannot_sync());
         warnings.extend(self.slow_peer());
         warnings.extend(self.slow_watch.filter(|ago| *ago <= EVENT_WARNING_TIME).map(slow_watch));
         warnings.extend(self.erase_pending.then(erase_pending));
@@ -144,7 +149,7 @@ impl NodeSnapshot {
                 warnings.push(warning);
                 continue;
             }
-            warnings.extend(not_joined(&space.report));
+            warnings.extend(not_joined(&space.report).map(|warning| self.with_dial_failure(warning)));
             let flag = if self.spaces.len() > 1 {
                 format!(" --space {:.12}", space.report.id)
             } else {
@@ -232,11 +237,6 @@ impl NodeSnapshot {
             space.report.name,
             join_names(names)?
         )))
-    }
-
-    fn no_peers(&self) -> Option<Warning> {
-        let shared = self.spaces.iter().any(|space| space.report.members > 1);
-        (self.status.peers == 0 && shared).then(|| NO_PEERS.warn("no other node is connected"))
     }
 }
 

@@ -29,9 +29,9 @@ LOG_LEVEL = "info,starling_node::network::task::reachability=debug"
 class Site(Node):
     """A node in its own network namespace, optionally behind NAT."""
 
-    def __init__(self, binary: str, root: Path, number: int, *, nat: bool) -> None:
+    def __init__(self, binary: str, root: Path, number: int, *, nat: bool, profile: str = "wan") -> None:
         name = f"{'leaf' if nat else 'node'}{number}"
-        flags = ["--name", name, "--profile", "wan", "--log-level", LOG_LEVEL]
+        flags = ["--name", name, "--profile", profile, "--log-level", LOG_LEVEL]
         super().__init__(binary, root / name, flags, wrapper=["ip", "netns", "exec", name], timeout=GIVE_UP_SECONDS)
         self.address = network.add_host(name, number, nat=nat)
         self.log = self.directory.with_suffix(".log")
@@ -59,6 +59,10 @@ class Site(Node):
 
     def sent_bytes(self) -> int:
         return int(self.proc("net/dev").split("wan:")[1].split()[8])
+
+    def wire_bytes(self) -> int:
+        """The bytes received and sent, with all headers."""
+        return int(self.proc("net/dev").split("wan:")[1].split()[0]) + self.sent_bytes()
 
 
 def seconds_until(nodes: list[Site], condition: Callable[[Site], bool]) -> float:

@@ -15,7 +15,7 @@ use serde::Serialize;
 use starling_api::address::SOCKET_FILE;
 use starling_api::member::MemberList;
 use starling_api::peer::PeerList;
-use starling_api::status::Status;
+use starling_api::status::FullStatus;
 use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress};
 
 use crate::args::{Global, duration};
@@ -101,7 +101,7 @@ async fn running(
     time_max: Duration,
 ) -> Result<Report, Failure> {
     let (address, client) = (session.address, session.client.with_request_time_max(time_max));
-    let (status, took, peers) = match summary(&client).await {
+    let (FullStatus { status, network, .. }, took, peers) = match summary(&client).await {
         Ok(summary) => summary,
         Err(ClientError::TimedOut { .. }) => {
             let message = format!("{address} accepts connections but did not respond within {time_max:?}");
@@ -127,13 +127,14 @@ async fn running(
     let mut checks = vec![check::ANSWERS.ok(format!("{address} responded in {} ms", took.as_millis()))];
     let path = own_directory(&address);
     let directory = path.map(Directory::new);
-    let mut seeds = asked;
+    let (mut seeds, mut own_egress) = (asked, Default::default());
     match &directory {
         Some(directory) => {
             checks.extend(directory.files(Some(&status.key)));
             let (checked, configured) = directory.configuration();
             checks.extend(checked);
             seeds.extend(configured.seeds);
+            own_egress = configured.egress;
             checks.extend(match mdns_enabled(&client).await {
                 Some(enabled) => enabled.then(reach::mdns_query),
                 None => configured.mdns.then(reach::mdns_route),
@@ -144,20 +145,28 @@ async fn running(
         ),
     }
     checks.extend(online::local_checks(&status));
-    checks.push(prober.listening(&status.listen).await);
+    let network = network.unwrap_or_default();
+    checks.push(prober.listening(&status.listen, network.metered).await);
     checks.extend(online::peer_checks(&status, &spaces, &peers));
     seeds.extend(online::unconnected(&spaces, &peers));
+    // Seeds from flags and tickets are known only to the node.
+    let failed_seeds = network.dial_failures.iter().filter(|dial| dial.seed).flat_map(|dial| &dial.addresses);
+    let failed_seeds = failed_seeds.filter(|_| status.peers == 0);
+    seeds.extend(failed_seeds.filter_map(|text| targets::join_targets(text).ok()).flatten());
     seeds.truncate(TARGETS_MAX);
     let silent = if status.peers == 0 { State::Failed } else { State::Warning };
-    checks.extend(prober.all(seeds, &peers, silent).await);
+    match reach::node_egress(&network, &own_egress) {
+        Some(egress) => checks.extend(prober.through(egress).all(seeds, &peers, silent).await),
+        None => checks.extend(online::dials_through_proxy(&network, silent)),
+    }
     checks.extend(online::warnings(&status, &checks));
     Ok(Report { running: true, ..report(checks, path) })
 }
 
 /// Fetches the node's status and peers, and times the status request.
-async fn summary(client: &Client) -> Result<(Status, Duration, PeerList), ClientError> {
+async fn summary(client: &Client) -> Result<(FullStatus, Duration, PeerList), ClientError> {
     let began = Instant::now();
-    let status = client.status().await?;
+    let status = client.full_status().await?;
     let took = began.elapsed();
     Ok((status, took, client.peers().await?))
 }
@@ -199,7 +208,7 @@ async fn stopped(
 async fn without_status(node: Check, path: Option<&Path>, asked: Vec<Target>, prober: &Prober) -> Report {
     // Skip the store and ports if the node may be running: being in use would look like a fault.
     let is_stopped = node.state == State::Warning;
-    let (mut checks, mut seeds) = (vec![node], asked);
+    let (mut checks, mut seeds, mut egress) = (vec![node], asked, Default::default());
     if let Some(directory) = path.map(Directory::new) {
         checks.extend(directory.files(None));
         if is_stopped {
@@ -214,9 +223,10 @@ async fn without_status(node: Check, path: Option<&Path>, asked: Vec<Target>, pr
             checks.push(reach::mdns_route());
         }
         seeds.extend(configured.seeds);
+        egress = configured.egress;
     }
     seeds.truncate(TARGETS_MAX);
-    checks.extend(prober.all(seeds, &PeerList::default(), State::Failed).await);
+    checks.extend(prober.through(egress).all(seeds, &PeerList::default(), State::Failed).await);
     report(checks, path)
 }
 

@@ -8,7 +8,7 @@ use starling_api::ExitCode as Exit;
 use starling_api::member::{FullMember, MemberState};
 use starling_api::retention::Usage;
 use starling_api::space::Space;
-use starling_api::status::{Distance, FullStatus, Status, StoreStatus, SyncProgress};
+use starling_api::status::{Distance, FullStatus, Network, Status, StoreStatus, SyncProgress};
 
 use crate::args::Global;
 use crate::commands::offline::read::{self, StoppedStatus};
@@ -109,6 +109,9 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     }
     print_first_syncs(full, if all { usize::MAX } else { SPACES_LISTED_MAX }, out)?;
     print_hosts(full, out)?;
+    if let Some(network) = &full.network {
+        out.fields([("proxy", network.proxy.clone()), ("traffic", Some(traffic(network)))])?;
+    }
     for growing in &full.growing {
         let space =
             status.spaces.iter().find(|space| space.id == growing.space).map_or("", |space| &space.name);
@@ -129,6 +132,12 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
         out.line(&format!("         next: {}", warning.command))?;
     }
     Ok(())
+}
+
+fn traffic(network: &Network) -> String {
+    let [daily, sent, received] =
+        [network.bytes_per_day, network.sent_bytes, network.received_bytes].map(|count| bytes(count as f64));
+    format!("about {daily} a day; {sent} sent and {received} received in the last {}", age(network.window_ms))
 }
 
 /// Prints the status of a stopped node.

@@ -145,11 +145,12 @@ struct Confined {
     places: &'static [&'static str],
 }
 
-/// The parts of the CLI that run a node or read a data directory themselves.
+/// The parts of the CLI that run a node, dial as one does or read a data directory themselves.
 const CLI_ON_THE_CORE: &[&str] = &[
     "cli/src/commands/up.rs",
     "cli/src/commands/demo",
     "cli/src/commands/doctor/files.rs",
+    "cli/src/commands/doctor/reach.rs",
     "cli/src/commands/doctor/targets.rs",
     "cli/src/commands/offline.rs",
     "cli/src/commands/offline/",

@@ -1,6 +1,8 @@
 //! Tests of several real nodes, on loopback and in network namespaces.
 
 mod asking;
+mod egress;
+mod faulty_links;
 mod hosts;
 mod loopback;
 mod namespaces;

@@ -97,6 +97,46 @@ pub struct SyncProgress {
     pub left_ms: Option<u64>,
 }
 
+/// A node's outbound settings, its recent traffic and its failed dials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Network {
+    /// True with the profile `metered`.
+    pub metered: bool,
+    /// The HTTP proxy for peer connections, without its credentials; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub proxy: Option<String>,
+    /// The transports that it may dial, separated by commas.
+    pub dial_transports: String,
+    /// Milliseconds that the byte counts cover: the last day, or the time since the start.
+    pub window_ms: u64,
+    /// Bytes sent to peers, with an estimate of the packet headers.
+    pub sent_bytes: u64,
+    /// Bytes received from peers, counted likewise.
+    pub received_bytes: u64,
+    /// The sum of both, scaled to a day.
+    pub bytes_per_day: u64,
+    /// Up to 16 recent dials that failed and have not succeeded since, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dial_failures: Vec<DialFailure>,
+}
+
+/// A dial that failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct DialFailure {
+    /// The addresses that were dialled.
+    pub addresses: Vec<String>,
+    /// True for an address from `join`, a ticket or `peers add`, and false for those that a member announced.
+    pub seed: bool,
+    /// The failure at each address, which names the hop.
+    pub reason: String,
+    /// Milliseconds since the failure.
+    pub age_ms: u64,
+}
+
 /// Response of `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Status"))]
@@ -117,11 +157,21 @@ pub struct FullStatus {
     /// The spaces whose first sync has not finished.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_syncs: Vec<SyncProgress>,
+    /// Outbound settings, traffic and failed dials; absent before 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Network>,
 }
 
 impl From<Status> for FullStatus {
     fn from(status: Status) -> Self {
-        Self { status, growing: Vec::new(), usage: Vec::new(), hosts: Vec::new(), first_syncs: Vec::new() }
+        Self {
+            status,
+            growing: Vec::new(),
+            usage: Vec::new(),
+            hosts: Vec::new(),
+            first_syncs: Vec::new(),
+            network: None,
+        }
     }
 }
 

@@ -180,6 +180,15 @@ warnings! {
         "No other node is connected.",
         "This node cannot send or receive changes until a peer connects.",
         "starling peers add HOST";
+    CANNOT_SYNC "cannot-sync"
+        "Connections to a member open, but syncs over them fail.",
+        "The two nodes do not exchange changes. The path may drop large packets or be too slow. The node that dials \
+         tries its other transports and smaller TCP segments.",
+        "starling doctor";
+    NOT_LISTENING "not-listening"
+        "A listen address cannot be bound.",
+        "Peers cannot connect there. The node retries every few seconds, so an address that appears later is used.",
+        "ip address";
     FALLING_BEHIND "falling-behind"
         "A connected host and this node have not caught up with each other for two minutes.",
         "One of them serves stale data. Its link may be too slow for the write rate, or its disk or quota full.",

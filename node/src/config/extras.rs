@@ -5,6 +5,8 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use crate::network::{Egress, Proxy, Transports};
+
 /// Describes one key of [`Extras`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -31,6 +33,8 @@ macro_rules! extras {
             $( $(#[doc = $help])+ pub $name: Option<$type>, )+
             /// The further files and directories, if `bootstrap` is repeated.
             pub more_bootstrap: Vec<PathBuf>,
+            /// True for the profile `metered`. [`Config::profile`](super::Config::profile) is then `Wan`.
+            pub is_metered: bool,
         }
 
         impl Extras {
@@ -43,10 +47,10 @@ macro_rules! extras {
             }, )+];
 
             pub(super) fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
-                let mut values = text.split(|character| Self::is_repeatable(key) && character == SEPARATOR);
+                let mut values = text.split(|character| key == "bootstrap" && character == SEPARATOR);
                 let text = values.next().unwrap_or_default();
                 self.more_bootstrap.extend(values.map(PathBuf::from));
-                let invalid = |error: &dyn std::fmt::Display| format!("invalid value {text:?}: {error}");
+                let invalid = |error: &dyn std::fmt::Display| format!("invalid value {:?}: {error}", shown(key, text));
                 match key {
                     $( stringify!($name) => self.$name = Some(text.parse::<$type>().map_err(|error| invalid(&error))?), )+
                     _ => return Err("unknown key".to_owned()),
@@ -73,13 +77,35 @@ extras! {
     max_connections: std::num::NonZeroU32 = "STARLING_MAX_CONNECTIONS", "N";
     /// The memory to stay within, such as 128MiB. It sizes the caches (default: the cgroup's limit or the host's memory).
     memory_limit: super::ByteSize = "STARLING_MEMORY_LIMIT", "SIZE";
+    /// Dial peers through this HTTP proxy: `http://[USER:PASSWORD@]HOST:PORT`. Keep a password in the file or the
+    /// environment, because other users can see flags.
+    proxy: Proxy = "STARLING_PROXY", "URL";
+    /// Dial only these transports: tcp, quic, websocket (default: all; with the profile metered, all but quic).
+    dial_transports: Transports = "STARLING_DIAL_TRANSPORTS", "LIST";
+}
+
+/// The text of a value for display. That of a proxy may hold a password.
+pub(super) fn shown(key: &str, text: &str) -> String {
+    match (key, text.parse::<Proxy>()) {
+        ("proxy", Ok(proxy)) if text.contains('@') => format!("{proxy} (credentials hidden)"),
+        ("proxy", Ok(proxy)) => proxy.to_string(),
+        ("proxy", Err(_)) => "(hidden)".to_owned(),
+        _ => text.replace(SEPARATOR, " "),
+    }
 }
 
 impl Extras {
     /// Returns true for a key that takes several values. Its text has one on each line.
     #[must_use]
     pub fn is_repeatable(key: &str) -> bool {
-        key == "bootstrap"
+        ["bootstrap", "dial_transports"].contains(&key)
+    }
+
+    /// The settings for outbound connections.
+    #[must_use]
+    pub fn egress(&self) -> Egress {
+        let by_profile = if self.is_metered { Transports::without_quic() } else { Transports::default() };
+        Egress::new(self.proxy.clone(), self.dial_transports.clone().unwrap_or(by_profile))
     }
 
     /// Every file and directory of bootstrap secrets.
@@ -117,6 +143,28 @@ mod tests {
     fn an_invalid_value_is_reported_with_its_line() {
         let faults = load("\nbehind_proxy = 7", "").faults();
         assert!(faults[0].to_string().contains("starling.toml:2: behind_proxy: invalid value"), "{faults:?}");
+    }
+
+    #[test]
+    fn the_password_of_a_proxy_is_in_no_setting_and_no_fault() {
+        for url in ["http://till:secret@proxy:1", "https://till:secret@proxy", "till:secret"] {
+            let explained = load(&format!("proxy = {url:?}"), "");
+            let shown =
+                format!("{:?}", (explained.settings(), explained.faults(), explained.extras(), &explained));
+            assert!(!shown.contains("secret"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn the_metered_profile_neither_listens_nor_dials_quic_by_default() {
+        let quic = "/dns/hub/udp/1/quic-v1";
+        let metered = load("profile = 'metered'", "");
+        assert!(metered.extras().is_metered && metered.config.listen.is_empty() && !metered.config.mdns);
+        assert!(metered.extras().egress().refusal(quic).is_some());
+        let changed =
+            load("profile = 'metered'\nlisten = ['/ip6/::/tcp/1']\ndial_transports = ['tcp', 'quic']", "");
+        assert_eq!((changed.config.listen.len(), changed.extras().egress().refusal(quic)), (1, None));
+        assert!(!load("profile = 'wan'", "").extras().is_metered);
     }
 
     #[test]

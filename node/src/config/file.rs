@@ -10,7 +10,7 @@ use std::{
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue};
 
-use super::{ByteSize, ConfigError, Extras, HttpAddress, LogFormat, NodeName, Profile};
+use super::{ByteSize, ConfigError, Extras, HttpAddress, LogFormat, NodeName, PROFILE_METERED, Profile};
 
 /// Maximum size of the configuration file. A typical one has a few hundred bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -63,6 +63,8 @@ pub(super) struct ConfigFile {
     /// The values of extra keys, as text.
     #[serde(skip)]
     pub(super) extras: BTreeMap<&'static str, String>,
+    #[serde(skip)]
+    pub(super) is_metered: bool,
     /// The line number of each key in the file.
     #[serde(skip)]
     pub(super) lines: BTreeMap<&'static str, usize>,
@@ -113,8 +115,10 @@ impl ConfigFile {
             };
             extras.insert(key.name, text);
         }
+        let is_metered = table.get_ref().get("profile").and_then(|value| value.get_ref().as_str())
+            == Some(PROFILE_METERED);
         let file = Self::deserialize(toml::de::Deserializer::from(table)).map_err(malformed)?;
-        Ok(Self { extras, lines, ..file })
+        Ok(Self { extras, lines, is_metered, ..file })
     }
 }
 

@@ -7,8 +7,11 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
+use super::extras;
 use super::file::keys;
-use super::{CONFIG_FILE, Config, ConfigError, ConfigOverrides, Extras, LogFormat, file_and_directory};
+use super::{
+    CONFIG_FILE, Config, ConfigError, ConfigOverrides, Extras, LogFormat, PROFILE_METERED, file_and_directory,
+};
 
 /// Placeholder for a ticket, which is a secret: any holder can join.
 const HIDDEN_TICKET: &str = "starling-ticket… (hidden)";
@@ -66,13 +69,20 @@ pub struct ConfigFault {
 }
 
 /// A configuration with the origin of each value.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Explained {
     /// The configuration.
     pub config: Config,
     origins: BTreeMap<&'static str, Origin>,
     /// The values of extra keys, as given.
     extras: BTreeMap<&'static str, String>,
+    is_metered: bool,
+}
+
+impl fmt::Debug for Explained {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Explained").field(&self.settings()).finish()
+    }
 }
 
 impl ConfigOverrides {
@@ -119,7 +129,18 @@ impl Explained {
         };
         let origins = keys().map(|key| (key, origin(key))).collect();
         let extras = file.extras.clone();
-        let mut explained = Self { config: Config::combine(overrides, file, data_dir)?, origins, extras };
+        let is_metered = match origin("profile") {
+            Origin::File { .. } => file.is_metered,
+            Origin::Environment(variable) => {
+                environment(&variable).is_some_and(|name| name == PROFILE_METERED)
+            }
+            Origin::Flag(_) | Origin::Default => false,
+        };
+        let config = Config::combine(overrides, file, data_dir)?;
+        let mut explained = Self { config, origins, extras, is_metered: false };
+        if is_metered {
+            explained.set_metered();
+        }
         for key in Extras::KEYS {
             let Some(value) = environment(key.variable).filter(|value| !value.is_empty()) else { continue };
             let text =
@@ -127,6 +148,14 @@ impl Explained {
             explained.set_extra(key.name, text, Origin::Environment(key.variable.to_owned()));
         }
         Ok(explained)
+    }
+
+    /// Turns the profile `wan` into `metered`, for a flag that named it.
+    pub fn set_metered(&mut self) {
+        self.is_metered = true;
+        if self.origin("listen") == Origin::Default {
+            self.config.listen.clear();
+        }
     }
 
     /// Overrides one of [`Extras::KEYS`], as a flag does.
@@ -142,7 +171,7 @@ impl Explained {
     }
 
     pub(crate) fn parse_extras(&self, mut invalid: impl FnMut(&'static str, String)) -> Extras {
-        let mut extras = Extras::default();
+        let mut extras = Extras { is_metered: self.is_metered, ..Extras::default() };
         for (key, text) in &self.extras {
             extras.set(key, text).unwrap_or_else(|message| invalid(key, message));
         }
@@ -173,12 +202,13 @@ impl Explained {
             "api_socket" => Some(config.api_socket.display().to_string()),
             "api_socket_group" => config.api_socket_group.clone(),
             "mdns" => Some(config.mdns.to_string()),
+            "profile" if self.is_metered => Some(PROFILE_METERED.to_owned()),
             "profile" => Some(config.profile.name().to_owned()),
             "space_quota" => config.space_quota.map(|size| size.to_string()),
             "documents_memory" => Some(config.documents_memory.to_string()),
             "log_level" => Some(config.log_level.clone()),
             "log_format" => Some(log_format(config.log_format).to_owned()),
-            _ => self.extras.get(key).map(|text| text.replace('\n', " ")),
+            _ => self.extras.get(key).map(|text| extras::shown(key, text)),
         }
     }
 }

@@ -18,6 +18,11 @@ pub const LISTEN_DEFAULT: [&str; 4] = [
 /// Listen addresses of the `local` profile: loopback, on free ports.
 pub const LISTEN_LOCAL: [&str; 2] = ["/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1"];
 
+/// The name of the profile for a leaf on a metered link. It is [`Profile::Wan`] with [`Extras::is_metered`].
+///
+/// [`Extras::is_metered`]: super::Extras::is_metered
+pub const PROFILE_METERED: &str = "metered";
+
 /// A network profile. It sets the default listen addresses, mDNS discovery and the liveness timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -26,6 +31,7 @@ pub enum Profile {
     #[default]
     Lan,
     /// Distant hosts or slow links. Tolerates half a minute of silence.
+    #[serde(alias = "metered")]
     Wan,
     /// Processes on one machine, for tests and the demo. Uses the same timeouts as `lan`.
     Local,
@@ -72,7 +78,8 @@ impl FromStr for Profile {
 
     fn from_str(text: &str) -> Result<Self, UnknownWord> {
         let named = Self::ALL.into_iter().find(|profile| profile.name() == text);
-        named.ok_or_else(|| UnknownWord { found: text.to_owned(), known: "lan, wan, local" })
+        let named = named.or((text == PROFILE_METERED).then_some(Self::Wan));
+        named.ok_or_else(|| UnknownWord { found: text.to_owned(), known: "lan, wan, local, metered" })
     }
 }
 
@@ -81,22 +88,43 @@ mod tests {
     use super::*;
 
     /// Formats a row of the guide's table: a setting and its value in each profile.
-    fn row(what: &str, value: impl Fn(Profile) -> String) -> String {
-        format!("| {what} | {} |\n", Profile::ALL.map(value).join(" | "))
+    fn row(what: &str, value: impl Fn(Profile) -> String, metered: &str) -> String {
+        format!("| {what} | {} | {metered} |\n", Profile::ALL.map(value).join(" | "))
     }
 
     #[test]
     fn the_guide_has_the_table_of_what_each_profile_sets() {
         let seconds = |time: std::time::Duration| format!("{} s", time.as_secs_f64());
         let table = [
-            row("Setting", |profile| format!("`{}`", profile.name())),
-            row("---", |_| "---".to_owned()),
-            row("Listen addresses (`listen`)", |profile| {
-                profile.listen().iter().map(|address| format!("`{address}`")).collect::<Vec<_>>().join(", ")
-            }),
-            row("Local discovery (`mdns`)", |profile| if profile.mdns() { "yes" } else { "no" }.to_owned()),
-            row("Ping interval", |profile| seconds(profile.timeouts().ping_period)),
-            row("Connection timeout", |profile| seconds(profile.timeouts().silence_max)),
+            row("Setting", |profile| format!("`{}`", profile.name()), "`metered`"),
+            row("---", |_| "---".to_owned(), "---"),
+            row(
+                "Listen addresses (`listen`)",
+                |profile| {
+                    profile
+                        .listen()
+                        .iter()
+                        .map(|address| format!("`{address}`"))
+                        .collect::<Vec<_>>()
+                        .join(", ")
+                },
+                "none",
+            ),
+            row(
+                "Local discovery (`mdns`)",
+                |profile| if profile.mdns() { "yes" } else { "no" }.to_owned(),
+                "no",
+            ),
+            row(
+                "Ping interval",
+                |profile| seconds(profile.timeouts().ping_period),
+                &seconds(Patience::TOWARDS_METERED.ping_period),
+            ),
+            row(
+                "Connection timeout",
+                |profile| seconds(profile.timeouts().silence_max),
+                &seconds(Patience::TOWARDS_METERED.silence_max),
+            ),
         ]
         .concat();
         assert!(include_str!("../../../docs/operating.md").contains(&table), "the guide lacks\n{table}");

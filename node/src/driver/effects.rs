@@ -18,7 +18,7 @@ use super::screening::Unvalidated;
 use super::{Inbox, Screening};
 use crate::handle::NodeHandle;
 use crate::metrics::{Metrics, Traffic};
-use crate::network::{self, Command, DialFailure, Discovery, Event, NetworkHandle};
+use crate::network::{self, Command, DialFailure, Discovery, Event, FailedDial, Link, NetworkHandle};
 use crate::runtime::BUILDING_STACK_BYTES;
 
 /// Mappings between the core's and the network's identifiers, and other state used in both directions.
@@ -73,7 +73,7 @@ pub(crate) struct Outlet {
 impl Outlet {
     /// Performs the actions of a step.
     pub(crate) fn perform(&self, actions: Vec<Action>) {
-        let mut effects = Vec::with_capacity(actions.len());
+        let (mut effects, mut heartbeats) = (Vec::with_capacity(actions.len()), Vec::new());
         for action in actions {
             match action {
                 Action::Members(members) => {
@@ -92,10 +92,31 @@ impl Outlet {
                     // The core retries if the queue is full.
                     self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();
                 }
+                Action::Publish { topic, payload, except, .. } => heartbeats.push((topic, payload, except)),
+                Action::Withhold(token, peers) => {
+                    self.shared
+                        .state()
+                        .messages
+                        .entry(token.0)
+                        .and_modify(|message| message.withheld_from = peers);
+                }
+                Action::SyncFailures { peer, count, .. } => {
+                    self.handle.link().diagnostics.set_sync_failures(peer, count, Instant::now());
+                }
+                Action::Reroute(peer) => {
+                    tracing::info!(event = "rerouting", %peer, "the connection carried no sync; trying other transports first");
+                    // The next stall repeats it if the queue is full.
+                    self.network.reroute(peer).ok();
+                }
                 action => effects.extend(action.into_effect()),
             }
         }
         self.release(effects);
+        // A heartbeat follows the changes that it reports.
+        for (topic, payload, except) in heartbeats {
+            self.metrics().gossip_message(Traffic::Out);
+            log_refusal(self.network.publish_except(topic, payload, except));
+        }
     }
 
     /// Releases a step's effects. Replies and document changes go first, because local clients wait for them. The rest
@@ -179,10 +200,7 @@ impl Outlet {
     }
 
     fn send(&self, command: Command) {
-        if let Err(error) = self.network.send(command) {
-            // Anti-entropy recovers lost gossip and responses. The core reissues the other commands.
-            tracing::warn!(event = "network_refused", %error, "cannot queue a network command");
-        }
+        log_refusal(self.network.send(command));
     }
 
     fn send_verdict(&self, token: MessageToken, verdict: Verdict) {
@@ -236,6 +254,13 @@ impl Outlet {
     }
 }
 
+/// Anti-entropy recovers lost gossip and responses, and the core reissues the other commands.
+fn log_refusal(queued: Result<(), network::SendError>) {
+    if let Err(error) = queued {
+        tracing::warn!(event = "network_refused", %error, "cannot queue a network command");
+    }
+}
+
 /// Returns true if the store may have changed without a corresponding effect.
 ///
 /// A failed commit may still have become durable. That may show only when the replica reloads the store, at which point
@@ -252,6 +277,7 @@ pub(crate) struct Intake {
     pub(crate) metrics: Metrics,
     /// Addresses to announce instead of the listen addresses, if not empty.
     pub(crate) advertise: Vec<String>,
+    pub(crate) link: Link,
     pub(crate) own: AuthorKey,
     pub(crate) peer_count: usize,
 }
@@ -315,6 +341,7 @@ impl Intake {
                 Some(Input::Answered { peer: *peer, id: *id, answer: Err(failure.to_string()) })
             }
             Event::Dialed { peer, addresses } => {
+                self.link.diagnostics.forget_dials(addresses);
                 let target = self.shared.state().take_dial(Some(*peer), addresses)?;
                 Some(Input::Dialled { target, peer: *peer })
             }
@@ -408,6 +435,26 @@ impl Intake {
             (DialFailure::ToSelf, DialTarget::Seed(_)) => Some(self.own),
             _ => None,
         };
+        let is_seed = matches!(target, DialTarget::Seed(_));
+        let is_allowed = |text: &String| {
+            let all = network::address::parse(text).unwrap_or_default();
+            all.iter().any(|found| self.link.egress.refusal(&found.address).is_none())
+        };
+        match reason {
+            _ if found.is_some() => self.link.diagnostics.forget_dials(addresses),
+            DialFailure::Unreachable(_) | DialFailure::WrongPeer { .. } => {
+                let (addresses, reason, is_allowed) =
+                    (addresses.to_vec(), reason.to_string(), addresses.iter().any(is_allowed));
+                self.link.diagnostics.dial_failed(FailedDial {
+                    addresses,
+                    is_seed,
+                    is_allowed,
+                    reason,
+                    at: Instant::now(),
+                });
+            }
+            _ => {}
+        }
         Some(match found {
             Some(peer) => Input::Dialled { target, peer },
             None => Input::DialFailed { target },
@@ -415,8 +462,10 @@ impl Intake {
     }
 
     fn announced(&self) -> Input {
-        let listening = self.shared.listening();
-        let announced = if self.advertise.is_empty() { reachable(listening) } else { self.advertise.clone() };
+        let announced = match self.advertise.is_empty() {
+            true => self.link.announced(&self.shared.listening()),
+            false => self.advertise.clone(),
+        };
         let announced = [self.shared.state().relayed.clone(), announced].concat();
         Input::Listening { addresses: core_addresses(&announced) }
     }
@@ -448,16 +497,6 @@ fn is_loopback(address: &str) -> bool {
     address.starts_with("/ip4/127.") || address.starts_with("/ip6/::1/")
 }
 
-/// Removes addresses that other hosts cannot use. Loopback addresses stay only if there are no others. Link-local
-/// addresses are always removed, because they need the dialler's interface.
-pub(crate) fn reachable(mut listening: Vec<String>) -> Vec<String> {
-    listening.retain(|address| !address.starts_with("/ip6/fe80:"));
-    if listening.iter().any(|address| !is_loopback(address)) {
-        listening.retain(|address| !is_loopback(address));
-    }
-    listening
-}
-
 /// Converts addresses to the core's type, dropping oversized or malformed ones.
 fn core_addresses(addresses: &[String]) -> Vec<Address> {
     addresses.iter().filter_map(|address| Address::new(address.clone()).ok()).collect()
@@ -479,6 +518,7 @@ mod tests {
             screening,
             metrics: metrics.clone(),
             advertise: Vec::new(),
+            link: Link::default(),
             own,
             peer_count: 0,
         }

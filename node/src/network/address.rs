@@ -1,11 +1,11 @@
 //! Parsing of user-supplied addresses into canonical multiaddrs.
 //!
-//! The accepted forms are a multiaddr (`/ip4/192.0.2.7/tcp/4710`, with or without `/p2p/PEERID`), `host:port` and
-//! `host`. An address without a transport means both TCP and QUIC. The default port is 4710.
+//! The accepted forms are a multiaddr (`/ip4/192.0.2.7/tcp/4710`, with or without `/p2p/PEERID`), a WebSocket URL,
+//! `host:port` and `host`. An address without a transport means both TCP and QUIC. The default port is 4710.
 //!
 //! Every parsed address can be dialled, and its text form parses to the same address. Reachability is not checked.
 
-mod host;
+pub(super) mod host;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use libp2p::multiaddr::{Multiaddr, Protocol};
 use starling_crdt::id::AuthorKey;
 
-use self::host::{both_transports, split_host};
+use self::host::{both_transports, split_host_or, websocket_url};
 use super::peer;
 
 /// The default port for peer connections.
@@ -54,8 +54,8 @@ pub enum AddressError {
     },
     /// The multiaddr uses an unsupported form or transport.
     #[error(
-        "{address} is not supported; use /ip4, /ip6, /dns, /dns4 or /dns6, then /tcp/PORT or \
-         /udp/PORT/quic-v1, then optionally /p2p/PEERID"
+        "{address} is not supported; use /ip4, /ip6, /dns, /dns4 or /dns6, then /tcp/PORT, /udp/PORT/quic-v1, \
+         /tcp/PORT/ws or /tcp/PORT/tls/ws, then optionally /p2p/PEERID"
     )]
     Unsupported {
         /// The address.
@@ -74,11 +74,46 @@ pub enum AddressError {
         address: String,
     },
     /// The address is not an IP address with a supported transport, so the node cannot listen on it.
-    #[error("cannot listen on {address}; use /ip4 or /ip6 with /tcp/PORT or /udp/PORT/quic-v1")]
+    #[error(
+        "cannot listen on {address}; use /ip4 or /ip6 with /tcp/PORT, /udp/PORT/quic-v1 or, behind a reverse proxy for TLS, /tcp/PORT/ws"
+    )]
     NotListenable {
         /// The address.
         address: String,
     },
+}
+
+/// The transport of an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TransportKind {
+    Tcp,
+    Quic,
+    WebSocket,
+}
+
+impl TransportKind {
+    pub(super) const ALL: [Self; 3] = [Self::Tcp, Self::Quic, Self::WebSocket];
+
+    pub(super) fn of(address: &Multiaddr) -> Self {
+        let kind = |part| match part {
+            Protocol::QuicV1 => Some(Self::Quic),
+            Protocol::Ws(_) | Protocol::Wss(_) => Some(Self::WebSocket),
+            _ => None,
+        };
+        address.iter().find_map(kind).unwrap_or(Self::Tcp)
+    }
+
+    pub(crate) fn of_text(address: &str) -> Self {
+        address.parse().map_or(Self::Tcp, |address| Self::of(&address))
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Tcp => "tcp",
+            Self::Quic => "quic",
+            Self::WebSocket => "websocket",
+        }
+    }
 }
 
 /// A dialable address of a node.
@@ -142,7 +177,10 @@ pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
     if text.starts_with('/') {
         return dialable_multiaddr(text).map(|target| vec![target]);
     }
-    let (host, port) = split_host(text)?;
+    if let Some(address) = websocket_url(text) {
+        return dialable_multiaddr(&address?.to_string()).map(|target| vec![target]);
+    }
+    let (host, port) = split_host_or(text, DEFAULT_PORT)?;
     let addresses = both_transports(&host, port);
     addresses.into_iter().map(|address| named(&address).map(|()| Target { peer: None, address })).collect()
 }
@@ -151,7 +189,9 @@ pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
 pub(super) fn listenable(text: &str) -> Result<Multiaddr, AddressError> {
     let address = read_multiaddr(trim_and_check_length(text)?)?;
     match shape(&address) {
-        Some(Shape { host: Protocol::Ip4(_) | Protocol::Ip6(_), peer: None, .. }) => Ok(address),
+        Some(Shape { host: Protocol::Ip4(_) | Protocol::Ip6(_), peer: None, has_tls: false, .. }) => {
+            Ok(address)
+        }
         _ => Err(AddressError::NotListenable { address: address.to_string() }),
     }
 }
@@ -227,9 +267,9 @@ pub(super) fn is_loopback(address: &Multiaddr) -> bool {
 
 /// The socket address of a TCP listen address. Returns `None` for other transports.
 pub(super) fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
-    match shape(address)? {
-        Shape { host: Protocol::Ip4(ip), tcp: true, port, .. } => Some((ip, port).into()),
-        Shape { host: Protocol::Ip6(ip), tcp: true, port, .. } => Some((ip, port).into()),
+    match shape(address).filter(|_| TransportKind::of(address) == TransportKind::Tcp)? {
+        Shape { host: Protocol::Ip4(ip), port, .. } => Some((ip, port).into()),
+        Shape { host: Protocol::Ip6(ip), port, .. } => Some((ip, port).into()),
         _ => None,
     }
 }
@@ -267,13 +307,13 @@ fn dialable_multiaddr(text: &str) -> Result<Target, AddressError> {
 /// The components of a supported multiaddr.
 struct Shape<'a> {
     host: Protocol<'a>,
-    tcp: bool,
+    has_tls: bool,
     port: u16,
     peer: Option<libp2p::PeerId>,
 }
 
 fn shape(address: &Multiaddr) -> Option<Shape<'_>> {
-    let mut parts = address.iter();
+    let mut parts = address.iter().peekable();
     let host = parts.next().filter(|part| {
         use Protocol::{Dns, Dns4, Dns6, Ip4, Ip6};
         matches!(part, Ip4(_) | Ip6(_) | Dns(_) | Dns4(_) | Dns6(_))
@@ -283,12 +323,21 @@ fn shape(address: &Multiaddr) -> Option<Shape<'_>> {
         Protocol::Udp(port) if parts.next() == Some(Protocol::QuicV1) => (false, port),
         _ => return None,
     };
+    let is_tls = tcp && parts.next_if_eq(&Protocol::Tls).is_some();
+    // The path goes into an HTTP request as it is.
+    let is_path = |path: &str| path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
+    let has_tls = match parts.next_if(|part| tcp && matches!(part, Protocol::Ws(_) | Protocol::Wss(_))) {
+        Some(Protocol::Ws(path)) if is_path(&path) => is_tls,
+        Some(Protocol::Wss(path)) if is_path(&path) && !is_tls => true,
+        None if !is_tls => false,
+        _ => return None,
+    };
     let peer = match parts.next() {
         None => None,
         Some(Protocol::P2p(peer)) => Some(peer),
         Some(_) => return None,
     };
-    parts.next().is_none().then_some(Shape { host, tcp, port, peer })
+    parts.next().is_none().then_some(Shape { host, has_tls, port, peer })
 }
 
 /// Rejects a wildcard address.
@@ -316,6 +365,10 @@ mod tests {
             ("/ip4/192.0.2.7/tcp/4710", &["/ip4/192.0.2.7/tcp/4710"]),
             ("/dns4/host/udp/1/quic-v1", &["/dns4/host/udp/1/quic-v1"]),
             ("/dns6/host/tcp/1", &["/dns6/host/tcp/1"]),
+            ("/dns/host/tcp/1/wss", &["/dns/host/tcp/1/wss"]),
+            ("wss://host", &["/dns/host/tcp/443/tls/ws"]),
+            ("ws://[::1]:8/", &["/ip6/::1/tcp/8/ws"]),
+            ("wss://host/a/b", &["/dns/host/tcp/443/tls/x-parity-ws/%2Fa%2Fb"]),
             (" 192.0.2.7:99 ", &["/ip4/192.0.2.7/tcp/99", "/ip4/192.0.2.7/udp/99/quic-v1"]),
             ("192.0.2.7", &["/ip4/192.0.2.7/tcp/4710", "/ip4/192.0.2.7/udp/4710/quic-v1"]),
             ("::1", &["/ip6/::1/tcp/4710", "/ip6/::1/udp/4710/quic-v1"]),
@@ -372,7 +425,11 @@ mod tests {
             ("/ip4/192.0.2.7/tcp/0", |e| matches!(e, E::Unsupported { .. })),
             ("/ip4/192.0.2.7/udp/1", |e| matches!(e, E::Unsupported { .. })),
             ("/ip4/192.0.2.7/udp/1/quic", |e| matches!(e, E::Unsupported { .. })),
-            ("/ip4/192.0.2.7/tcp/1/ws", |e| matches!(e, E::Unsupported { .. })),
+            ("/ip4/192.0.2.7/tcp/1/tls", |e| matches!(e, E::Unsupported { .. })),
+            ("/ip4/192.0.2.7/udp/1/quic-v1/ws", |e| matches!(e, E::Unsupported { .. })),
+            ("/dns/host/tcp/1/x-parity-ws/%2F%0D%0Aa", |e| matches!(e, E::Unsupported { .. })),
+            ("wss://host/a b", |e| matches!(e, E::Unsupported { .. })),
+            ("wss://", |e| matches!(e, E::BadHost { .. })),
             ("/memory/1", |e| matches!(e, E::Unsupported { .. })),
             ("/ip4/192.0.2.7/tcp/1/p2p/QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N", |e| {
                 matches!(e, E::ForeignPeer { .. })
@@ -389,11 +446,18 @@ mod tests {
 
     #[test]
     fn only_addresses_of_this_host_can_be_listened_on() {
-        for good in ["/ip4/0.0.0.0/tcp/0", "/ip6/::/udp/4710/quic-v1", "/ip4/127.0.0.1/tcp/1"] {
+        for good in ["/ip4/0.0.0.0/tcp/0", "/ip6/::/udp/4710/quic-v1", "/ip4/127.0.0.1/tcp/1/ws"] {
             assert!(listenable(good).is_ok(), "{good}");
         }
         let named = format!("/ip4/0.0.0.0/tcp/1/p2p/{PEER}");
-        for bad in ["/dns/host/tcp/1", "/ip4/0.0.0.0/udp/1", "host:1", "", named.as_str()] {
+        for bad in [
+            "/dns/host/tcp/1",
+            "/ip4/0.0.0.0/udp/1",
+            "/ip4/0.0.0.0/tcp/1/tls/ws",
+            "host:1",
+            "",
+            named.as_str(),
+        ] {
             assert!(listenable(bad).is_err(), "{bad}");
         }
     }
@@ -416,7 +480,7 @@ mod tests {
             "/ip4/0.0.0.0/tcp/1",
             "/ip6/fe80::1/tcp/1",
             "/ip4/192.0.2.7/tcp/0",
-            "/ip4/192.0.2.7/tcp/1/ws",
+            "/ip4/192.0.2.7/tcp/1/http",
             "/p2p-circuit",
         ] {
             assert!(usable(useless).is_none(), "{useless}");

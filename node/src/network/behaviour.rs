@@ -5,18 +5,19 @@ use libp2p::identity::Keypair;
 use libp2p::request_response::{self, ProtocolSupport};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{PeerId, identify, mdns, ping};
+use libp2p::{PeerId, identify, mdns};
 
 use super::direct::DirectOnly;
 use super::directory::{NonDiallingKademlia, directory};
-use super::exchange::{EXCHANGE_PROTOCOL, FrameCodec};
+use super::exchange::{DEFLATE_PROTOCOL, EXCHANGE_PROTOCOL, FrameCodec};
 use super::gossip::{Gossip, SubscribedTopics, gossip};
 use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIMEOUT};
 use super::members::Members;
 use super::nat::Nat;
+use super::pings::{METERED_PROTOCOL, Pings};
 use super::places::ConnectionLimiter;
 use super::push::PUSH_PROTOCOL;
-use super::{NetworkConfig, NetworkError};
+use super::{Link, NetworkConfig, NetworkError};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
 pub(super) const PROTOCOL: &str = "/starling/0";
@@ -30,7 +31,7 @@ pub(super) struct Protocols {
     pub(super) push: DirectOnly<request_response::Behaviour<FrameCodec>>,
     pub(super) exchange: request_response::Behaviour<FrameCodec>,
     pub(super) identify: identify::Behaviour,
-    pub(super) ping: ping::Behaviour,
+    pub(super) ping: Pings,
     pub(super) mdns: Toggle<mdns::tokio::Behaviour>,
     pub(super) directory: NonDiallingKademlia,
     pub(super) nat: Nat,
@@ -40,6 +41,7 @@ impl Protocols {
     pub(super) fn new(
         keypair: &Keypair,
         config: &NetworkConfig,
+        link: &Link,
         subscribed: SubscribedTopics,
         members: Members,
         nat: Nat,
@@ -48,9 +50,8 @@ impl Protocols {
             .with_agent_version(super::instances::with_instance(&config.agent))
             .with_hide_listen_addrs(true)
             .with_cache_size(0);
-        let ping = ping::Config::new()
-            .with_interval(config.patience.ping_period)
-            .with_timeout(config.patience.silence_max);
+        let announced = [DEFLATE_PROTOCOL].into_iter().chain(link.is_metered.then_some(METERED_PROTOCOL));
+        let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
         let exchange = request_response::Config::default()
             .with_request_timeout(REQUEST_TIMEOUT)
             .with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
@@ -64,13 +65,16 @@ impl Protocols {
             )),
             nat,
             exchange: request_response::Behaviour::new(
-                [(EXCHANGE_PROTOCOL, ProtocolSupport::Full)],
+                announced.chain([(EXCHANGE_PROTOCOL, ProtocolSupport::Full)]),
                 exchange,
             ),
             identify: identify::Behaviour::new(identify),
-            ping: ping::Behaviour::new(ping),
+            ping: Pings::new(config.patience),
             mdns: local_discovery(config.mdns, keypair.public().to_peer_id()).into(),
-            directory: directory(keypair.public().to_peer_id(), !config.listen.is_empty()),
+            directory: directory(
+                keypair.public().to_peer_id(),
+                !config.listen.is_empty() && !link.is_metered,
+            ),
         })
     }
 }

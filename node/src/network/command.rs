@@ -24,13 +24,22 @@ pub struct MessageToken {
     /// Kept for forwarding.
     pub(super) payload: Arc<[u8]>,
     pub(super) is_pushed: bool,
+    /// The neighbours to which it is not pushed on.
+    pub(crate) withheld_from: Vec<AuthorKey>,
 }
 
 #[cfg(test)]
 impl MessageToken {
     /// A dummy token, for tests of code that only passes tokens on.
     pub(crate) fn of(from: AuthorKey, id: Vec<u8>) -> Self {
-        Self { from, topic: Topic([0; 32]), id, payload: Arc::default(), is_pushed: false }
+        Self {
+            from,
+            topic: Topic([0; 32]),
+            id,
+            payload: Arc::default(),
+            is_pushed: false,
+            withheld_from: Vec::new(),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tracks each dial from its command to its single result event.
 //!
 //! A dial to a known peer tries all addresses at once. A dial to an unknown peer tries them in sequence, so that a node
-//! reachable by both TCP and QUIC is not connected twice.
+//! reachable by both TCP and QUIC is not connected twice. The addresses of a detour go before all others.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,9 +11,12 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionDenied, ConnectionId, DialError, Swarm};
 use libp2p::{Multiaddr, PeerId};
 use starling_crdt::id::AuthorKey;
+use tokio::time::Instant;
 
-use super::address::{self, AddressError};
+use super::address::{self, AddressError, TransportKind};
 use super::behaviour::Protocols;
+use super::detours::Detours;
+use super::egress::Egress;
 use super::event::{DialFailure, Event};
 use super::limits::{DIAL_ADDRESSES_MAX, DIALS_MAX};
 use super::listen::root_cause;
@@ -21,9 +24,10 @@ use super::peer;
 use super::places::PeerLimitExceeded;
 
 /// Dials in progress, by connection ID.
-#[derive(Default)]
 pub(super) struct Dials {
     attempts: BTreeMap<ConnectionId, Attempt>,
+    pub(super) detours: Detours,
+    egress: Egress,
 }
 
 #[derive(Default)]
@@ -35,6 +39,8 @@ struct Attempt {
     requested_addresses: Vec<String>,
     /// Addresses still to try. For a known peer, all that have not answered with the wrong key.
     remaining: VecDeque<Multiaddr>,
+    /// Addresses to try once those have failed.
+    fallback: VecDeque<Multiaddr>,
     /// One reason per address that failed.
     failures: Vec<String>,
     /// The failure to report if a different peer answered.
@@ -52,6 +58,16 @@ impl Attempt {
 }
 
 impl Dials {
+    pub(super) fn new(egress: Egress) -> Self {
+        Self { attempts: BTreeMap::new(), detours: Detours::default(), egress }
+    }
+
+    /// Makes the next dials to a peer avoid what may have stalled the last connection.
+    pub(super) fn reroute(&mut self, peer: AuthorKey) {
+        self.detours.on_stalled(peer, Instant::now());
+        self.egress.use_small_segments();
+    }
+
     /// Starts a dial. Returns the failure event if it fails immediately.
     pub(super) fn begin(
         &mut self,
@@ -89,6 +105,19 @@ impl Dials {
         }
         if attempt.peer.is_some() && attempt.peer == peer::author_key(swarm.local_peer_id()) {
             return attempt.failed(DialFailure::ToSelf);
+        }
+        let refusal = |address: &Multiaddr| {
+            self.egress.refusal_of(TransportKind::of(address)).filter(|_| !address::is_relayed(address))
+        };
+        let mut first = self.detours.first(attempt.peer, attempt.remaining.iter(), Instant::now());
+        first.retain(|address| refusal(address).is_none());
+        // An address that may not be dialled is worth a mention only if there is no other.
+        if attempt.remaining.iter().any(|address| refusal(address).is_none()) {
+            attempt.remaining.retain(|address| refusal(address).is_none());
+        }
+        if !attempt.unreported && !first.is_empty() {
+            attempt.remaining.retain(|address| !first.contains(address));
+            attempt.fallback = std::mem::replace(&mut attempt.remaining, first.into());
         }
         self.advance(swarm, attempt)
     }
@@ -212,8 +241,10 @@ fn classify_error(attempt: &mut Attempt, swarm: &Swarm<Protocols>, error: DialEr
             for (address, error) in errors {
                 attempt.failures.push(format!("{address}: {}", root_cause(&error)));
             }
-            let more = attempt.peer.is_none() && !attempt.remaining.is_empty();
-            (!more).then(|| final_failure(attempt))
+            if attempt.peer.is_some() || attempt.remaining.is_empty() {
+                attempt.remaining = std::mem::take(&mut attempt.fallback);
+            }
+            attempt.remaining.is_empty().then(|| final_failure(attempt))
         }
     }
 }
@@ -227,6 +258,9 @@ fn wrong_peer(attempt: &mut Attempt, obtained: &PeerId, address: &Multiaddr) -> 
     attempt.remaining.retain(|remaining| *remaining != answered);
     // Give up if no address is left. Also give up if none was removed, because a retry would repeat this attempt.
     if attempt.remaining.is_empty() || attempt.remaining.len() == before {
+        attempt.remaining = std::mem::take(&mut attempt.fallback);
+    }
+    if attempt.remaining.is_empty() {
         return Some(wrong_peer_failure);
     }
     attempt.wrong_peer_failure = Some(wrong_peer_failure);

@@ -1,14 +1,17 @@
 //! Framing for anti-entropy messages. Each request uses its own stream. A frame is a length (u32, big endian) followed
-//! by the body.
+//! by the body. If the length's top bit is set, the body is compressed with DEFLATE (RFC 1951).
 //!
 //! An oversized frame is reported without being read. The memory budget is charged as bytes arrive, not for the
 //! announced length, so a peer cannot allocate or reserve memory without sending data. Each connection's requests can
 //! use only part of the budget. Decoding and rate limits are handled elsewhere.
 
-use std::io;
+use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use flate2::Compression;
+use flate2::bufread::DeflateDecoder;
+use flate2::write::DeflateEncoder;
 use futures::prelude::*;
 use libp2p::StreamProtocol;
 use libp2p::request_response::Codec;
@@ -18,6 +21,13 @@ use super::limits::{REQUEST_BYTES_MAX, REQUEST_BYTES_PER_CONNECTION_MAX, RESPONS
 
 /// The protocol name of sync streams.
 pub(super) const EXCHANGE_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/exchange/0");
+
+/// Announced by a node that reads compressed frames. Offering it for each stream would cost a round trip.
+pub(super) const DEFLATE_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/deflate/0");
+
+const COMPRESSED_FLAG: u32 = 1 << 31;
+/// A smaller body is not compressed.
+const COMPRESSED_BYTES_MIN: usize = 1024;
 
 /// The first bytes of a frame are not charged to the budget. Otherwise a peer could reserve budget by sending only a
 /// length.
@@ -32,7 +42,9 @@ const SINGLE_WRITE_BYTES_MAX: usize = 16 * 1024;
 pub(super) enum Frame {
     /// The complete body, and the budget that it holds until it is consumed.
     Whole(Vec<u8>, Reservation),
-    /// The announced length exceeds the frame size limit.
+    /// A body to send, compressed if that makes it smaller.
+    Compressible(Vec<u8>),
+    /// The announced or the decompressed length exceeds the frame size limit.
     Oversized(usize),
     /// The receive budget is exhausted.
     OverBudget,
@@ -151,9 +163,10 @@ where
 {
     let mut length = [0; 4];
     io.read_exact(&mut length).await?;
-    let length = u32::from_be_bytes(length) as usize;
+    let header = u32::from_be_bytes(length);
+    let length = (header & !COMPRESSED_FLAG) as usize;
     if length > EXCHANGE_FRAME_BYTES_MAX {
-        return Ok(Frame::Oversized(length));
+        return Ok(Frame::Oversized(header as usize));
     }
     let mut reservation = Reservation::of(budget);
     let mut body = Vec::new();
@@ -167,17 +180,49 @@ where
         body.resize(start + step, 0);
         io.read_exact(&mut body[start..]).await?;
     }
+    if header & COMPRESSED_FLAG != 0 {
+        return decompress(&body, budget);
+    }
     Ok(Frame::Whole(body, reservation))
+}
+
+/// Decompresses a body, within the frame size limit and the budget.
+fn decompress(compressed: &[u8], budget: &Budget) -> io::Result<Frame> {
+    let (mut decoder, mut body, mut reservation) =
+        (DeflateDecoder::new(compressed), Vec::new(), Reservation::of(budget));
+    loop {
+        match decoder.by_ref().take(READ_STEP_BYTES as u64).read_to_end(&mut body)? {
+            0 => return Ok(Frame::Whole(body, reservation)),
+            _ if body.len() > EXCHANGE_FRAME_BYTES_MAX => return Ok(Frame::Oversized(body.len())),
+            step if !reservation.grow(step) => return Ok(Frame::OverBudget),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the header's flag and the bytes to send.
+fn compress(body: Vec<u8>) -> io::Result<(u32, Vec<u8>)> {
+    if body.len() < COMPRESSED_BYTES_MIN {
+        return Ok((0, body));
+    }
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::new(2));
+    encoder.write_all(&body)?;
+    let compressed = encoder.finish()?;
+    Ok(if compressed.len() < body.len() { (COMPRESSED_FLAG, compressed) } else { (0, body) })
 }
 
 async fn write_frame<T>(io: &mut T, frame: Frame) -> io::Result<()>
 where
     T: AsyncWrite + Unpin + Send,
 {
-    let Frame::Whole(body, _reservation) = frame else {
-        return Err(io::Error::other("only whole frames are sent"));
+    let (flag, body) = match frame {
+        Frame::Whole(body, _reservation) => (0, body),
+        Frame::Compressible(body) => compress(body)?,
+        Frame::Oversized(_) | Frame::OverBudget => {
+            return Err(io::Error::other("only whole frames are sent"));
+        }
     };
-    let length = u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes();
+    let length = (u32::try_from(body.len()).map_err(io::Error::other)? | flag).to_be_bytes();
     if body.len() <= SINGLE_WRITE_BYTES_MAX {
         return io.write_all(&[&length, body.as_slice()].concat()).await;
     }
@@ -251,6 +296,32 @@ mod tests {
         let wire = u32::try_from(announced).expect("fits").to_be_bytes();
         let frame = read(&wire, REQUEST_BYTES_MAX).expect("reported");
         assert!(matches!(frame, Frame::Oversized(bytes) if bytes == announced));
+    }
+
+    #[test]
+    fn a_compressed_frame_round_trips_within_the_limit_and_the_budget() {
+        let compressed = |size| {
+            let mut wire = Vec::new();
+            block_on(write_frame(&mut wire, Frame::Compressible(vec![7; size])))
+                .expect("a Vec takes every byte");
+            wire
+        };
+        let largest = compressed(EXCHANGE_FRAME_BYTES_MAX);
+        assert!(largest.len() < EXCHANGE_FRAME_BYTES_MAX / 50);
+        let whole = read(&largest, REQUEST_BYTES_MAX).expect("whole");
+        assert!(matches!(whole, Frame::Whole(body, _) if body == vec![7; EXCHANGE_FRAME_BYTES_MAX]));
+        assert!(matches!(read(&largest, EXCHANGE_FRAME_BYTES_MAX / 2), Ok(Frame::OverBudget)));
+        let bomb = compressed(2 * EXCHANGE_FRAME_BYTES_MAX);
+        assert!(matches!(read(&bomb, REQUEST_BYTES_MAX), Ok(Frame::Oversized(_))));
+        assert_eq!(compressed(COMPRESSED_BYTES_MIN - 1), sent(vec![7; COMPRESSED_BYTES_MIN - 1]));
+    }
+
+    #[test]
+    fn a_compressed_frame_has_its_documented_form() {
+        // One final stored block with the byte 7.
+        let wire = [0x80, 0, 0, 6, 1, 1, 0, 0xfe, 0xff, 7];
+        assert!(matches!(read(&wire, REQUEST_BYTES_MAX), Ok(Frame::Whole(body, _)) if body == [7]));
+        assert!(read(&[0x80, 0, 0, 2, 0xff, 0xff], REQUEST_BYTES_MAX).is_err());
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use starling_crdt::id::AuthorKey;
+use starling_crdt::id::{AuthorKey, Topic};
 use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, GOSSIP_BYTES_MAX};
 use tokio::sync::{mpsc, watch};
 
@@ -62,6 +62,8 @@ pub(super) struct CommandQueue {
 pub(super) enum Instruction {
     Command(Command),
     Reach { peer: AuthorKey, addresses: Vec<String> },
+    Publish { topic: Topic, payload: Vec<u8>, except: Vec<AuthorKey> },
+    Reroute(AuthorKey),
 }
 
 /// A queued command, which holds its share of the quota until it is dequeued.
@@ -138,10 +140,26 @@ impl NetworkHandle {
     /// # Errors
     /// [`SendError`]; nothing is dialled.
     pub fn reach(&self, peer: AuthorKey, addresses: Vec<String>) -> Result<(), SendError> {
-        let queued = Queued {
-            instruction: Instruction::Reach { peer, addresses },
-            _reservation: Some(Quota::reserve(&self.control, 0)?),
-        };
+        self.instruct(Instruction::Reach { peer, addresses })
+    }
+
+    /// Publishes a heartbeat, but does not push it to the neighbours in `except`.
+    pub(crate) fn publish_except(
+        &self,
+        topic: Topic,
+        payload: Vec<u8>,
+        except: Vec<AuthorKey>,
+    ) -> Result<(), SendError> {
+        self.instruct(Instruction::Publish { topic, payload, except })
+    }
+
+    /// Makes the next dials to a peer prefer another transport than the last.
+    pub(crate) fn reroute(&self, peer: AuthorKey) -> Result<(), SendError> {
+        self.instruct(Instruction::Reroute(peer))
+    }
+
+    fn instruct(&self, instruction: Instruction) -> Result<(), SendError> {
+        let queued = Queued { instruction, _reservation: Some(Quota::reserve(&self.control, 0)?) };
         self.commands.send(queued).map_err(|_| SendError::Stopped)
     }
 
@@ -223,7 +241,6 @@ fn add(used: &AtomicUsize, more: usize, limit: usize) -> Result<(), SendError> {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use starling_crdt::id::Topic;
 
     use super::*;
 

@@ -86,6 +86,8 @@ pub(super) const DIAL_ADDRESSES_MAX: usize = 32;
 pub(super) const DIAL_CONCURRENCY: NonZeroU8 = NonZeroU8::MAX;
 /// Timeout for connecting and authenticating at one address.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The part of that for opening a stream. It ends first, so that the error names the hop that was silent.
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_millis(9_500);
 /// Maximum pending connections in each direction.
 pub(super) const CONNECTIONS_PENDING_MAX: u32 = 64;
 /// Maximum directory registrations stored for peers, about 300 bytes each. Beyond it, the oldest registration of the

@@ -37,6 +37,11 @@ impl Patience {
     /// Timeouts for links on which a ping may queue behind seconds of data.
     pub const LONG: Self =
         Self { ping_period: Duration::from_secs(10), silence_max: Duration::from_secs(30) };
+    /// Timeouts for a connection to a metered node. The pings are frequent enough for NAT routers and reverse proxies.
+    pub(crate) const TOWARDS_METERED: Self =
+        Self { ping_period: Duration::from_secs(30), silence_max: Duration::from_secs(50) };
+    /// The timeouts of a metered node, for which anything that a peer sends counts as a response.
+    pub(crate) const METERED: Self = Self { ping_period: Duration::from_secs(600), ..Self::TOWARDS_METERED };
 }
 
 /// The time of a connection's last ping response, or of its creation.
@@ -45,33 +50,49 @@ struct LastResponse {
     at: Instant,
     has_responded: bool,
     suspect: bool,
+    timeouts: Patience,
+    /// The bytes received from the peer, when they were last counted.
+    received: u64,
 }
 
 /// The last ping response on each connection.
 #[derive(Debug)]
 pub(super) struct Liveness {
-    silence_max: Duration,
-    suspect_silence_max: Duration,
+    timeouts: Patience,
     answered: BTreeMap<ConnectionId, LastResponse>,
     last_check: Instant,
 }
 
 impl Liveness {
     pub(super) fn new(timeouts: Patience, now: Instant) -> Self {
-        let Patience { ping_period, silence_max } = timeouts;
-        let suspect_silence_max = silence_max.min(ping_period.saturating_add(SUSPECT_GRACE));
-        Self { silence_max, suspect_silence_max, answered: BTreeMap::new(), last_check: now }
+        Self { timeouts, answered: BTreeMap::new(), last_check: now }
     }
 
     /// Starts tracking a connection.
     pub(super) fn connected(&mut self, connection: ConnectionId, now: Instant) {
-        self.answered.insert(connection, LastResponse { at: now, has_responded: false, suspect: false });
+        let timeouts = self.timeouts;
+        self.answered.insert(
+            connection,
+            LastResponse { at: now, has_responded: false, suspect: false, timeouts, received: 0 },
+        );
+    }
+
+    pub(super) fn set_timeouts(&mut self, connection: ConnectionId, timeouts: Patience) {
+        self.answered.entry(connection).and_modify(|answer| answer.timeouts = timeouts);
+    }
+
+    /// Restarts a connection's timeout if the count of bytes from its peer has changed.
+    pub(super) fn count_received(&mut self, connection: ConnectionId, received: u64, now: Instant) {
+        if let Some(answer) = self.answered.get_mut(&connection).filter(|answer| answer.received != received)
+        {
+            (answer.at, answer.received) = (now, received);
+        }
     }
 
     /// Records a ping response. Ignores connections that are not tracked.
     pub(super) fn answered(&mut self, connection: ConnectionId, now: Instant) {
         if let Some(answered) = self.answered.get_mut(&connection) {
-            *answered = LastResponse { at: now, has_responded: true, suspect: false };
+            *answered = LastResponse { at: now, has_responded: true, suspect: false, ..*answered };
         }
     }
 
@@ -94,7 +115,12 @@ impl Liveness {
         let mut dead = Vec::new();
         for (connection, answered) in &mut self.answered {
             answered.at = (answered.at + paused_for).min(now);
-            let allowed = if answered.suspect { self.suspect_silence_max } else { self.silence_max };
+            let Patience { ping_period, silence_max } = answered.timeouts;
+            let allowed = if answered.suspect {
+                silence_max.min(ping_period.saturating_add(SUSPECT_GRACE))
+            } else {
+                silence_max
+            };
             if now.saturating_duration_since(answered.at) >= allowed {
                 dead.push(*connection);
             }
@@ -148,6 +174,19 @@ mod tests {
         liveness.answered(id(2), start);
         let expected = [(Duration::from_secs(13), id(1)), (Duration::from_secs(30), id(2))];
         assert_eq!(ticks(&mut liveness, start, 40), expected);
+    }
+
+    #[tokio::test]
+    async fn a_metered_connection_lives_for_as_long_as_bytes_arrive() {
+        let (start, id) = (Instant::now(), ConnectionId::new_unchecked(1));
+        let mut liveness = Liveness::new(Patience::SHORT, start);
+        liveness.connected(id, start);
+        liveness.set_timeouts(id, Patience::TOWARDS_METERED);
+        assert_eq!(ticks(&mut liveness, start, 40), []);
+        let later = start + Duration::from_secs(40);
+        liveness.count_received(id, 7, later);
+        liveness.count_received(id, 7, later + Duration::from_secs(5));
+        assert_eq!(ticks(&mut liveness, later, 60), [(Duration::from_secs(50), id)]);
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! A transport that resolves host names at every dial.
+//! A transport that applies the node's [`Egress`] settings to every dial, and resolves host names unless a proxy does.
 //!
 //! It uses the system resolver and has no cache of its own, so a changed address, name server or hosts file applies
 //! from the next dial. If a name has several addresses, the first to connect wins. One name may list a whole fleet, so
@@ -18,7 +18,8 @@ use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, T
 use libp2p::multiaddr::Protocol;
 use tokio::time::{Instant, timeout_at};
 
-use super::address::is_relayed;
+use super::address::{TransportKind, is_relayed};
+use super::egress::Egress;
 
 /// Maximum addresses tried per name. The rest are skipped; the next lookup may return a different order.
 const ADDRESSES_OF_NAME_MAX: usize = 8;
@@ -53,11 +54,12 @@ pub(super) struct ResolvingTransport<T: Transport> {
     inner: Arc<Mutex<T>>,
     lookup: Lookup,
     is_own: IsOwn<T::Output>,
+    egress: Egress,
 }
 
 impl<T: Transport> ResolvingTransport<T> {
-    pub(super) fn new(inner: T, lookup: Lookup, is_own: IsOwn<T::Output>) -> Self {
-        Self { inner: Arc::new(Mutex::new(inner)), lookup, is_own }
+    pub(super) fn new(inner: T, lookup: Lookup, is_own: IsOwn<T::Output>, egress: Egress) -> Self {
+        Self { inner: Arc::new(Mutex::new(inner)), lookup, is_own, egress }
     }
 
     fn inner(&self) -> MutexGuard<'_, T> {
@@ -82,8 +84,11 @@ pub(super) fn name_of(address: &Multiaddr) -> Option<(String, IpFilter)> {
     }
 }
 
-/// Replaces the host name in `address` with `ip`.
+/// Replaces the host name in `address` with `ip`. A WebSocket keeps its name after `ip`, for TLS and the `Host` header.
 fn resolved(address: &Multiaddr, ip: IpAddr) -> Option<Multiaddr> {
+    if TransportKind::of(address) == TransportKind::WebSocket {
+        return Some(std::iter::once(ip.into()).chain(address).collect());
+    }
     address.replace(0, |_| Some(ip.into()))
 }
 
@@ -127,6 +132,21 @@ where
         return Err(io::Error::new(io::ErrorKind::NotFound, message));
     }
     prefer_other_node(attempts, is_own, OTHER_NODE_WAIT_MAX).await
+}
+
+/// Starts the attempts one after another, without waiting for failures, and returns the first connection.
+pub(super) async fn first_to_connect<O>(
+    attempts: impl Iterator<Item = impl Future<Output = io::Result<O>>>,
+) -> io::Result<O> {
+    let staggered = (0..).zip(attempts.take(ADDRESSES_OF_NAME_MAX)).map(|(index, attempt)| {
+        Box::pin(async move {
+            if index > 0 {
+                tokio::time::sleep(ATTEMPT_DELAY * index).await;
+            }
+            attempt.await
+        })
+    });
+    prefer_other_node(staggered.collect(), Arc::new(|_| false), Duration::ZERO).await
 }
 
 /// Returns the first connection to another node. Falls back to a connection to this node if no other succeeds within
@@ -183,7 +203,12 @@ where
         address: Multiaddr,
         options: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
-        if name_of(&address).is_none() {
+        // A circuit uses the open connection to its relay.
+        let is_relayed = is_relayed(&address);
+        if let Some(reason) = self.egress.refusal_of(TransportKind::of(&address)).filter(|_| !is_relayed) {
+            return Err(TransportError::Other(io::Error::other(reason)));
+        }
+        if is_relayed || name_of(&address).is_none() || self.egress.proxy().is_some() {
             return Ok(self.inner().dial(address, options)?.boxed());
         }
         let (inner, lookup, is_own) = (self.inner.clone(), self.lookup.clone(), self.is_own.clone());
@@ -196,8 +221,7 @@ where
     ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
         loop {
             match Pin::new(&mut *self.inner()).poll(context) {
-                // Every relay reports all its addresses, which would overflow AutoNAT's requests. `Relays` knows the
-                // one that works.
+                // Every relay reports all its addresses. `Relays` knows the one that works.
                 Poll::Ready(TransportEvent::NewAddress { listen_addr, .. }) if is_relayed(&listen_addr) => {}
                 other => return other,
             }
@@ -242,7 +266,7 @@ mod tests {
         let is_own = |stream: &tcp::tokio::TcpStream| {
             stream.0.peer_addr().is_ok_and(|address| address.ip() == IpAddr::from([127, 0, 0, 2]))
         };
-        ResolvingTransport::new(tcp::tokio::Transport::default(), lookup, Arc::new(is_own))
+        ResolvingTransport::new(tcp::tokio::Transport::default(), lookup, Arc::new(is_own), Egress::default())
     }
 
     #[tokio::test]

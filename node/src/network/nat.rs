@@ -5,6 +5,7 @@
 //! dial back, so no outside server is contacted. Replication does not depend on any of this: it flows over the
 //! connections that nodes behind NAT open themselves.
 
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use libp2p::swarm::NetworkBehaviour;
@@ -13,6 +14,7 @@ use starling_crdt::limits::COMPARISONS_MAX;
 
 use super::NetworkConfig;
 use super::members::Members;
+use super::probes::Probes;
 
 /// Maximum circuits through this node. Further ones are refused.
 const CIRCUITS_MAX: usize = 256;
@@ -20,6 +22,12 @@ const CIRCUITS_MAX: usize = 256;
 const CIRCUIT_TIME_MAX: Duration = Duration::from_secs(300);
 /// A circuit is closed after this many bytes.
 const CIRCUIT_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Lifetime of a reservation, which also ends with its connection. libp2p's client compares the expiry with its own wall
+/// clock, so the lifetime exceeds any clock's error, including that of one that starts in 1970.
+const RESERVATION_TIME: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+/// A peer may make this many reservations at once, and then one in each interval. It needs one for each connection.
+const RESERVATION_RATE: (NonZeroU32, Duration) =
+    (NonZeroU32::new(8).expect("not zero"), Duration::from_secs(30));
 /// Time between AutoNAT probes until the result is stable. After that libp2p probes every 15 minutes.
 const PROBE_RETRY: Duration = Duration::from_secs(15);
 
@@ -28,7 +36,7 @@ const PROBE_RETRY: Duration = Duration::from_secs(15);
 pub(super) struct Nat {
     pub(super) server: relay::Behaviour,
     pub(super) client: relay::client::Behaviour,
-    pub(super) autonat: autonat::Behaviour,
+    pub(super) autonat: Probes,
     pub(super) dcutr: dcutr::Behaviour,
 }
 
@@ -42,6 +50,7 @@ impl Nat {
         let limits = relay::Config {
             max_reservations: config.connections.total as usize,
             reservation_rate_limiters: vec![members_only(members.clone())],
+            reservation_duration: RESERVATION_TIME,
             max_circuits: CIRCUITS_MAX,
             max_circuits_per_peer: COMPARISONS_MAX,
             max_circuit_duration: CIRCUIT_TIME_MAX,
@@ -49,7 +58,10 @@ impl Nat {
             circuit_src_rate_limiters: vec![members_only(members.clone())],
             ..relay::Config::default()
         };
-        let mut server = relay::Behaviour::new(local, limits);
+        let mut server = relay::Behaviour::new(
+            local,
+            limits.reservation_rate_per_peer(RESERVATION_RATE.0, RESERVATION_RATE.1),
+        );
         server.set_status(Some(if config.listen.is_empty() {
             relay::Status::Disable
         } else {
@@ -67,7 +79,7 @@ impl Nat {
             ..autonat::Config::default()
         };
         let (transport, client) = relay::client::new(local);
-        let autonat = autonat::Behaviour::new(local, probes);
+        let autonat = Probes::new(autonat::Behaviour::new(local, probes));
         (Self { server, client, autonat, dcutr: dcutr::Behaviour::new(local) }, transport)
     }
 }

@@ -3,11 +3,11 @@
 //! A *relay* is a member that forwards connections to this node. A *reservation* (a `Slot`) is its agreement to do so,
 //! and a *circuit* is a connection through it. In a *probe*, AutoNAT asks a relay to *dial back* to this node.
 //!
-//! 1. This node dials a member directly. That member is evidently reachable, so this node reserves a slot there. An
-//!    unused slot costs one request an hour.
+//! 1. This node dials a member directly. That member is evidently reachable, so this node reserves a slot there. It
+//!    lasts as long as the connection.
 //! 2. Unless addresses are configured with `advertise`, this node probes through the relays in use.
 //! 3. If a dial-back fails, this node is behind NAT and announces its addresses at those relays, unless a successful
-//!    dial-back overrides the failure (see `is_reachable`).
+//!    dial-back overrides the failure (see `is_reachable`). A metered or proxied node announces them without a probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,12 +29,24 @@ const RESERVE_RETRY: Duration = Duration::from_secs(2);
 /// Maximum number of times the delay doubles.
 const RESERVE_DOUBLINGS_MAX: u32 = 7;
 
+/// A renewal within this time ends the reservation. The relay runs an earlier release, and its clock is an hour behind.
+const RENEWAL_SPACING_MIN: Duration = Duration::from_secs(60);
+/// Delay before the next reservation at such a relay.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(30 * 60);
+
+/// The source of this node's knowledge of whether others can dial it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reachability {
+    Advertised,
+    Probed,
+    AssumedNone,
+}
+
 /// Relay and reachability state, by connected peer.
 pub(super) struct Relays {
     members: Members,
     dialled: BTreeMap<PeerId, Relay>,
-    /// False if the operator has configured advertised addresses.
-    may_probe: bool,
+    reachability: Reachability,
     autonat_servers: BTreeSet<PeerId>,
     /// Peers asked to dial back. The flag is set once a connection attempt that may be theirs has arrived.
     awaiting_dial_back: BTreeMap<PeerId, bool>,
@@ -46,6 +58,7 @@ struct Relay {
     address: Multiaddr,
     slot: Slot,
     refusals: u32,
+    reserved_at: Option<Instant>,
     /// Set once the relay has dialled this node back.
     dialled_back: bool,
 }
@@ -79,11 +92,11 @@ impl Relay {
 }
 
 impl Relays {
-    pub(super) fn new(members: Members, advertised: &[Multiaddr]) -> Self {
+    pub(super) fn new(members: Members, reachability: Reachability) -> Self {
         Self {
             members,
             dialled: BTreeMap::new(),
-            may_probe: advertised.is_empty(),
+            reachability,
             autonat_servers: BTreeSet::new(),
             awaiting_dial_back: BTreeMap::new(),
             unreachable_from: BTreeSet::new(),
@@ -96,6 +109,7 @@ impl Relays {
             address,
             slot: Slot::NotOffered,
             refusals: 0,
+            reserved_at: None,
             dialled_back: false,
         });
     }
@@ -112,12 +126,19 @@ impl Relays {
         }
     }
 
-    pub(super) fn on_reserved(&mut self, peer: &PeerId) {
-        if let Some(relay) = self.dialled.get_mut(peer)
-            && let Slot::Requested(listener) = relay.slot
-        {
-            (relay.slot, relay.refusals) = (Slot::Reserved(listener), 0);
+    /// Handles an accepted reservation or renewal. Returns the listener to close if renewals come too fast.
+    pub(super) fn on_reserved(&mut self, peer: &PeerId, now: Instant) -> Option<ListenerId> {
+        let relay = self.dialled.get_mut(peer)?;
+        let is_early = relay.reserved_at.replace(now).is_some_and(|last| now < last + RENEWAL_SPACING_MIN);
+        match relay.slot {
+            Slot::Requested(listener) => (relay.slot, relay.refusals) = (Slot::Reserved(listener), 0),
+            Slot::Reserved(listener) if is_early => {
+                relay.slot = Slot::Due(now + RENEWAL_PAUSE);
+                return Some(listener);
+            }
+            _ => {}
         }
+        None
     }
 
     /// Handles a closed listener, which signals a refused or expired reservation.
@@ -167,6 +188,9 @@ impl Relays {
                 error: OutboundProbeError::Response(ResponseError::DialError),
                 ..
             } => self.on_dial_back_failed(*peer),
+            OutboundProbeEvent::Error { peer: Some(peer), error, .. } => {
+                tracing::debug!(event = "probe_failed", %peer, ?error, "a reachability probe got no result");
+            }
             OutboundProbeEvent::Error { .. } => {}
         }
     }
@@ -184,11 +208,11 @@ impl Relays {
                 relay.slot = swarm.listen_on(relay.circuit(*peer)).map_or(Slot::NotOffered, Slot::Requested);
             }
         }
-        let needs_probe = self.may_probe && !self.is_reachable();
+        let needs_probe = self.reachability == Reachability::Probed && !self.is_reachable();
         let remote =
             self.relays_in_use().filter(|(_, relay)| needs_probe && !address::is_loopback(&relay.address));
         let autonat_servers: BTreeSet<PeerId> = remote.map(|(peer, _)| peer).collect();
-        let autonat = &mut swarm.behaviour_mut().nat.autonat;
+        let autonat = &mut swarm.behaviour_mut().nat.autonat.inner;
         self.autonat_servers.difference(&autonat_servers).for_each(|peer| autonat.remove_server(peer));
         autonat_servers.difference(&self.autonat_servers).for_each(|peer| autonat.add_server(*peer, None));
         self.autonat_servers = autonat_servers;
@@ -204,7 +228,7 @@ impl Relays {
     pub(super) fn announced(&self) -> BTreeSet<String> {
         let is_behind_nat = !self.is_reachable()
             && self.relays_in_use().any(|(peer, _)| self.unreachable_from.contains(&peer));
-        self.circuits().filter(|_| is_behind_nat).collect()
+        self.circuits().filter(|_| is_behind_nat || self.reachability == Reachability::AssumedNone).collect()
     }
 
     /// Returns true if a relay has dialled back whose address scope is the widest among the relays in use. That
@@ -234,6 +258,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_reservation_that_renews_at_once_is_given_up() {
+        let (mut relays, peer) = (Relays::new(Members::default(), Reachability::Probed), PeerId::random());
+        let (listener, now) = (ListenerId::next(), Instant::now());
+        relays.on_dialled(peer, Multiaddr::empty());
+        relays.dialled.entry(peer).and_modify(|relay| relay.slot = Slot::Requested(listener));
+        assert_eq!(relays.on_reserved(&peer, now), None);
+        let later = now + RENEWAL_SPACING_MIN;
+        assert_eq!(
+            [relays.on_reserved(&peer, later), relays.on_reserved(&peer, later)],
+            [None, Some(listener)]
+        );
+        assert!(relays.dialled[&peer].slot == Slot::Due(later + RENEWAL_PAUSE));
+    }
+
+    #[test]
     fn a_failed_probe_counts_only_if_nothing_arrived_that_may_be_the_dial_back() {
         let address = |host: &str| format!("/{host}/tcp/1").parse::<Multiaddr>().expect("a multiaddr");
         for (relay, from, is_unreachable) in [
@@ -243,7 +282,8 @@ mod tests {
             ("dns/hub", "ip4/192.168.1.3", true),
             ("dns/hub", "ip6/2001:db8::3", true),
         ] {
-            let (mut relays, peer) = (Relays::new(Members::default(), &[]), PeerId::random());
+            let (mut relays, peer) =
+                (Relays::new(Members::default(), Reachability::Probed), PeerId::random());
             relays.on_dialled(peer, address(relay));
             relays.awaiting_dial_back.insert(peer, false);
             relays.on_incoming(&address(from));

@@ -3,7 +3,7 @@
 //! Each outbound request gets exactly one response event. An inbound request holds its slot until its response is sent
 //! or abandoned, so a peer cannot exceed its share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use libp2p::PeerId;
 use libp2p::request_response::{
@@ -30,6 +30,8 @@ pub(super) struct Requests {
     inbound: BTreeMap<u64, InboundRequest>,
     inbound_ids: BTreeMap<InboundRequestId, u64>,
     next_inbound_id: u64,
+    /// The connected peers that read compressed frames.
+    decompressing: BTreeSet<AuthorKey>,
     counters: SharedCounters,
 }
 
@@ -53,8 +55,21 @@ impl Requests {
             inbound: BTreeMap::new(),
             inbound_ids: BTreeMap::new(),
             next_inbound_id: 1,
+            decompressing: BTreeSet::new(),
             counters,
         }
+    }
+
+    pub(super) fn set_decompresses(&mut self, peer: AuthorKey, decompresses: bool) {
+        if decompresses {
+            self.decompressing.insert(peer)
+        } else {
+            self.decompressing.remove(&peer)
+        };
+    }
+
+    fn frame(&self, peer: AuthorKey, body: Vec<u8>) -> Frame {
+        if self.decompressing.contains(&peer) { Frame::Compressible(body) } else { Frame::new(body) }
     }
 
     /// Sends a request. Returns the response event if it fails immediately.
@@ -74,7 +89,7 @@ impl Requests {
         if self.outbound.len() >= OUTBOUND_REQUESTS_MAX || with_peer >= OUTBOUND_REQUESTS_PER_PEER_MAX {
             return fail(RequestFailure::Busy);
         }
-        let request = exchange.send_request(&target, Frame::new(body));
+        let request = exchange.send_request(&target, self.frame(peer, body));
         self.outbound.insert(request, OutboundRequest { peer, id });
         None
     }
@@ -86,7 +101,7 @@ impl Requests {
             tracing::debug!(event = "answer_late", %peer, id, "a response was too late to send");
             return;
         };
-        if exchange.send_response(channel, Frame::new(body)).is_err() {
+        if exchange.send_response(channel, self.frame(peer, body)).is_err() {
             tracing::debug!(event = "answer_late", %peer, id, "a response was too late to send");
         }
     }
@@ -140,7 +155,7 @@ impl Requests {
             return;
         };
         let body = match frame {
-            Frame::Whole(body, _reservation) => body,
+            Frame::Whole(body, _) | Frame::Compressible(body) => body,
             Frame::Oversized(bytes) => return self.report_oversized(peer, bytes, outbox),
             Frame::OverBudget => return self.counters.requests_no_room.increment(),
         };
@@ -160,7 +175,7 @@ impl Requests {
 
     fn on_response(&mut self, request: OutboundRequestId, frame: Frame, outbox: &mut Outbox) {
         let result = match frame {
-            Frame::Whole(body, _reservation) => Ok(body),
+            Frame::Whole(body, _) | Frame::Compressible(body) => Ok(body),
             Frame::OverBudget => Err(RequestFailure::Overloaded),
             Frame::Oversized(bytes) => {
                 if let Some(outbound) = self.outbound.get(&request) {

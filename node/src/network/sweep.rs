@@ -2,7 +2,7 @@
 //!
 //! Dialling a name reaches only one host. Bootstrapped hosts join without contacting a member, so they can form
 //! separate groups that each reach the name and never discover each other. One connection between two groups merges
-//! them.
+//! them. A node behind a proxy cannot look the name up, and does not do this.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;

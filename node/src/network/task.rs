@@ -34,17 +34,17 @@ use super::lasting::PersistenceTracker;
 use super::limits::{
     BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, IDLE_TIMEOUT, STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
 };
-use super::listen::{advertised, listen, listen_addresses};
+use super::listen::{Listeners, advertised, listen_addresses};
 use super::liveness::{CHECK_PERIOD, Liveness};
 use super::nat::Nat;
 use super::outbox::{Deliver, Outbox};
 use super::pending_gossip::PendingGossip;
 use super::push::Pushes;
-use super::relays::Relays;
+use super::relays::{Reachability, Relays};
 use super::requests::Requests;
 use super::topics::Topics;
 use super::transport::transport;
-use super::{NetworkConfig, NetworkError, peer};
+use super::{Link, NetworkConfig, NetworkError, TrafficByPeer, peer};
 use crate::metrics::Registry;
 
 /// The swarm and all state of the network task.
@@ -52,6 +52,8 @@ pub(super) struct SwarmTask {
     swarm: Swarm<Protocols>,
     queue: CommandQueue,
     outbox: Outbox,
+    link: Link,
+    listeners: Listeners,
     dials: Dials,
     requests: Requests,
     subscribed: SubscribedTopics,
@@ -69,6 +71,7 @@ pub(super) struct SwarmTask {
     /// Planned canary dials (see the `canary` module). `None` if the connection timeout is short enough without them.
     canaries: Option<Canaries>,
     liveness: Liveness,
+    traffic: TrafficByPeer,
     introductions: IdentifyLimiter,
     /// Tracks connected peers whose further connections are refused, which suggests two processes with one key.
     refused_redials: PersistenceTracker,
@@ -107,6 +110,7 @@ impl SwarmTask {
     /// Builds the swarm and starts listening. Must be called inside a tokio runtime.
     pub(super) fn new(
         config: &NetworkConfig,
+        link: Link,
         registry: &mut Registry,
         deliver: Deliver,
     ) -> Result<(Self, NetworkHandle), NetworkError> {
@@ -121,16 +125,26 @@ impl SwarmTask {
         let counters = register_counters(registry);
         let (handle, queue) = NetworkHandle::new(author, counters.clone());
         let (nat, circuits) = Nat::new(local, config, &queue.members);
-        let protocols = Protocols::new(&keypair, config, subscribed.clone(), queue.members.clone(), nat)?;
+        let protocols =
+            Protocols::new(&keypair, config, &link, subscribed.clone(), queue.members.clone(), nat)?;
         let settings = Config::with_tokio_executor()
             // Sends a request with the name of its protocol, which saves a round trip.
             .with_substream_upgrade_protocol_override(Version::V1Lazy)
             .with_dial_concurrency_factor(DIAL_CONCURRENCY)
             .with_idle_connection_timeout(IDLE_TIMEOUT)
             .with_max_negotiating_inbound_streams(STREAMS_NEGOTIATING_MAX);
-        let mut swarm =
-            Swarm::new(transport(&keypair, registry, config, circuits)?, protocols, local, settings);
-        let failures = listen(&mut swarm, &addresses)?;
+        let mut swarm = Swarm::new(
+            transport(&keypair, registry, config, &link.egress, circuits)?,
+            protocols,
+            local,
+            settings,
+        );
+        let (listeners, failures) = Listeners::start(&mut swarm, addresses, link.diagnostics.clone())?;
+        let reachability = match link.is_metered || link.egress.proxy().is_some() {
+            _ if !external.is_empty() => Reachability::Advertised,
+            true => Reachability::AssumedNone,
+            false => Reachability::Probed,
+        };
 
         let mut outbox = Outbox::new(deliver, counters.clone());
         for failure in failures {
@@ -138,22 +152,25 @@ impl SwarmTask {
         }
 
         let mut task = Self {
-            relays: Relays::new(queue.members.clone(), &external),
+            relays: Relays::new(queue.members.clone(), reachability),
             advertised: external,
             announced: BTreeSet::new(),
             reach_queue: BTreeMap::new(),
-            canaries: (config.patience.silence_max > canary::SILENCE_MAX).then(Canaries::default),
+            canaries: (config.patience.silence_max > canary::SILENCE_MAX && !link.is_metered)
+                .then(Canaries::default),
             swarm,
             queue,
             outbox,
-            dials: Dials::default(),
+            listeners,
+            dials: Dials::new(link.egress.clone()),
             requests: Requests::new(counters.clone()),
             subscribed,
-            topics: Topics::default(),
+            topics: if link.is_metered { Topics::metered() } else { Topics::default() },
             pushes: Pushes::default(),
             agenda: Agenda::default(),
             connections_by_peer: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
+            traffic: config.traffic.clone(),
             introductions: IdentifyLimiter::default(),
             instances: Instances::default(),
             refused_redials: PersistenceTracker::new(config.patience),
@@ -161,6 +178,7 @@ impl SwarmTask {
             pending_gossip: PendingGossip::default(),
             refusals_at_limit: 0,
             counters,
+            link,
         };
         task.choose_addresses();
         Ok((task, handle))
@@ -183,12 +201,18 @@ impl SwarmTask {
                 queued = self.queue.commands.recv(), if !paused => match queued.map(|queued| queued.instruction) {
                     Some(Instruction::Command(command)) => self.execute(command),
                     Some(Instruction::Reach { peer, addresses }) => self.reach(peer, addresses),
+                    Some(Instruction::Publish { topic, payload, except }) => {
+                        self.take_topic_members();
+                        self.publish(topic, payload, &except);
+                    }
+                    Some(Instruction::Reroute(peer)) => self.dials.reroute(peer),
                     None => break,
                 },
                 event = self.swarm.select_next_some(), if !paused => self.handle_event(event),
                 _ = ticks.tick(), if !paused => {
                     self.close_silent(); self.take_topic_members(); self.choose_topics(); self.run_directory_tasks();
                     self.maintain_reachability();
+                    self.link.sample_traffic();
                 }
                 () = sleep(BACKLOG_RETRY), if self.outbox.has_backlog() => {}
             }
@@ -231,6 +255,12 @@ impl SwarmTask {
     }
 
     fn close_silent(&mut self) {
+        for (peer, connections) in self.connections_by_peer.iter().filter(|_| self.link.is_metered) {
+            let received = self.traffic.read(*peer).unwrap_or_default().received;
+            connections
+                .iter()
+                .for_each(|link| self.liveness.count_received(link.id, received, Instant::now()));
+        }
         for connection in self.liveness.dead(Instant::now()) {
             tracing::debug!(event = "connection_dead", %connection, "closing a connection that no longer answers");
             self.swarm.close_connection(connection);
@@ -267,7 +297,7 @@ impl SwarmTask {
         match command {
             Command::Subscribe { topic } => self.topics.hold(topic),
             Command::Unsubscribe { topic } => self.topics.release(&topic),
-            Command::Publish { topic, payload } => self.publish(topic, payload),
+            Command::Publish { topic, payload } => self.publish(topic, payload, &[]),
             Command::Verdict { message, verdict } => self.apply_verdict(&message, verdict),
             Command::Request { peer, id, body } => {
                 let exchange = &mut self.swarm.behaviour_mut().exchange;

@@ -1,4 +1,4 @@
-//! Per-peer byte counters, and a timeout for closing connections.
+//! Byte counters for each peer and for the node, and a timeout for closing connections.
 //!
 //! Protocol bytes are counted under the peer's authenticated key. As in `libp2p_bandwidth_bytes`, encryption and
 //! transport overhead are excluded. A peer's counters are dropped with its last connection, so the connection limit
@@ -23,6 +23,11 @@ use super::limits::CLOSE_TIMEOUT;
 use super::linger::linger;
 use super::peer;
 
+/// Payload of a full packet.
+const PACKET_BYTES: usize = 1_400;
+/// The IP and TCP headers of a packet, and of the acknowledgement that every second one needs.
+const HEADER_BYTES: usize = 78;
+
 /// Bytes transferred over the open connections to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PeerBytes {
@@ -37,15 +42,51 @@ pub struct PeerBytes {
 struct Counts {
     received: AtomicU64,
     sent: AtomicU64,
+    /// Bytes added for each packet, of which a read or a write is assumed to take as few as possible.
+    header_bytes: usize,
 }
 
 impl Counts {
     fn receive(&self, bytes: usize) {
-        self.received.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.received.fetch_add(self.with_headers(bytes), Ordering::Relaxed);
     }
 
     fn send(&self, bytes: usize) {
-        self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.sent.fetch_add(self.with_headers(bytes), Ordering::Relaxed);
+    }
+
+    fn with_headers(&self, bytes: usize) -> u64 {
+        (bytes + bytes.div_ceil(PACKET_BYTES) * self.header_bytes) as u64
+    }
+
+    fn read(&self) -> PeerBytes {
+        PeerBytes { received: self.received.load(Ordering::Relaxed), sent: self.sent.load(Ordering::Relaxed) }
+    }
+}
+
+/// An estimate of the bytes that all connections have put on the wire. Clones share the counts.
+#[derive(Debug, Clone)]
+pub(super) struct Totals(Arc<Counts>);
+
+impl Default for Totals {
+    fn default() -> Self {
+        Self(Arc::new(Counts { header_bytes: HEADER_BYTES, ..Counts::default() }))
+    }
+}
+
+impl Totals {
+    pub(super) fn read(&self) -> PeerBytes {
+        self.0.read()
+    }
+
+    /// Wraps a TCP stream, beneath all encryption.
+    pub(super) fn counted<S>(&self, stream: S) -> CountedStream<S> {
+        CountedStream { inner: Some(stream), counts: self.0.clone(), on_drop: None }
+    }
+
+    /// Wraps a QUIC connection, whose socket libp2p does not expose.
+    pub(super) fn counted_quic<M>(&self, inner: M) -> CountedMuxer<M> {
+        CountedMuxer { inner, counts: self.0.clone(), closing: None, lingers: false }
     }
 }
 
@@ -58,16 +99,14 @@ impl TrafficByPeer {
     pub fn read(&self, peer: AuthorKey) -> Option<PeerBytes> {
         // Every update is a single insert, so the map is consistent even if the lock is poisoned.
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts = all.get(&peer)?.upgrade()?;
-        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        Some(PeerBytes { received: read(&counts.received), sent: read(&counts.sent) })
+        Some(all.get(&peer)?.upgrade()?.read())
     }
 
     /// Wraps a connection so that it adds to the counters of `peer`. A peer without an author key is not counted, and
     /// is refused later.
     pub(super) fn counted<M: StreamMuxer>(&self, peer: PeerId, inner: M) -> CountedMuxer<M> {
         let counts = peer::author_key(&peer).map(|author| self.counts(author)).unwrap_or_default();
-        CountedMuxer { inner, counts, closing: None }
+        CountedMuxer { inner, counts, closing: None, lingers: true }
     }
 
     fn counts(&self, author: AuthorKey) -> Arc<Counts> {
@@ -88,6 +127,8 @@ pub(super) struct CountedMuxer<M> {
     counts: Arc<Counts>,
     /// The deadline for a graceful close.
     closing: Option<Pin<Box<Sleep>>>,
+    /// False beneath another such wrapper, which makes the streams linger.
+    lingers: bool,
 }
 
 impl<M: Unpin> CountedMuxer<M> {
@@ -117,9 +158,9 @@ where
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Self::Substream, Self::Error>> {
-        let counts = self.counts.clone();
+        let (counts, on_drop) = (self.counts.clone(), self.lingers.then_some(linger as fn(_)));
         let inner = ready!(self.inner().poll_outbound(cx))?;
-        Poll::Ready(Ok(CountedStream { inner: Some(inner), counts, on_drop: Some(linger) }))
+        Poll::Ready(Ok(CountedStream { inner: Some(inner), counts, on_drop }))
     }
 
     /// Closes with a timeout. libp2p reports the close only after this has flushed pending data, which for a dead host

@@ -1,4 +1,4 @@
-//! The transport stack: QUIC, or Noise and Yamux over TCP or a relay circuit. Host names are resolved for all of them.
+//! The transport stack: QUIC, or Noise and Yamux over TCP, a WebSocket or a relay circuit. Host names are resolved for all of them.
 //!
 //! Every peer is authenticated by its key, and all traffic is counted. Peer selection is handled elsewhere.
 
@@ -10,12 +10,13 @@ use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::metrics::BandwidthTransport;
-use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
+use libp2p::{PeerId, Transport, noise, quic, relay, yamux};
 
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
 use super::names::{ResolvingTransport, system_resolver};
 use super::quic::Quic;
-use super::{NetworkConfig, NetworkError, Patience};
+use super::streams::Streams;
+use super::{Egress, NetworkConfig, NetworkError, Patience};
 use crate::metrics::Registry;
 
 type Connection = (PeerId, StreamMuxerBox);
@@ -26,12 +27,13 @@ pub(super) fn transport(
     keypair: &Keypair,
     registry: &mut Registry,
     config: &NetworkConfig,
+    egress: &Egress,
     circuits: relay::client::Transport,
 ) -> Result<Boxed<Connection>, NetworkError> {
     let own = keypair.public().to_peer_id();
     let is_own = Arc::new(move |(peer, _): &Connection| *peer == own);
-    let resolving =
-        ResolvingTransport::new(ip_transport(keypair, config.patience, circuits)?, system_resolver(), is_own);
+    let inner = ip_transport(keypair, config.patience, egress, circuits)?;
+    let resolving = ResolvingTransport::new(inner, system_resolver(), is_own, egress.clone());
     let traffic = config.traffic.clone();
     let counted = BandwidthTransport::new(resolving, registry)
         .map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(traffic.counted(peer, muxer))));
@@ -41,20 +43,22 @@ pub(super) fn transport(
 fn ip_transport(
     keypair: &Keypair,
     timeouts: Patience,
+    egress: &Egress,
     circuits: relay::client::Transport,
 ) -> Result<Boxed<Connection>, NetworkError> {
     let noise = noise::Config::new(keypair)
         .map_err(|error| NetworkError::Build { part: "noise", reason: error.to_string() })?;
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(STREAMS_MAX);
-    let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-    let tcp_and_relayed = OrTransport::new(circuits, tcp)
+    let tcp_and_relayed = OrTransport::new(circuits, Streams::new(egress.clone()))
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(yamux)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     let config = quic_config(keypair, timeouts);
-    let quic = Quic::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+    let totals = egress.totals.clone();
+    let quic = Quic::new(config)
+        .map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(totals.counted_quic(muxer))));
     Ok(OrTransport::new(tcp_and_relayed, quic).map(|either, _| either.into_inner()).boxed())
 }
 

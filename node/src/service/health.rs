@@ -14,7 +14,6 @@ use super::{
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, readiness, report,
 };
-use crate::driver::reachable;
 use crate::warnings::{SpaceSnapshot, each_host};
 
 /// Documents that the status lists as growing.
@@ -45,7 +44,7 @@ impl Service {
             key: core.key.to_string(),
             peer_id: crate::network::address::peer_id_text(&core.key),
             advertise: match node.host.advertise.as_slice() {
-                [] => reachable(node.listening()),
+                [] => node.handle.link().announced(&node.listening()),
                 configured => configured.to_vec(),
             },
             listen: node.listening(),
@@ -70,6 +69,7 @@ impl Service {
         };
         let mut answer = FullStatus::from(answer);
         answer.first_syncs.clone_from(&node_snapshot.first_syncs);
+        answer.network = Some(report::network(node.handle.link(), core.peers));
         answer.growing = growing(&node_snapshot.spaces);
         let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
         answer.usage = node_snapshot.spaces.iter().map(usage).collect();

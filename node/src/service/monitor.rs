@@ -74,6 +74,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         duplicate_peer: node.host.metrics.last_doubled(),
         turned_away: node.host.metrics.last_turned_away(),
         slow_peer: node.host.metrics.last_slow_peer(),
+        network: node.handle.link().diagnostics.faults(),
         slow_watch: node.host.metrics.last_watch_behind(),
         erase_pending,
         first_syncs,

@@ -8,7 +8,7 @@ use starling_api::{
     member::{FullMember, Holder, Member, MemberState, Right},
     peer::{Blocked, Direction, Peer},
     space::{JoinState, Role, Space},
-    status::{Distance, Lag},
+    status::{DialFailure, Distance, Lag, Network},
 };
 use starling_crdt::{
     charter,
@@ -19,10 +19,16 @@ use starling_crdt::{
     time::WallTime,
 };
 
-use crate::{network::PeerBytes, warnings::SpaceSnapshot};
+use crate::{
+    network::{Link, PeerBytes, address::TransportKind},
+    warnings::SpaceSnapshot,
+};
 
 /// Number of key digits shown in place of an unknown name.
 const KEY_DIGITS_SHOWN: usize = 8;
+
+/// Age up to which a failed dial is reported. It exceeds the longest pause between the dials to a hub.
+const DIAL_FAILURE_AGE_MAX: Duration = Duration::from_secs(11 * 60);
 
 pub(crate) fn heads(hashes: &[ChangeHash]) -> Heads {
     // The core's hashes print as hex of the right length, so the conversion cannot fail.
@@ -206,8 +212,31 @@ pub(super) fn peer(report: &PeerReport, bytes: Option<PeerBytes>) -> Peer {
     }
 }
 
+pub(super) fn network(link: &Link, peers: usize) -> Network {
+    let (mut network, (window, bytes)) = (Network::default(), link.recent_traffic());
+    (network.window_ms, network.sent_bytes, network.received_bytes) =
+        (millis(window), bytes.sent, bytes.received);
+    let per_day = u128::from(bytes.sent + bytes.received) * 86_400_000 / window.as_millis().max(1);
+    network.bytes_per_day = u64::try_from(per_day).unwrap_or(u64::MAX);
+    network.metered = link.is_metered;
+    network.proxy = link.egress.proxy().map(ToString::to_string);
+    network.dial_transports = link.egress.transports().to_string();
+    let dials =
+        link.diagnostics.faults().dials.into_iter().filter(|dial| dial.at.elapsed() <= DIAL_FAILURE_AGE_MAX);
+    // An address that the settings rule out matters only if nothing else connects.
+    let dials = dials.filter(|dial| dial.is_allowed || peers == 0);
+    network.dial_failures.extend(dials.map(|dial| {
+        let mut failure = DialFailure::default();
+        (failure.addresses, failure.reason, failure.age_ms) =
+            (dial.addresses, dial.reason, millis(dial.at.elapsed()));
+        failure.seed = dial.is_seed;
+        failure
+    }));
+    network
+}
+
 fn transport(address: &str) -> &'static str {
-    if address.split('/').any(|part| part.starts_with("quic")) { "quic" } else { "tcp" }
+    TransportKind::of_text(address).name()
 }
 
 pub(crate) fn written(written: &starling_crdt::replica::Written) -> Written {
@@ -262,7 +291,8 @@ mod tests {
     #[test]
     fn the_transport_is_read_from_the_address() {
         assert_eq!(transport("/ip4/10.0.0.1/tcp/4710"), "tcp");
-        assert_eq!(transport("/ip4/10.0.0.1/udp/4710/quic-v1/p2p/12D3"), "quic");
+        assert_eq!(transport("/ip4/10.0.0.1/udp/4710/quic-v1"), "quic");
+        assert_eq!(transport("/dns/quic/tcp/443/tls/ws"), "websocket");
     }
 
     #[test]

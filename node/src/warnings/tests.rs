@@ -87,6 +87,7 @@ fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
         free_bytes: Some(FREE_LOW_BYTES),
         store_fault: None,
         busy: None,
+        network: Default::default(),
         documents_short: None,
         duplicate_peer: None,
         turned_away: None,

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{Access, access};
 use starling_node::config::{ConfigOverrides, Explained, Origin};
 use starling_node::identity::{self, IDENTITY_FILE, IdentityError};
+use starling_node::network::Egress;
 
 use super::check::{CLOCK, CONFIGURATION, Check, DIRECTORY, IDENTITY, STORE};
 use super::online::{charter, free_space};
@@ -37,6 +38,7 @@ pub(crate) struct Configured {
     pub(crate) listen: Vec<String>,
     /// True if mDNS is enabled.
     pub(crate) mdns: bool,
+    pub(crate) egress: Egress,
 }
 
 /// Returns true if the directory holds an identity or a store.
@@ -177,10 +179,10 @@ impl<'a> Directory<'a> {
         if checks.is_empty() {
             checks.push(CONFIGURATION.ok("all settings are valid"));
         }
-        let config = explained.config;
+        let (egress, config) = (explained.extras().egress(), explained.config);
         // Invalid addresses are already among the faults.
         let seeds = config.join.iter().filter_map(|text| join_targets(text).ok()).flatten().collect();
-        (checks, Configured { seeds, listen: config.listen, mdns: config.mdns })
+        (checks, Configured { seeds, listen: config.listen, mdns: config.mdns, egress })
     }
 }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use starling_api::member::{Member, MemberList, MemberState};
 use starling_api::peer::PeerList;
 use starling_api::space::{JoinState, Space};
-use starling_api::status::Status;
+use starling_api::status::{Network, Status};
 use starling_api::warning::NOT_JOINED;
 
-use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, STORE, State, VERSIONS};
+use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, SEED, STORE, State, VERSIONS};
 use super::reach::Target;
 use super::targets::join_targets;
 use crate::commands::{age, counted};
@@ -276,8 +276,9 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
     let mut seen = BTreeSet::new();
     let mut targets = Vec::new();
     for member in spaces.iter().flat_map(|(_, list)| others(list)).filter(|member| !is_behind_nat(member)) {
-        // A member that has left is not expected to respond.
-        if connected(&member.key) || member.state == MemberState::Left || !seen.insert(member.key.as_str()) {
+        // A member that has left is not expected to respond, nor is one that a metered node does not follow.
+        let is_expected = ![MemberState::Left, MemberState::Unknown].contains(&member.state);
+        if connected(&member.key) || !is_expected || !seen.insert(member.key.as_str()) {
             continue;
         }
         let addresses = member.addresses.iter().filter(|text| !taken.contains(text));
@@ -287,6 +288,19 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
         );
     }
     targets
+}
+
+/// Reports the node's own failed dials, in place of probes that could not pass its proxy.
+pub(super) fn dials_through_proxy(network: &Network, silent: State) -> Vec<Check> {
+    let proxy = network.proxy.as_deref().unwrap_or_default();
+    let note = format!(
+        "the node dials through {proxy}; to probe addresses that way, give `doctor` the same STARLING_PROXY"
+    );
+    let failed =
+        network.dial_failures.iter().filter(|dial| dial.seed || silent == State::Failed).map(|dial| {
+            SEED.found(silent, format!("{} (the node's dial {} ago)", dial.reason, age(dial.age_ms)))
+        });
+    std::iter::once(SEED.ok(note)).chain(failed).collect()
 }
 
 /// Converts the node's warnings to checks, except those that an existing check already reports.

@@ -1,6 +1,6 @@
 //! Network probes for `doctor`, run from this host.
 //!
-//! Every probe has a timeout and reports the stage that failed: name resolution, connection or protocol header. QUIC
+//! Every probe has a timeout and reports the hop that failed. It takes the node's own path, through its proxy too. QUIC
 //! addresses are not probed, because they need a full handshake. Probes do not verify keys; the node does that when it
 //! dials.
 
@@ -12,6 +12,8 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt as _};
 use rustix::io::Errno;
 use starling_api::peer::{Direction, PeerList};
+use starling_api::status::Network;
+use starling_node::network::Egress;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -55,6 +57,7 @@ struct Endpoint {
     host: String,
     port: u16,
     tcp: bool,
+    websocket: bool,
 }
 
 impl Endpoint {
@@ -63,7 +66,8 @@ impl Endpoint {
         let (kind, host) = (parts.next()?, parts.next()?);
         let (transport, port) = (parts.next()?, parts.next()?.parse().ok()?);
         let known = ["ip4", "ip6", "dns", "dns4", "dns6"].contains(&kind);
-        known.then(|| Self { host: host.to_owned(), port, tcp: transport == "tcp" })
+        let websocket = parts.any(|part| ["ws", "wss", "x-parity-ws", "x-parity-wss"].contains(&part));
+        known.then(|| Self { host: host.to_owned(), port, tcp: transport == "tcp", websocket })
     }
 
     fn ip(&self) -> Option<SocketAddr> {
@@ -83,7 +87,7 @@ impl Target {
         self
     }
 
-    /// Returns true for a TCP address, the only kind that can be probed.
+    /// Returns true for a TCP or WebSocket address, the kinds that can be probed.
     pub(crate) fn is_tcp(&self) -> bool {
         Endpoint::read(&self.address).is_some_and(|spot| spot.tcp)
     }
@@ -113,14 +117,30 @@ enum Answer {
     Failed(io::Error),
 }
 
+/// The outbound settings of the running node. Returns `None` if it has a proxy that this process is not configured with,
+/// because the status omits the credentials.
+pub(crate) fn node_egress(network: &Network, own: &Egress) -> Option<Egress> {
+    let proxy = match &network.proxy {
+        Some(used) => Some(own.proxy().filter(|proxy| proxy.to_string() == *used)?.clone()),
+        None => None,
+    };
+    Some(Egress::new(proxy, network.dial_transports.parse().unwrap_or_default()))
+}
+
 /// Probes addresses with a timeout for each.
 pub(crate) struct Prober {
     time_max: Duration,
+    egress: Egress,
 }
 
 impl Prober {
-    pub(crate) const fn new(time_max: Duration) -> Self {
-        Self { time_max }
+    pub(crate) fn new(time_max: Duration) -> Self {
+        Self { time_max, egress: Egress::default() }
+    }
+
+    /// A prober for peers that dials as a node with these settings does.
+    pub(crate) fn through(&self, egress: Egress) -> Self {
+        Self { time_max: self.time_max, egress }
     }
 
     /// Returns one check per address, in order. `silent` is the severity of an unreachable address, which is lower
@@ -130,8 +150,9 @@ impl Prober {
         // Skip a QUIC address if the same host and port are probed over TCP.
         let targets: Vec<_> =
             targets.into_iter().filter(|target| seen.insert(target.address.clone())).collect();
-        let twins: BTreeSet<_> = targets.iter().filter(|target| target.is_tcp()).map(host).collect();
-        let tried = targets.iter().filter(|target| target.is_tcp() || !twins.contains(&host(target)));
+        let is_probed = |target: &&Target| target.is_tcp() && self.egress.refusal(&target.address).is_none();
+        let twins: BTreeSet<_> = targets.iter().filter(is_probed).map(host).collect();
+        let tried = targets.iter().filter(|target| is_probed(target) || !twins.contains(&host(target)));
         let checks = tried.map(|target| self.seed(target, peers, silent));
         stream::iter(checks).buffered(TRIES_AT_ONCE).collect().await
     }
@@ -141,9 +162,19 @@ impl Prober {
             return check;
         }
         let shown = target.shown();
+        if let Some(reason) = self.egress.refusal(&target.address) {
+            return SEED.warning(format!("{shown}: {reason}"));
+        }
         let Some(spot) = Endpoint::read(&target.address).filter(|spot| spot.tcp) else {
             return SEED.warning(format!("{shown}: not connected; QUIC addresses cannot be probed"));
         };
+        if spot.websocket || self.egress.proxy().is_some() {
+            let through = self.egress.proxy().map(|proxy| format!(" through {proxy}")).unwrap_or_default();
+            return match self.egress.probe(&target.address, self.time_max).await {
+                Ok(()) => SEED.ok(format!("{shown}: a node answers{through}")),
+                Err(why) => SEED.found(silent, format!("{shown}: {why}")),
+            };
+        }
         let why = match self.reach(&spot).await {
             Answer::Node(sockets) => return answers(target, &sockets, peers),
             Answer::Stranger => "the port is used by another program, not a Starling node".to_owned(),
@@ -165,7 +196,10 @@ impl Prober {
     }
 
     /// Checks that the node's own TCP addresses accept connections.
-    pub(crate) async fn listening(&self, listen: &[String]) -> Check {
+    pub(crate) async fn listening(&self, listen: &[String], is_metered: bool) -> Check {
+        if listen.is_empty() && is_metered {
+            return PORTS.ok("a metered node opens no port; it dials its hubs");
+        }
         if listen.is_empty() {
             return PORTS.failed("the node is not listening: its ports are in use, or it may not bind them");
         }
@@ -176,6 +210,12 @@ impl Prober {
             return PORTS.ok("the node listens only on addresses that cannot be probed, such as QUIC");
         }
         for (text, spot) in &tcp {
+            if spot.websocket {
+                if let Err(why) = Egress::default().probe(text, self.time_max).await {
+                    return PORTS.failed(format!("{text} is not reachable: {why}"));
+                }
+                continue;
+            }
             match self.reach(spot).await {
                 Answer::Node(_) => {}
                 other => return PORTS.failed(format!("{text} is not reachable: {}", describe(&other))),
@@ -286,6 +326,8 @@ fn bind_check(address: &str, bound: io::Result<()>) -> Check {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => PORTS.warning(format!(
             "{address} uses an address family that this host lacks; the node will use its other addresses"
         )),
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => PORTS
+            .warning(format!("no interface has the address of {address}; the node binds it when it appears")),
         Err(error) => PORTS.failed(format!("cannot listen on {address}: {error}")),
     }
 }
@@ -439,7 +481,7 @@ mod tests {
         });
         let listen = ["/ip6/fe80::1/tcp/4710".to_owned(), address];
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        let check = runtime.block_on(Prober::new(Duration::from_secs(10)).listening(&listen));
+        let check = runtime.block_on(Prober::new(Duration::from_secs(10)).listening(&listen, false));
         assert_eq!(
             (check.state, check.message.as_str()),
             (State::Ok, "1 of 1 TCP addresses accept local connections")

@@ -21,7 +21,7 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Show each setting and its source. Tickets are hidden.
+    /// Show each setting and its source. Tickets and passwords are hidden.
     Show(Settings),
     /// Validate the configuration. Exits with 2 and names the file and line of each invalid setting.
     Check(Settings),
@@ -87,6 +87,9 @@ fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
         .overrides(global)
         .and_then(|overrides| Explained::load(overrides, origin_of, |name| std::env::var_os(name)));
     let mut explained = explained.map_err(|error: ConfigError| bad_config().caused_by(&error))?;
+    if settings.is_metered() {
+        explained.set_metered();
+    }
     for (key, text) in &settings.extras.0 {
         explained.set_extra(key, text, origin(global, key));
     }

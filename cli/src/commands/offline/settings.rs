@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use starling_node::config::{
-    ByteSize, ConfigError, ConfigOverrides, Extras, HttpAddress, LogFormat, NodeName, Profile,
+    ByteSize, ConfigError, ConfigOverrides, Extras, HttpAddress, LogFormat, NodeName, PROFILE_METERED,
+    Profile,
 };
 
 use crate::args::Global;
@@ -31,9 +32,9 @@ pub(crate) struct Settings {
     /// Disable mDNS discovery on the local network.
     #[arg(long)]
     no_mdns: bool,
-    /// Network profile: lan, wan (no mDNS) or local (loopback, free ports, no mDNS).
-    #[arg(long, value_name = "PROFILE")]
-    profile: Option<Profile>,
+    /// Network profile: lan, wan (no mDNS), metered (a leaf that saves traffic) or local (loopback, free ports, no mDNS).
+    #[arg(long, value_name = "PROFILE", value_parser = |name: &str| name.parse::<Profile>().map(|_| name.to_owned()))]
+    profile: Option<String>,
     /// Maximum size of each space's history on this node, such as 2GiB (default: unlimited).
     #[arg(long, value_name = "SIZE")]
     space_quota: Option<ByteSize>,
@@ -93,6 +94,10 @@ impl FromArgMatches for ExtraFlags {
 }
 
 impl Settings {
+    pub(crate) fn is_metered(&self) -> bool {
+        self.profile.as_deref() == Some(PROFILE_METERED)
+    }
+
     /// Returns the overrides from flags, falling back to the environment.
     pub(crate) fn overrides(&self, global: &Global) -> Result<ConfigOverrides, ConfigError> {
         let environment = ConfigOverrides::from_environment(|name| std::env::var_os(name))?;
@@ -107,7 +112,7 @@ impl Settings {
             api_socket: self.api_socket.clone(),
             api_socket_group: self.api_socket_group.clone(),
             mdns: if self.no_mdns { Some(false) } else { environment.mdns },
-            profile: self.profile,
+            profile: self.profile.as_deref().and_then(|name| name.parse().ok()),
             space_quota: self.space_quota,
             documents_memory: self.documents_memory,
             log_level: self.log_level.clone(),

@@ -39,6 +39,8 @@ behind_proxy = true
 metrics_listen = "127.0.0.1:4712"
 max_connections = 200
 memory_limit = "512MiB"
+proxy = "http://till:secret@localhost:3128"
+dial_transports = ["tcp", "websocket"]
 "#;
 
 pub fn record(out: &Path) {

@@ -78,6 +78,22 @@ impl Link {
         .serving()
     }
 
+    /// Runs an `ip` command on a host.
+    pub fn ip(&self, host: usize, command: &str) {
+        let namespace = self.namespace(host);
+        ip(&Vec::from_iter(["-n", &namespace].into_iter().chain(command.split(' ')))).expect("ip succeeds");
+    }
+
+    /// Makes the bridge drop larger packets, without an ICMP error.
+    pub fn drop_packets_above(&self, bytes: usize) {
+        for host in 0..self.hosts {
+            // Otherwise a batch of segments crosses the bridge as one packet, whatever its size.
+            self.ip(host, "link set eth0 gso_max_segs 1");
+            ip(&["-n", &self.hub(), "link", "set", &port(host), "mtu", &bytes.to_string()])
+                .expect("an MTU can be set");
+        }
+    }
+
     /// Takes a host's bridge port down, so that its packets are dropped silently.
     pub fn cut(&self, host: usize) {
         ip(&["-n", &self.hub(), "link", "set", &port(host), "down"]).expect("a link can be cut");

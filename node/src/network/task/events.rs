@@ -14,11 +14,13 @@ use super::{PeerConnection, SwarmTask};
 use crate::network::behaviour::{PROTOCOL, ProtocolsEvent};
 use crate::network::directory::{DIRECTORY_PROTOCOL, FoundPeers};
 use crate::network::event::{DialFailure, Discovery, Event, Offence};
+use crate::network::exchange::DEFLATE_PROTOCOL;
 use crate::network::introductions::IdentifyKind;
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
 use crate::network::listen::root_cause;
+use crate::network::pings::METERED_PROTOCOL;
 use crate::network::push::PUSH_PROTOCOL;
-use crate::network::{address, peer};
+use crate::network::{Patience, address, peer};
 
 /// The side that closed a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,16 +69,17 @@ impl SwarmTask {
                 self.swarm.remove_external_address(&address);
             }
             SwarmEvent::NewListenAddr { address, .. } => {
-                self.choose_addresses();
+                self.on_address_changed(&address);
                 self.outbox.send_essential(Event::Listening { address: address.to_string() });
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
-                self.choose_addresses();
+                self.on_address_changed(&address);
                 self.outbox.send_essential(Event::ListenEnded { address: address.to_string() });
             }
             SwarmEvent::ListenerClosed { listener_id, addresses, reason } => {
                 self.relays.on_closed(listener_id, Instant::now());
                 let Err(error) = reason else { return };
+                self.listeners.on_closed(listener_id, &root_cause(&error));
                 for address in addresses {
                     let (address, reason) = (address.to_string(), root_cause(&error));
                     self.outbox.send_essential(Event::ListenFailed { address, reason });
@@ -97,6 +100,13 @@ impl SwarmTask {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn on_address_changed(&mut self, address: &Multiaddr) {
+        // Each container has a link-local address, which changes nothing.
+        if address::usable(address).is_some() {
+            self.choose_addresses();
         }
     }
 
@@ -132,6 +142,9 @@ impl SwarmTask {
         let connections = self.connections_by_peer.entry(author).or_default();
         connections.push(PeerConnection { id: connection, relayed });
         if connections.len() == 1 {
+            if requested_addresses.is_some() {
+                self.dials.detours.on_dialled(author, address.clone(), Instant::now());
+            }
             let address = address.to_string();
             let inbound = endpoint.is_listener();
             self.outbox.send_essential(Event::PeerUp { peer: author, address, inbound });
@@ -198,6 +211,7 @@ impl SwarmTask {
             self.connections_by_peer.remove(&peer);
             self.relays.on_disconnected(peer_id);
             self.pending_gossip.forget(&peer);
+            self.requests.set_decompresses(peer, false);
             self.outbox.send_essential(Event::PeerDown { peer });
             if never_answered_ping && by == ClosedBy::Peer && self.early_closes.record(peer, Instant::now()) {
                 self.outbox.send_best_effort(Event::TurnedAway { peer });
@@ -267,13 +281,20 @@ impl SwarmTask {
         if links.any(|link| link.id == connection && !link.relayed) {
             self.topics.set_takes_pushes(peer, info.protocols.contains(&PUSH_PROTOCOL));
         }
+        if self.connections_by_peer.contains_key(&peer) {
+            self.requests.set_decompresses(peer, info.protocols.contains(&DEFLATE_PROTOCOL));
+        }
+        if info.protocols.contains(&METERED_PROTOCOL) {
+            self.liveness.set_timeouts(connection, Patience::TOWARDS_METERED);
+        }
+        self.dials.detours.on_announced(peer, &info.listen_addrs);
         if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {
             self.relays.on_offer(peer_id, Instant::now());
         }
         if let (Some(canaries), Some(dialled)) = (&mut self.canaries, self.relays.address(peer_id)) {
             canaries.plan(peer, dialled, &info.listen_addrs, Instant::now());
         }
-        if info.protocols.contains(&DIRECTORY_PROTOCOL) {
+        if info.protocols.contains(&DIRECTORY_PROTOCOL) && !self.link.is_metered {
             self.swarm.behaviour_mut().directory.set_addresses(peer_id, &info.listen_addrs);
             if introduction == IdentifyKind::First {
                 self.agenda.bring_forward(Instant::now());

@@ -16,6 +16,11 @@ use crate::network::exchange::Frame;
 use crate::network::gossip::{accept, id_of, topic_hash};
 use crate::network::{peer, push};
 
+/// Removes the peers in `except`, which is sorted.
+fn withhold(recipients: &mut Vec<AuthorKey>, except: &[AuthorKey]) {
+    recipients.retain(|peer| except.binary_search(peer).is_err());
+}
+
 impl SwarmTask {
     /// Takes the driver's latest list of members.
     pub(super) fn take_topic_members(&mut self) {
@@ -51,8 +56,9 @@ impl SwarmTask {
         }
     }
 
-    pub(super) fn publish(&mut self, topic: Topic, payload: Vec<u8>) {
-        let route = self.topics.route(&topic, None);
+    pub(super) fn publish(&mut self, topic: Topic, payload: Vec<u8>, except: &[AuthorKey]) {
+        let mut route = self.topics.route(&topic, None);
+        withhold(&mut route.pushed_to, except);
         let is_pushed = !route.pushed_to.is_empty();
         if is_pushed && self.pushes.is_new(&id_of(&topic_hash(&topic), &payload).0, Instant::now()) {
             self.push(&route.pushed_to, topic, &payload.as_slice().into());
@@ -90,7 +96,7 @@ impl SwarmTask {
     }
 
     pub(super) fn apply_verdict(&mut self, message: &MessageToken, verdict: Verdict) {
-        let MessageToken { from, topic, id, payload, is_pushed } = message;
+        let MessageToken { from, topic, id, payload, is_pushed, withheld_from } = message;
         self.pending_gossip.release(from, topic);
         let acceptance = match verdict {
             Verdict::Accept => MessageAcceptance::Accept,
@@ -103,7 +109,14 @@ impl SwarmTask {
         if verdict != Verdict::Accept {
             return;
         }
-        let route = self.topics.route(topic, Some(*from));
+        let mut route = self.topics.route(topic, Some(*from));
+        withhold(&mut route.pushed_to, withheld_from);
+        // A metered node does not carry gossip from one of its hubs to another.
+        let is_hub = |peer: &AuthorKey| self.relays.address(&peer::peer_id(peer)).is_some();
+        if self.link.is_metered && is_hub(from) {
+            route.pushed_to.retain(|peer| !is_hub(peer));
+            route.uses_gossipsub = false;
+        }
         // A pushed message entered the duplicate cache when it arrived.
         if !route.pushed_to.is_empty() && (*is_pushed || self.pushes.is_new(id, Instant::now())) {
             self.push(&route.pushed_to, *topic, payload);
@@ -217,7 +230,14 @@ impl SwarmTask {
         payload: Vec<u8>,
         is_pushed: bool,
     ) -> bool {
-        let message = MessageToken { from, topic, id, payload: payload.as_slice().into(), is_pushed };
+        let message = MessageToken {
+            from,
+            topic,
+            id,
+            payload: payload.as_slice().into(),
+            is_pushed,
+            withheld_from: Vec::new(),
+        };
         let is_delivered = self.pending_gossip.has_capacity(&from, &topic)
             && self.outbox.offer(Event::Gossip { topic, from, message, payload });
         if is_delivered {

@@ -6,9 +6,10 @@ use starling_crdt::limits::{ADDRESSES_MAX, COMPARISONS_MAX};
 use tokio::time::Instant;
 
 use super::SwarmTask;
+use crate::network::address::TransportKind;
 use crate::network::event::Event;
 use crate::network::nat::NatEvent;
-use crate::network::{address, canary};
+use crate::network::{address, canary, interfaces};
 
 /// Maximum concurrent dials through relays. libp2p drops requests beyond ten on one connection.
 const RELAYED_DIALS_MAX: usize = 8;
@@ -18,9 +19,10 @@ impl SwarmTask {
     pub(super) fn choose_addresses(&mut self) {
         let mut chosen = self.advertised.clone();
         if chosen.is_empty() {
-            chosen = address::usable_by_scope(self.swarm.listeners());
+            chosen = interfaces::ranked(self.swarm.listeners());
         }
         chosen.truncate(ADDRESSES_MAX);
+        self.swarm.behaviour_mut().nat.autonat.set_addresses(&chosen);
         let before: Vec<Multiaddr> = self.swarm.external_addresses().cloned().collect();
         if before.len() == chosen.len() && chosen.iter().all(|address| before.contains(address)) {
             return;
@@ -37,9 +39,10 @@ impl SwarmTask {
         self.swarm.behaviour_mut().identify.push(peers);
     }
 
-    /// Maintains the relays and canaries, and notifies the driver when the relayed addresses change.
+    /// Maintains the listeners, relays and canaries, and notifies the driver when the relayed addresses change.
     pub(super) fn maintain_reachability(&mut self) {
         let now = Instant::now();
+        self.listeners.retry(&mut self.swarm, now);
         self.relays.maintain(&mut self.swarm, now);
         let announced = self.relays.announced();
         for address in self.announced.difference(&announced).cloned() {
@@ -52,6 +55,7 @@ impl SwarmTask {
         while let Some((peer, address)) = self.canaries.as_mut().and_then(|canaries| canaries.take_due(now)) {
             if self.connections_by_peer.len() <= canary::PEERS_MAX
                 && self.connections_by_peer.get(&peer).is_some_and(|links| links.len() == 1)
+                && !self.dials.detours.avoids(peer, TransportKind::Tcp, now)
             {
                 self.dials.begin_unreported(&mut self.swarm, peer, vec![address.to_string()]);
             }
@@ -84,7 +88,9 @@ impl SwarmTask {
     pub(super) fn handle_nat_event(&mut self, event: NatEvent) {
         match event {
             NatEvent::Client(relay::client::Event::ReservationReqAccepted { relay_peer_id, .. }) => {
-                self.relays.on_reserved(&relay_peer_id);
+                if let Some(listener) = self.relays.on_reserved(&relay_peer_id, Instant::now()) {
+                    self.swarm.remove_listener(listener);
+                }
             }
             NatEvent::Autonat(autonat::Event::OutboundProbe(probe)) => self.relays.on_probe(&probe),
             NatEvent::Dcutr(dcutr::Event { remote_peer_id: peer, result }) => {

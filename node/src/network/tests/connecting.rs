@@ -86,7 +86,7 @@ fn dialling_oneself_is_a_clear_failure() {
 #[test]
 fn a_failed_dial_reports_its_reason() {
     let mut a = Node::new(71, TCP);
-    a.dial(None, "/ip4/127.0.0.1/tcp/9/ws");
+    a.dial(None, "/ip4/127.0.0.1/tcp/9/http");
     assert!(matches!(dial_failure(&mut a), DialFailure::BadAddress(_)));
     a.send(Command::Dial { peer: None, addresses: Vec::new() });
     assert_eq!(dial_failure(&mut a), DialFailure::NoAddress);
@@ -212,7 +212,7 @@ fn a_port_in_use_is_named_and_refused() {
 
 #[test]
 fn addresses_that_cannot_be_listened_on_are_refused() {
-    for bad in ["/dns/host/tcp/1", "/ip4/127.0.0.1/tcp/1/ws", "4710", ""] {
+    for bad in ["/dns/host/tcp/1", "/ip4/127.0.0.1/tcp/1/tls/ws", "4710", ""] {
         let result = Node::with(&config(86, &[bad]), 10);
         assert!(matches!(result, Err(NetworkError::Address { .. })), "{bad}");
     }

@@ -26,7 +26,9 @@ fn response(node: &mut Node, wanted: u64) -> Result<Vec<u8>, RequestFailure> {
 
 fn answered_both_ways(seed: u8, listen: &str) {
     let (mut a, mut b) = pair(seed, listen);
-    let body = |salt: usize| (0..1 << 20).map(|n| ((n >> 8) + salt) as u8).collect::<Vec<u8>>();
+    let mut noise = vec![0_u8; 1 << 20];
+    getrandom::fill(&mut noise).expect("randomness");
+    let body = |salt: u8| Vec::from_iter(noise.iter().map(|byte| byte ^ salt));
     for (asker, answerer) in [(0, 1), (1, 0)] {
         let nodes = [&mut a, &mut b];
         let [key, other] = [nodes[asker].key(), nodes[answerer].key()];
@@ -37,7 +39,7 @@ fn answered_both_ways(seed: u8, listen: &str) {
         nodes[answerer].send(Command::Respond { peer, id, body: body(2) });
         assert!(response(nodes[asker], 77) == Ok(body(2)));
     }
-    // Four bodies of 1 MiB, and little overhead.
+    // Four bodies of 1 MiB that do not compress, and little overhead.
     let (here, there) = (a.traffic.read(b.key()), b.traffic.read(a.key()));
     let (here, there) = (here.expect("connected"), there.expect("connected"));
     for bytes in [here.received, here.sent, there.received, there.sent] {

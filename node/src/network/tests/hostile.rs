@@ -119,10 +119,12 @@ fn steered(seed: u8, topic: Topic) -> Swarm<Protocols> {
     followed.insert(topic_hash(&topic));
     let members = Members::default();
     let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members);
-    let mut protocols = Protocols::new(&keypair, &settings, followed, members, nat).expect("sets up");
+    let mut protocols =
+        Protocols::new(&keypair, &settings, &Default::default(), followed, members, nat).expect("sets up");
     let subscribed = protocols.gossip.inner.subscribe(&IdentTopic::new(topic.to_string()));
     subscribed.expect("subscribes");
-    let transport = transport(&keypair, &mut Registry::default(), &settings, circuits).expect("sets up");
+    let transport = transport(&keypair, &mut Registry::default(), &settings, &Default::default(), circuits)
+        .expect("sets up");
     let local = keypair.public().to_peer_id();
     Swarm::new(transport, protocols, local, Config::with_tokio_executor())
 }

@@ -1,0 +1,53 @@
+//! Warnings about listeners, dials and connections that carry no sync.
+
+use std::time::Duration;
+
+use starling_api::{
+    duration,
+    status::Warning,
+    warning::{CANNOT_SYNC, NO_PEERS, NOT_LISTENING},
+};
+
+use super::{EVENT_WARNING_TIME, NodeSnapshot, join_names};
+
+/// Failures, and time since the first of them, from which a member counts as unable to sync. A restart or a change of
+/// network causes one.
+const CANNOT_SYNC_AFTER: (u32, Duration) = (2, Duration::from_secs(10));
+
+impl NodeSnapshot {
+    pub(super) fn not_listening(&self) -> Option<Warning> {
+        let unbound = self.network.unbound.iter().map(|(address, reason)| format!("{address} ({reason})"));
+        Some(NOT_LISTENING.warn(format!("cannot listen on {}", join_names(unbound)?)))
+    }
+
+    pub(super) fn cannot_sync(&self) -> Option<Warning> {
+        let is_member =
+            |key| self.spaces.iter().flat_map(|space| &space.members).any(|report| report.member.key == key);
+        let failing = self.network.syncs.iter().filter(|(peer, failing)| {
+            failing.count >= CANNOT_SYNC_AFTER.0
+                && failing.first.elapsed() >= CANNOT_SYNC_AFTER.1
+                && failing.last.elapsed() <= EVENT_WARNING_TIME
+                && is_member(**peer)
+        });
+        let names = join_names(failing.map(|(peer, failing)| {
+            let since = duration::told(failing.first.elapsed());
+            format!("{} ({} failures in {since})", self.display_name(*peer), failing.count)
+        }))?;
+        Some(CANNOT_SYNC.warn(format!("connections open, but syncs fail: {names}")))
+    }
+
+    pub(super) fn no_peers(&self) -> Option<Warning> {
+        let shared = self.spaces.iter().any(|space| space.report.members > 1);
+        (self.status.peers == 0 && shared)
+            .then(|| self.with_dial_failure(NO_PEERS.warn("no other node is connected")))
+    }
+
+    /// Adds the most telling of the recent dial failures to a warning, if no peer is connected.
+    pub(super) fn with_dial_failure(&self, mut warning: Warning) -> Warning {
+        let dials = self.network.dials.iter().filter(|_| self.status.peers == 0);
+        if let Some(dial) = dials.max_by_key(|dial| (dial.is_allowed, dial.is_seed, dial.at)) {
+            warning.message += &format!("; a dial failed: {}", dial.reason);
+        }
+        warning
+    }
+}
