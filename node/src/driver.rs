@@ -69,6 +69,7 @@ impl<S: Store> Driver<S> {
         self.report_size();
         let mut drop_idle_at = Instant::now() + DROP_IDLE_EVERY;
         loop {
+            self.inbox.record_turn();
             self.replica.take_loads().into_iter().for_each(|load| self.outlet.load(load));
             let now = Instant::now();
             if now >= drop_idle_at {

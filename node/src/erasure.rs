@@ -12,7 +12,7 @@ use starling_crdt::store::{StoreError, StoreRead, Table};
 use starling_store::RedbStore;
 
 use crate::data_dir::STORE_FILE;
-use crate::runtime::{notify_wait_ended, notify_waiting};
+use crate::systemd::{notify_wait_ended, notify_waiting};
 
 /// Returns true if the store's file still holds erased data.
 pub(crate) fn is_pending(store: &dyn StoreRead) -> Result<bool, StoreError> {

@@ -24,7 +24,9 @@ pub mod service;
 pub mod shutdown;
 mod store_lock;
 pub mod sync_record;
+mod systemd;
 pub mod telemetry;
 mod warnings;
 
-pub use runtime::{notify_started, runtime};
+pub use runtime::runtime;
+pub use systemd::notify_started;

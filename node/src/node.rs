@@ -32,6 +32,7 @@ use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
 use crate::store_lock::{self, DirectoryLock};
 use crate::sync_record::SyncRecord;
+use crate::systemd::Watchdog;
 use crate::telemetry::LogLevel;
 
 pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
@@ -360,6 +361,25 @@ impl Node {
     #[must_use]
     pub fn with_log_level(self, level: LogLevel) -> Self {
         self.service.expose_log_level(level);
+        self
+    }
+
+    /// Feeds systemd's watchdog (`WatchdogSec`) while the replica makes progress, until the node stops. Does nothing if
+    /// the service has no watchdog.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    #[must_use]
+    pub fn with_watchdog(self) -> Self {
+        if let Some(watchdog) = Watchdog::from_environment() {
+            let (inbox, mut stopping) = (self.inbox.0.clone(), self.service.stopping());
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = watchdog.feed(|| inbox.replica_made_progress()) => {}
+                    () = stopping.requested() => {}
+                }
+            });
+        }
         self
     }
 

@@ -4,7 +4,6 @@ use std::io;
 use std::thread::available_parallelism;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
 
 /// Stack size in bytes for threads that may build a document.
@@ -17,9 +16,6 @@ pub(crate) const BUILDING_STACK_BYTES: usize = 64 * 1024 * 1024;
 /// Number of task polls after which a worker checks for I/O events and wake-ups from the replica thread. One poll of a
 /// large batch takes up to 0.5 ms, so tokio's default of 61 delays a concurrent small request by 10 to 20 ms.
 const EVENT_INTERVAL: u32 = 2;
-
-/// Startup time that a waiting node requests from systemd, in microseconds. It equals the shipped unit's timeout.
-const START_TIMEOUT_MICROS: u32 = 10 * 60 * 1_000_000;
 
 /// Builds the node's async runtime, with one worker per core except for the replica's core.
 ///
@@ -42,25 +38,4 @@ pub(crate) fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     // Some systems allow less than the reported hard limit. The limit then stays unchanged.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-}
-
-/// Notifies systemd that the node has started (`Type=notify`). Does nothing unless `NOTIFY_SOCKET` is set.
-pub fn notify_started() {
-    notify(&[NotifyState::Ready]);
-}
-
-/// Shows in `systemctl status` why the node has not started yet, and restarts systemd's startup timeout.
-pub(crate) fn notify_waiting(status: &str) {
-    notify(&[NotifyState::Status(status), NotifyState::ExtendTimeoutUsec(START_TIMEOUT_MICROS)]);
-}
-
-/// Removes the status that [`notify_waiting`] set.
-pub(crate) fn notify_wait_ended() {
-    notify(&[NotifyState::Status("")]);
-}
-
-fn notify(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(false, states) {
-        tracing::warn!(event = "notify_failed", %error, "cannot notify the service manager");
-    }
 }

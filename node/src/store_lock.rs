@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
 use crate::data_dir::STORE_FILE;
-use crate::runtime::{notify_wait_ended, notify_waiting};
 use crate::shutdown::Shutdown;
+use crate::systemd::{notify_wait_ended, notify_waiting};
 
 /// Time that another node gets to release the store, in case it is just stopping.
 const OTHER_NODE_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -68,6 +68,7 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
         started => started.map_err(not_started)?.with_log_level(level),
     };
     starling_node::notify_started();
+    let node = node.with_watchdog();
     let client = Client::new(NodeAddress::Unix(config.api_socket.clone()));
     let scheme = if explained.extras().tls_cert.is_some() { "https" } else { "http" };
     let details = BannerDetails {

@@ -76,7 +76,7 @@ fn run(config: &Config, extras: Extras) -> ExitCode {
         let builder = Node::builder(config.clone()).extras(extras).raise_file_limit();
         let started = builder.wait_for_store(shutdown.clone()).start().await;
         match started.inspect(|_| starling_node::notify_started()) {
-            Ok(node) => match node.with_log_level(level).run(shutdown).await {
+            Ok(node) => match node.with_log_level(level).with_watchdog().run(shutdown).await {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(died) => fail(&died, FAILED),
             },

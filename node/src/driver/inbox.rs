@@ -6,6 +6,7 @@
 //! which anti-entropy recovers.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,8 @@ pub(crate) struct Inbox {
     state: Mutex<State>,
     not_empty: Condvar,
     not_full: Condvar,
+    /// Set by each turn of the replica's loop, and cleared by the watchdog.
+    replica_turned: AtomicBool,
 }
 
 #[derive(Default)]
@@ -206,6 +209,16 @@ impl Inbox {
         if replica_waiting {
             self.not_empty.notify_one();
         }
+    }
+
+    /// Records a turn of the replica's loop.
+    pub(super) fn record_turn(&self) {
+        self.replica_turned.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if the replica's loop has turned since the last call, or is waiting for input.
+    pub(crate) fn replica_made_progress(&self) -> bool {
+        self.replica_turned.swap(false, Ordering::Relaxed) || self.state().replica_waiting
     }
 
     /// Returns true if a small remote input fits.
@@ -465,5 +478,21 @@ mod tests {
         assert_eq!(step(&mut state, now), [LANE_SHARE, 1]);
         state.answered(ticket, &Err(Refusal::NotAllowed { action: "write" }), now);
         assert_eq!(step(&mut state, now + STEP), [FLOOD - LANE_SHARE, 0]);
+    }
+
+    #[test]
+    fn a_replica_makes_progress_while_it_turns_or_waits_but_not_within_a_step() {
+        let inbox = Inbox::default();
+        inbox.record_turn();
+        assert_eq!([inbox.replica_made_progress(), inbox.replica_made_progress()], [true, false]);
+        std::thread::scope(|scope| {
+            let replica = scope.spawn(|| inbox.take(1, Duration::from_secs(60)));
+            while !inbox.replica_made_progress() {
+                assert!(!replica.is_finished(), "waiting counts as progress");
+                std::thread::yield_now();
+            }
+            inbox.push_unchecked(Input::GivenUp { ticket: RequestTicket(1), space: None });
+        });
+        assert!(!inbox.replica_made_progress());
     }
 }
