@@ -136,10 +136,11 @@ impl From<ClientError> for Failure {
                 if attempts.iter().any(|attempt| attempt.error.kind() == io::ErrorKind::InvalidData) =>
             {
                 let start = Self::new(exit, "unreachable", "cannot open a secure connection to the node");
+                let hint = attempts.iter().find_map(|attempt| attempt.hint());
                 attempts
                     .iter()
                     .fold(start, |failure, attempt| failure.because(attempt.error.to_string()))
-                    .next("check that the node serves TLS for this host name, and pass its CA with --ca-cert")
+                    .next(hint.unwrap_or("check that the node serves TLS, and pass its CA with --ca-cert"))
             }
             ClientError::Unreachable(attempts) => {
                 let start = Self::new(exit, "unreachable", "cannot reach the node");

@@ -34,6 +34,40 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: []
+  - name: CertificateInvalid
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="certificate-invalid"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="StarlingCertificateInvalid"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: CertificateRenewal
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="certificate-expiring"}'
+        values: 0+0x14 1+0x14 0+0x5
+      - series: 'starling_warnings{job="starling",instance="a",code="certificate-not-reloaded"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 24m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="StarlingCertificateRenewal"}', value: 2}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
   - name: WritesFailing
     interval: 1m
     input_series:

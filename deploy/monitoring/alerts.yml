@@ -70,6 +70,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found a cloned key or inconsistent history"
           runbook: docs/monitoring.md#starlingintegrity
+      - alert: StarlingCertificateInvalid
+        expr: starling_warnings{code="certificate-invalid"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} serves a TLS certificate that has expired or is not valid yet"
+          runbook: docs/monitoring.md#starlingcertificateinvalid
+      - alert: StarlingCertificateRenewal
+        expr: starling_warnings{code=~"certificate-expiring|certificate-not-reloaded"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs a new TLS certificate ({{ $labels.code }})"
+          runbook: docs/monitoring.md#starlingcertificaterenewal
       - alert: StarlingNotJoined
         expr: starling_warnings{code=~"not-joined|revoked|bad-bootstrap"} > 0
         for: 10m

@@ -3,7 +3,10 @@
 //! Each fault names the origin of the value and contains no secret. Errors that only appear at startup, such as a port
 //! in use, are not detected.
 
+use starling_api::status::Warning;
+
 use crate::bootstrap::Secrets;
+use crate::clock::Clock;
 use crate::config::{ConfigFault, Explained};
 use crate::http::{Exposure, socket_group_exists};
 use crate::network::address;
@@ -42,5 +45,14 @@ impl Explained {
             fault("bootstrap", Secrets::check(&path).err());
         }
         faults
+    }
+
+    /// Returns the warnings that a node would raise about the configured TLS certificate, if it started now.
+    #[must_use]
+    pub fn certificate_warnings(&self) -> Vec<Warning> {
+        match Exposure::of(&self.config, &self.extras()) {
+            Ok(Exposure::Tls(certificate)) => certificate.status().warnings(Clock::start().now().wall),
+            _ => Vec::new(),
+        }
     }
 }

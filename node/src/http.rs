@@ -144,6 +144,9 @@ impl Http {
 
     /// Serves routes until shutdown is requested and requests in progress have ended.
     async fn serve_routes(self, routes: Routers, metrics: Metrics, shutdown: Shutdown) {
+        if let Exposure::Tls(certificate) = &self.exposure {
+            metrics.set_certificate(certificate.status());
+        }
         // Each listener has its own limits, so that TCP clients cannot lock the operator out of the socket.
         let on_unix = guarded(routes.unix, guard::Guard::new(metrics.clone()));
         let unix = async {
@@ -151,17 +154,18 @@ impl Http {
                 serve::serve(&socket.listener, on_unix, shutdown.clone()).await;
             }
         };
-        let tcp = self.serve_tcp(guarded(routes.tcp, guard::Guard::new(metrics.clone())), shutdown.clone());
+        let on_tcp = guarded(routes.tcp, guard::Guard::new(metrics.clone()));
+        let tcp = self.serve_tcp(on_tcp, &metrics, shutdown.clone());
         let monitoring = async {
             if let Some(listener) = &self.monitoring {
-                let routes = guarded(routes.monitoring, guard::Guard::new(metrics));
+                let routes = guarded(routes.monitoring, guard::Guard::new(metrics.clone()));
                 serve::serve(listener, routes, shutdown.clone()).await;
             }
         };
         tokio::join!(unix, tcp, monitoring);
     }
 
-    async fn serve_tcp(&self, routes: Router, shutdown: Shutdown) {
+    async fn serve_tcp(&self, routes: Router, metrics: &Metrics, shutdown: Shutdown) {
         let Some(listener) = &self.tcp else { return };
         if !matches!(self.exposure, Exposure::Loopback) {
             listen::close_stalled_connections(listener);
@@ -176,7 +180,7 @@ impl Http {
                 let listener = exposure::TlsListener(listener, certificate);
                 tokio::select! {
                     () = serve::serve(&listener, routes, shutdown) => {}
-                    () = certificate.reload_on_hangup() => {}
+                    () = certificate.reload_on_hangup(metrics) => {}
                 }
             }
         }

@@ -3,6 +3,7 @@
 #[doc(alias = "damaged_rows")]
 pub mod aside;
 pub mod bootstrap;
+mod certificate;
 pub mod clock;
 pub mod config;
 mod data_dir;

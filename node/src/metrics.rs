@@ -30,6 +30,8 @@ pub use prometheus_client::registry::Registry;
 use shortage::ThrashDetector;
 use starling_crdt::{id::AuthorKey, view::Built};
 
+use crate::certificate::ChainStatus;
+
 /// Media type of the output of [`Metrics::render`].
 pub const METRICS_MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -107,6 +109,8 @@ struct Instruments {
     store_bytes: Gauge,
     store_free_bytes: Gauge,
     http_requests: Family<HttpLabels, Counter>,
+    certificate: LastEvent<ChainStatus>,
+    certificate_expiry: Gauge,
     warnings: Family<Code, Gauge>,
     store_faults: Counter,
     log_lines_dropped: Counter,
@@ -189,6 +193,8 @@ impl Metrics {
             store_bytes: registered!("store_bytes", Gauge::default()),
             store_free_bytes: registered!("store_room_bytes", Gauge::default()),
             http_requests: registered!("http_requests", Family::default()),
+            certificate: LastEvent::default(),
+            certificate_expiry: registered!("certificate_expiry_timestamp_seconds", Gauge::default()),
             warnings: registered!("warnings", Family::default()),
             store_faults: registered!("store_faults", Counter::default()),
             log_lines_dropped: registered!("log_lines_dropped", Counter::default()),
@@ -403,6 +409,17 @@ impl Metrics {
     /// Counts an HTTP response. `route` is the router's pattern, never the request path.
     pub fn http_request(&self, route: &'static str, status: u16) {
         self.0.http_requests.get_or_create(&HttpLabels { route, status }).inc();
+    }
+
+    /// Records the state of the API's certificate chain after a load.
+    pub(crate) fn set_certificate(&self, status: ChainStatus) {
+        self.0.certificate_expiry.set(status.expiry().unwrap_or(0));
+        self.0.certificate.record(status);
+    }
+
+    /// The state of the API's certificate chain, if it serves TLS.
+    pub(crate) fn certificate(&self) -> Option<ChainStatus> {
+        self.0.certificate.last().map(|(_, status)| status)
     }
 
     /// Renders all metrics as OpenMetrics text.

@@ -31,6 +31,7 @@ use starling_crdt::{
 
 pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};
 pub(crate) use self::recovery::{RecoverySnapshot, warning_for};
+use crate::certificate::ChainStatus;
 use crate::memory::Shortage;
 
 /// Free bytes on the store's file system below which `status` warns. A busy node writes a few hundred megabytes a day.
@@ -109,6 +110,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) memory_shortage: Option<Shortage>,
     /// The unusable files in the bootstrap directories, each with the reason.
     pub(crate) bad_secrets: Vec<String>,
+    /// The API's certificate chain, if it serves TLS.
+    pub(crate) certificate: Option<ChainStatus>,
     /// Statistics of the built documents.
     pub(crate) built: Built,
     /// This node's version.
@@ -134,6 +137,7 @@ impl NodeSnapshot {
         warnings.extend(self.duplicate_peer());
         warnings.extend(self.turned_away());
         warnings.extend(self.clock_unset());
+        warnings.extend(self.certificate.iter().flat_map(|chain| chain.warnings(self.time)));
         warnings.extend(self.no_peers());
         warnings.extend(self.slow_peer());
         warnings.extend(self.slow_watch.filter(|ago| *ago <= EVENT_WARNING_TIME).map(slow_watch));

@@ -207,6 +207,7 @@ async fn without_status(node: Check, path: Option<&Path>, asked: Vec<Target>, pr
         }
         let (checked, configured) = directory.configuration();
         checks.extend(checked);
+        checks.extend(configured.warnings.iter().map(online::warning_check));
         if is_stopped {
             checks.extend(configured.listen.iter().map(|address| reach::free(address)));
         }

@@ -13,6 +13,7 @@ mod schema;
 mod member;
 
 mod bootstrap;
+mod certificates;
 mod compare;
 mod compat;
 mod console;

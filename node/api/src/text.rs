@@ -59,6 +59,16 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, TextError> {
     Ok(text)
 }
 
+/// Reads a PEM file. Undoes UTF-16, and removes every BOM, because a chain is often several files joined together.
+/// Other bytes stay as they are: PEM allows any text between its sections.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn read_pem(path: &std::path::Path) -> io::Result<Vec<u8>> {
+    let bytes = std::fs::read(path)?;
+    Ok(decode(bytes.clone()).map_or(bytes, |text| text.replace('\u{feff}', "").into_bytes()))
+}
+
 /// Recognises common files that are mistaken for readable text.
 fn unsupported(start: &[u8]) -> Option<&'static str> {
     match start {

@@ -73,6 +73,11 @@ warnings! {
         "This node rejects writes to the space and stops receiving its changes. No data is lost, and \
          other nodes and spaces are unaffected.",
         "starling up --space-quota SIZE";
+    CERTIFICATE_INVALID "certificate-invalid"
+        "A certificate in the API's TLS chain has expired or is not valid yet.",
+        "Remote clients refuse to connect. Replication and the API socket still work. Check this host's clock, \
+         then replace the certificate and send SIGHUP.",
+        "systemctl reload starling";
     SAME_IDENTITY "same-identity"
         "Two processes are using the same identity, either this node's or another member's.",
         "Nodes that share a key compete for connections, so each misses updates. The usual cause is a \
@@ -176,6 +181,14 @@ warnings! {
         "A space has used 90% of its quota on this node.",
         "At the quota, this node rejects writes to the space and stops receiving its changes.",
         "starling up --space-quota SIZE";
+    CERTIFICATE_NOT_RELOADED "certificate-not-reloaded"
+        "The last reload of the API's TLS files failed.",
+        "The node serves the previous certificate, but cannot start with these files. Fix them and send SIGHUP.",
+        "systemctl reload starling";
+    CERTIFICATE_EXPIRING "certificate-expiring"
+        "A certificate in the API's TLS chain expires within 30 days, and within a fifth of its lifetime.",
+        "Remote clients will then refuse to connect. Renew the certificate and send SIGHUP.",
+        "systemctl reload starling";
     NO_PEERS "no-peers"
         "No other node is connected.",
         "This node cannot send or receive changes until a peer connects.",

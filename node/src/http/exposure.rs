@@ -3,17 +3,15 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use futures::FutureExt as _;
 use rustls::{
-    ServerConfig,
-    pki_types::{
-        CertificateDer, PrivateKeyDer,
-        pem::{self, PemObject as _},
-    },
+    CertificateError, ServerConfig,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
 };
+use starling_api::text;
 use tokio::{
     net::{TcpListener, TcpStream},
     signal::unix::{SignalKind, signal},
@@ -22,7 +20,9 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::serve::{Handshake, Listener};
 use crate::{
+    certificate::ChainStatus,
     config::{Config, Extras, HttpAddressError},
+    metrics::Metrics,
     service::TokenStore,
 };
 
@@ -65,63 +65,118 @@ impl Exposure {
 pub(crate) struct Certificate {
     chain: PathBuf,
     key: PathBuf,
-    acceptor: Mutex<TlsAcceptor>,
+    loaded: Mutex<Loaded>,
+}
+
+struct Loaded {
+    acceptor: TlsAcceptor,
+    status: ChainStatus,
 }
 
 impl Certificate {
     fn load(chain: &Path, key: &Path) -> Result<Self, Fault> {
-        Ok(Self { acceptor: Mutex::new(acceptor(chain, key)?), chain: chain.to_owned(), key: key.to_owned() })
+        Ok(Self { loaded: Mutex::new(load(chain, key)?), chain: chain.to_owned(), key: key.to_owned() })
+    }
+
+    fn loaded(&self) -> MutexGuard<'_, Loaded> {
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The state of the chain in use.
+    pub(crate) fn status(&self) -> ChainStatus {
+        self.loaded().status.clone()
     }
 
     /// Reloads the files at each SIGHUP, and never returns. Open connections are not affected.
-    pub(super) async fn reload_on_hangup(&self) {
-        let failed = |error: String| {
-            tracing::error!(event = "tls_reload_failed", error, "keeping the current TLS certificate");
-        };
+    pub(super) async fn reload_on_hangup(&self, metrics: &Metrics) {
         match signal(SignalKind::hangup()) {
             Ok(mut hangups) => {
                 while hangups.recv().await.is_some() {
-                    self.reload().unwrap_or_else(|(_, error)| failed(error));
+                    self.replace(load(&self.chain, &self.key).map_err(|(_, error)| error), metrics);
                 }
             }
-            Err(error) => failed(format!("cannot listen for SIGHUP: {error}")),
+            Err(error) => self.replace(Err(format!("cannot listen for SIGHUP: {error}")), metrics),
         }
         std::future::pending().await
     }
 
-    fn reload(&self) -> Result<(), Fault> {
-        let acceptor = acceptor(&self.chain, &self.key)?;
-        *self.acceptor.lock().unwrap_or_else(PoisonError::into_inner) = acceptor;
-        tracing::info!(event = "tls_reloaded", "TLS certificate reloaded");
-        Ok(())
+    fn replace(&self, reloaded: Result<Loaded, String>, metrics: &Metrics) {
+        match reloaded {
+            Ok(loaded) => {
+                metrics.set_certificate(loaded.status.clone());
+                *self.loaded() = loaded;
+                tracing::info!(event = "tls_reloaded", "TLS certificate reloaded");
+            }
+            Err(error) => {
+                self.loaded().status.reload_error = Some(error.clone());
+                metrics.set_certificate(self.status());
+                tracing::error!(event = "tls_reload_failed", error, "keeping the current TLS certificate");
+            }
+        }
     }
 }
 
-fn acceptor(chain: &Path, key: &Path) -> Result<TlsAcceptor, Fault> {
-    let certificates = CertificateDer::pem_file_iter(chain)
-        .and_then(Iterator::collect)
-        .and_then(|all: Vec<_>| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) })
-        .map_err(|error| ("tls_cert", unreadable(chain, "certificate", &error)))?;
-    let private = PrivateKeyDer::from_pem_file(key)
-        .map_err(|error| ("tls_key", unreadable(key, "unencrypted private key", &error)))?;
-    let (chain, key) = (chain.display(), key.display());
+/// Loads a chain whatever its dates: replication must not depend on the API's certificate.
+fn load(chain: &Path, key: &Path) -> Result<Loaded, Fault> {
+    let certificates = read_chain(chain).map_err(|message| ("tls_cert", message))?;
+    let private = read_key(key).map_err(|message| ("tls_key", message))?;
+    let status = ChainStatus::new(chain, &certificates);
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&[&rustls::version::TLS13])
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(certificates, private))
-        .map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                ("tls_key", format!("{key} does not match the first certificate in {chain}"))
-            }
-            error => ("tls_cert", format!("cannot use {chain} with {key}: {error}")),
-        })?;
-    Ok(Arc::new(config).into())
+        .map_err(|error| unusable(chain, key, &error))?;
+    Ok(Loaded { acceptor: Arc::new(config).into(), status })
 }
 
-/// Describes a PEM error. A parse error's own text is omitted, because it quotes the file, which may hold a key.
-fn unreadable(path: &Path, what: &str, error: &pem::Error) -> String {
+// The two readers omit a parse error's own text, because it quotes the file, which may hold a key.
+
+fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read_pem(path)?).collect();
+    chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| {
+        format!(
+            "{} contains no valid certificate in PEM format; convert DER with `openssl x509`, PKCS #7 with \
+             `openssl pkcs7 -print_certs` and PKCS #12 with `openssl pkcs12`",
+            path.display()
+        )
+    })
+}
+
+fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    PrivateKeyDer::from_pem_slice(&read_pem(path)?).map_err(|_| {
+        format!(
+            "{} contains no valid unencrypted private key in PEM format; `openssl pkey` converts a key and \
+             removes its passphrase",
+            path.display()
+        )
+    })
+}
+
+fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
+    text::read_pem(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+}
+
+fn unusable(chain: &Path, key: &Path, error: &rustls::Error) -> Fault {
+    let (chain, key) = (chain.display(), key.display());
     match error {
-        pem::Error::Io(error) => format!("cannot read {}: {error}", path.display()),
-        _ => format!("{} contains no valid {what} in PEM format", path.display()),
+        rustls::Error::InconsistentKeys(_) => (
+            "tls_key",
+            format!("{key} does not match the first certificate in {chain}, which must be the server's own"),
+        ),
+        // rustls passes this on from webpki, without a variant of its own.
+        rustls::Error::InvalidCertificate(CertificateError::Other(other))
+            if other.to_string() == "UnsupportedCertVersion" =>
+        {
+            let advice = "issue it with a subjectAltName extension (`openssl x509 -req` needs -extfile)";
+            (
+                "tls_cert",
+                format!("{chain} is an X.509 version 1 certificate, which cannot name a host; {advice}"),
+            )
+        }
+        rustls::Error::General(_) => (
+            "tls_key",
+            format!("cannot use {key} ({error}); use ECDSA, Ed25519, or RSA with 2,048 to 8,192 bits"),
+        ),
+        error => ("tls_cert", format!("cannot use {chain} with {key}: {error}")),
     }
 }
 
@@ -132,7 +187,7 @@ impl Listener for TlsListener<'_> {
 
     async fn accept(&self) -> io::Result<Handshake<Self::Stream>> {
         let plain = Listener::accept(self.0).await?;
-        let acceptor = self.1.acceptor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let acceptor = self.1.loaded().acceptor.clone();
         Ok(async move { acceptor.accept(plain.await?).await }.boxed())
     }
 }

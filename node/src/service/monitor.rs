@@ -79,6 +79,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         first_syncs,
         memory_shortage: node.host.memory.shortage(node.host.metrics.index_bytes(), memory::resident()),
         bad_secrets: node.host.bad_secrets.borrow().clone(),
+        certificate: node.host.metrics.certificate(),
         built,
         version,
         time: node.host.clock.now().wall,

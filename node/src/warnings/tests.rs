@@ -82,6 +82,7 @@ fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
     };
     NodeSnapshot {
         bad_secrets: Vec::new(),
+        certificate: None,
         status,
         spaces,
         free_bytes: Some(FREE_LOW_BYTES),

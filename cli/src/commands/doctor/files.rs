@@ -28,7 +28,7 @@ pub(crate) struct Directory<'a> {
     path: &'a Path,
 }
 
-/// The settings that the network checks need.
+/// The settings that other checks need.
 #[derive(Default)]
 pub(crate) struct Configured {
     /// Addresses from `join`.
@@ -37,6 +37,8 @@ pub(crate) struct Configured {
     pub(crate) listen: Vec<String>,
     /// True if mDNS is enabled.
     pub(crate) mdns: bool,
+    /// Warnings about the TLS certificate. A running node reports its own.
+    pub(crate) warnings: Vec<starling_api::status::Warning>,
 }
 
 /// Returns true if the directory holds an identity or a store.
@@ -177,10 +179,11 @@ impl<'a> Directory<'a> {
         if checks.is_empty() {
             checks.push(CONFIGURATION.ok("all settings are valid"));
         }
+        let warnings = explained.certificate_warnings();
         let config = explained.config;
         // Invalid addresses are already among the faults.
         let seeds = config.join.iter().filter_map(|text| join_targets(text).ok()).flatten().collect();
-        (checks, Configured { seeds, listen: config.listen, mdns: config.mdns })
+        (checks, Configured { seeds, listen: config.listen, mdns: config.mdns, warnings })
     }
 }
 

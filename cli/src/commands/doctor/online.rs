@@ -29,7 +29,8 @@ const SPACES_LISTED_MAX: usize = 8;
 const ADDRESSES_MAX: usize = 2;
 
 /// Node warnings that `doctor` reports as failures.
-const BROKEN: [&str; 5] = ["no-room", "store-fault", "same-identity", "diverged", "fork"];
+const BROKEN: [&str; 6] =
+    ["no-room", "store-fault", "certificate-invalid", "same-identity", "diverged", "fork"];
 
 /// Checks the store, free space and charter.
 pub(super) fn local_checks(status: &Status) -> Vec<Check> {
@@ -304,13 +305,17 @@ pub(super) fn warnings(status: &Status, checks: &[Check]) -> Vec<Check> {
         let by = covered.iter().find(|(warning, _)| *warning == code).map(|(_, check)| *check);
         checks.iter().any(|check| check.state != State::Ok && Some(check.check.as_str()) == by)
     };
-    let check = |warning: &starling_api::status::Warning| Check {
+    status.warnings.iter().filter(|warning| !found(&warning.code)).map(warning_check).collect()
+}
+
+/// Reports one of the node's warnings as a check.
+pub(super) fn warning_check(warning: &starling_api::status::Warning) -> Check {
+    Check {
         check: warning.code.clone(),
         state: if BROKEN.contains(&warning.code.as_str()) { State::Failed } else { State::Warning },
         message: warning.message.clone(),
         command: Some(warning.command.clone()),
-    };
-    status.warnings.iter().filter(|warning| !found(&warning.code)).map(check).collect()
+    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,22 @@ pub struct Attempt {
     pub error: std::io::Error,
 }
 
+impl Attempt {
+    /// The next step after a failed TLS handshake, if its cause has a specific one.
+    #[must_use]
+    pub fn hint(&self) -> Option<&'static str> {
+        self.error.get_ref()?.downcast_ref::<HandshakeError>()?.hint
+    }
+}
+
+/// A failed TLS handshake, carried in [`Attempt::error`].
+#[derive(Debug, thiserror::Error)]
+#[error("TLS handshake failed: {cause}")]
+pub(super) struct HandshakeError {
+    pub(super) cause: String,
+    pub(super) hint: Option<&'static str>,
+}
+
 /// An error from a request to a node.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {

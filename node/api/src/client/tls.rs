@@ -1,5 +1,7 @@
 //! HTTPS connections.
 
+mod failure;
+
 use std::{io, panic::AssertUnwindSafe, path::Path, sync::Arc};
 
 use rustls::{
@@ -10,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{Client, ClientError};
-use crate::NodeAddress;
+use crate::{NodeAddress, text};
 
 /// A TLS connector. It is never modified, so asserting its unwind safety is valid and keeps `Client` unwind safe.
 pub(super) struct Tls(AssertUnwindSafe<TlsConnector>);
@@ -18,8 +20,7 @@ pub(super) struct Tls(AssertUnwindSafe<TlsConnector>);
 impl Tls {
     pub(super) async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let failed =
-            |error| io::Error::new(io::ErrorKind::InvalidData, format!("TLS handshake failed: {error}"));
+        let failed = |error| io::Error::new(io::ErrorKind::InvalidData, failure::explain(&error));
         self.0.connect(name, stream).await.map_err(failed)
     }
 }
@@ -52,14 +53,20 @@ fn address(url: &str) -> Option<NodeAddress> {
 fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
     let source = ca.map_or("the system's trust store".to_owned(), |path| path.display().to_string());
     let certificates: Vec<CertificateDer<'_>> = match ca {
-        Some(path) => CertificateDer::pem_file_iter(path)
-            .and_then(Iterator::collect)
-            .map_err(|error| format!("cannot read {source}: {error}"))?,
+        Some(path) => {
+            let pem = text::read_pem(path).map_err(|error| format!("cannot read {source}: {error}"))?;
+            let certificates: Result<_, _> = CertificateDer::pem_slice_iter(&pem).collect();
+            certificates.map_err(|error| format!("cannot read {source}: {error}"))?
+        }
         None => rustls_native_certs::load_native_certs().certs,
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates);
-    if roots.is_empty() { Err(format!("{source} contains no PEM certificate")) } else { Ok(roots) }
+    if roots.is_empty() {
+        Err(format!("{source} contains no PEM certificate; `openssl x509` converts one from DER"))
+    } else {
+        Ok(roots)
+    }
 }
 
 #[cfg(test)]
