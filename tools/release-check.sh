@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|clients|console|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|clients|console|drill|torture]...    # default: all
 #
-# Needs git, cargo, python3, npm and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
+# Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
+# STARLING_PACKAGE_BINARY names a ready binary to package, instead of an optimised build.
 set -euo pipefail
+package_binary=${STARLING_PACKAGE_BINARY:+$(realpath "$STARLING_PACKAGE_BINARY")}
 cd "$(dirname "$0")/.."
 
 releases=(
@@ -115,15 +117,32 @@ check_console() {
     echo "screenshots: $cache/screenshots"
 }
 
-# The packages install, and the container and monitoring files work. Needs root and Debian's dpkg-dev, iproute2,
-# prometheus, python3-yaml and systemd-sysusers.
-check_deploy() {
+# Fills dist/ once, so that every check sees the files that are released.
+build_packages() {
+    [[ ! -e $scratch/packaged.done ]] || return 0
     export PATH=$cache/bin:$PATH
     command -v cargo-deb >/dev/null || cargo install --locked --root "$cache" cargo-deb
+    deploy/package.sh "$package_binary"
+    touch "$scratch/packaged.done"
+}
+
+# The packages install, and the container and monitoring files work. Needs root and Debian's dpkg-dev, iproute2,
+# prometheus, python3-yaml and systemd.
+check_deploy() {
     promtool test rules deploy/monitoring/alerts.test.yml
-    deploy/package.sh
+    build_packages
     tools/release/packages.sh
-    python3 tools/release/deployment.py "$target/dist/starling"
+    python3 tools/release/deployment.py "${package_binary:-$target/dist/starling}"
+}
+
+# The Debian package and its unit in a booted system. Needs root on Debian, debootstrap, dpkg-dev and systemd-container.
+check_systemd() {
+    local last=${releases[-1]}
+    build_packages
+    [[ -x $cache/$last.starling ]] || build_release "$last"
+    checkout_release "$last"
+    "$cache/$last/deploy/package.sh" "$cache/$last.starling"
+    tools/release/systemd.sh "$cache/debian" "$cache/$last/dist" dist
 }
 
 # An operator's procedures in random combinations, also during an upgrade from the last release.
@@ -146,10 +165,15 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc install deploy clients console drill torture
+(($#)) || set -- upgrade semver rustdoc install deploy systemd clients console drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, clients, console, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, clients, console, drill or torture" >&2
+        exit 2
+    fi
+    # Playwright refuses an older one. Say so before the other checks have run for an hour.
+    if [[ $check == console ]] && ! node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'; then
+        echo "the console check needs Node.js 20 or newer; Debian 12 has 18" >&2
         exit 2
     fi
 done
