@@ -22,6 +22,10 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # The same Node.js as in the release workflow.
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
       - run: .ci/run
 
   dependencies:

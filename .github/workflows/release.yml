@@ -16,7 +16,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     # The packages need a C library at least as new as this image's.
     container:
       image: rust:1-bookworm
@@ -27,10 +27,14 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory '*'
-      - run: apt-get update && apt-get install -y --no-install-recommends chromium iproute2 npm prometheus python3-venv python3-yaml systemd-standalone-sysusers
-      - run: tools/release-check.sh upgrade semver deploy clients console
+      # Debian 12's own Node.js is too old for Playwright.
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
       - name: Check that the tag matches the version
-        run: ls "dist/starling-${GITHUB_REF_NAME#v}"-linux-*.tar.gz
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: apt-get update && apt-get install -y --no-install-recommends chromium debootstrap iproute2 prometheus python3-venv python3-yaml systemd-container
+      - run: tools/release-check.sh upgrade semver deploy systemd clients console
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
