@@ -3,6 +3,7 @@
 #[doc(alias = "damaged_rows")]
 pub mod aside;
 pub mod bootstrap;
+mod certificate;
 pub mod clock;
 pub mod config;
 mod data_dir;
@@ -24,7 +25,9 @@ pub mod service;
 pub mod shutdown;
 mod store_lock;
 pub mod sync_record;
+mod systemd;
 pub mod telemetry;
 mod warnings;
 
-pub use runtime::{notify_started, runtime};
+pub use runtime::runtime;
+pub use systemd::notify_started;

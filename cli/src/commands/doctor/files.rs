@@ -29,7 +29,7 @@ pub(crate) struct Directory<'a> {
     path: &'a Path,
 }
 
-/// The settings that the network checks need.
+/// The settings that other checks need.
 #[derive(Default)]
 pub(crate) struct Configured {
     /// Addresses from `join`.
@@ -39,6 +39,8 @@ pub(crate) struct Configured {
     /// True if mDNS is enabled.
     pub(crate) mdns: bool,
     pub(crate) egress: Egress,
+    /// Warnings about the TLS certificate. A running node reports its own.
+    pub(crate) warnings: Vec<starling_api::status::Warning>,
 }
 
 /// Returns true if the directory holds an identity or a store.
@@ -179,10 +181,11 @@ impl<'a> Directory<'a> {
         if checks.is_empty() {
             checks.push(CONFIGURATION.ok("all settings are valid"));
         }
-        let (egress, config) = (explained.extras().egress(), explained.config);
+        let (egress, warnings) = (explained.extras().egress(), explained.certificate_warnings());
+        let config = explained.config;
         // Invalid addresses are already among the faults.
         let seeds = config.join.iter().filter_map(|text| join_targets(text).ok()).flatten().collect();
-        (checks, Configured { seeds, listen: config.listen, mdns: config.mdns, egress })
+        (checks, Configured { seeds, listen: config.listen, mdns: config.mdns, egress, warnings })
     }
 }
 
