@@ -48,8 +48,14 @@ fn print(status: &Status, client: &Client, details: &BannerDetails, out: &mut Ou
         ("  data", Some(details.data_dir.clone())),
         ("  api", Some(client.address().to_string())),
         ("  api on tcp", details.http.clone()),
-        (out.wording("  listening", "  listens at"), Some(status.listen.join(" ")).filter(|text| !text.is_empty())),
-        (out.wording("  advertised", "  tells others"), Some(status.advertise.join(" ")).filter(|text| !text.is_empty())),
+        (
+            out.wording("  listening", "  listens at"),
+            Some(status.listen.join(" ")).filter(|text| !text.is_empty()),
+        ),
+        (
+            out.wording("  advertised", "  tells others"),
+            Some(status.advertise.join(" ")).filter(|text| !text.is_empty()),
+        ),
         (out.wording("  discovery", "  found by"), Some(finds.to_owned())),
     ])?;
     if status.spaces.is_empty() {
