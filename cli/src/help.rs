@@ -43,6 +43,7 @@ const EXAMPLES: &[&str] = &[
     "erase --prefix customers/4711/ --admin-key admin.pem",
     "export --format ndjson",
     "export prices/ --at 24h",
+    "export stock/ --format csv",
     "export config/ --dir ./exported",
     "forks config/web --export fork.proof",
     "get config/web",

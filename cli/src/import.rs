@@ -112,14 +112,24 @@ struct Part {
     text: String,
     /// The name, unless it comes from the content.
     name: Option<String>,
+    /// The record with its numbers as strings, if `text` may spell them differently from the file.
+    spellings: Option<String>,
     origin: Origin,
-    warning: Option<Fault>,
+    warnings: Vec<Fault>,
 }
 
 impl Part {
     fn new(text: String, origin: Origin) -> Self {
-        Self { text, name: None, origin, warning: None }
+        Self { text, name: None, spellings: None, origin, warnings: Vec::new() }
     }
+}
+
+/// The form that a converted file's numbers take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Numbers {
+    Parsed,
+    /// Strings that spell them as the file does, for document names.
+    AsWritten,
 }
 
 type Parts<'a> = Box<dyn Iterator<Item = Result<Part, Fault>> + 'a>;

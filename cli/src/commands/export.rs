@@ -1,6 +1,8 @@
 //! `starling export`: writes documents to standard output or a directory.
 
+mod csv;
 mod files;
+mod portable;
 
 use std::path::PathBuf;
 
@@ -20,7 +22,8 @@ use crate::commands::offline::read::StoppedSpace;
 use crate::commands::pages::Pages;
 use crate::commands::reader::Reader;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, Printed, SpaceLabel, progress};
+use crate::output::{Output, Printed, SpaceLabel, note, progress};
+use csv::Table;
 use files::Directory;
 
 /// Documents requested at once: half of what a node builds at once, so that other clients are still served.
@@ -28,7 +31,7 @@ const CONCURRENT_READS: usize = 4;
 
 /// Export documents to standard output or a directory.
 ///
-/// `starling import` loads every format back with the same names and values; add --split for JSON from standard
+/// `starling import` loads every format but CSV back with the same names and values; add --split for JSON from standard
 /// output. Export also works on a stopped node. With a --space pattern, each name starts with its space and a
 /// slash, and NDJSON lines have `space` and `space_name` instead.
 ///
@@ -62,6 +65,8 @@ enum ExportFormat {
     Ndjson,
     /// Automerge files with history, without signatures. Needs --dir.
     Automerge,
+    /// A table for spreadsheets, with a column per top-level field. Not with --dir.
+    Csv,
 }
 
 pub(crate) async fn run(global: &Global, mut args: ExportArgs, out: &mut Output) -> Outcome {
@@ -170,8 +175,9 @@ impl ExportArgs {
 
     fn check(&self) -> Result<(), Failure> {
         match (self.format, &self.dir) {
-            (ExportFormat::Ndjson, Some(_)) => {
-                Err(Failure::usage("--format ndjson cannot be written to a directory")
+            (ExportFormat::Ndjson | ExportFormat::Csv, Some(_)) => {
+                let format = if self.format == ExportFormat::Csv { "csv" } else { "ndjson" };
+                Err(Failure::usage(format!("--format {format} cannot be written to a directory"))
                     .next("remove --dir and redirect the output with `> FILE`"))
             }
             (ExportFormat::Automerge, _) if self.at.is_some() => {
@@ -202,6 +208,7 @@ pub(crate) enum Content {
 pub(crate) struct Sink {
     format: ExportFormat,
     directory: Option<Directory>,
+    table: Option<Table>,
     /// The space being exported, if there are several.
     space: Option<SpaceLabel>,
     count: u64,
@@ -213,7 +220,8 @@ impl Sink {
     pub(crate) fn open(args: &ExportArgs) -> Result<Self, Failure> {
         args.check()?;
         let directory = args.dir.as_deref().map(Directory::open).transpose()?;
-        Ok(Self { format: args.format, directory, space: None, count: 0, printed: Printed::default() })
+        let table = (args.format == ExportFormat::Csv).then(Table::new).transpose()?;
+        Ok(Self { format: args.format, directory, table, space: None, count: 0, printed: Printed::default() })
     }
 
     pub(crate) fn wanted(&self) -> Wanted {
@@ -227,14 +235,19 @@ impl Sink {
             .as_ref()
             .map(|space| format!("{}/{name}", space.text.replace('%', "%25").replace('/', "%2F")));
         let (plain, name) = (name, qualified.as_deref().unwrap_or(name));
-        match (&self.directory, content) {
-            (Some(directory), content) => {
+        match (&self.directory, &mut self.table, content) {
+            (Some(directory), _, content) => {
                 let (extension, bytes) = match content {
                     Content::Value(value) => {
                         let text = serde_json::to_string_pretty(&value).map_err(not_json)?;
                         ("json", (text + "\n").into_bytes())
                     }
-                    Content::Automerge(bytes) => ("automerge", bytes),
+                    Content::Automerge(bytes) => {
+                        if let Some(warning) = portable::warning(name, &bytes) {
+                            note(&format!("warning: {warning}"));
+                        }
+                        ("automerge", bytes)
+                    }
                 };
                 let path = directory.write(name, extension, &bytes)?;
                 self.printed.print(|| match out.is_json() {
@@ -242,15 +255,16 @@ impl Sink {
                     false => out.rows(&[], [vec![name.to_owned(), path]]),
                 });
             }
-            (None, Content::Value(value)) if self.format == ExportFormat::Ndjson => {
+            (None, Some(table), Content::Value(value)) => table.add(name, &value)?,
+            (None, None, Content::Value(value)) if self.format == ExportFormat::Ndjson => {
                 out.json_text(&line(plain, value, self.space.as_ref())?)?;
             }
-            (None, Content::Value(value)) => {
+            (None, None, Content::Value(value)) => {
                 let member = format!("{}:{value}", Value::from(name));
                 out.raw(if self.count == 0 { "{" } else { ",\n" })?;
                 out.raw(&member)?;
             }
-            (None, Content::Automerge(_)) => {
+            (None, _, Content::Automerge(_)) => {
                 return Err(Failure::failed("an automerge file needs a directory"));
             }
         }
@@ -261,6 +275,9 @@ impl Sink {
     fn end(self, out: &mut Output) -> Outcome {
         if self.directory.is_none() && self.format == ExportFormat::Json {
             out.raw(if self.count == 0 { "{}\n" } else { "}\n" })?;
+        }
+        if let Some(table) = self.table {
+            table.print(out)?;
         }
         self.printed.end()?;
         Ok(Exit::Done)

@@ -5,6 +5,7 @@ mod preview;
 
 use std::collections::HashMap;
 use std::io;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -64,6 +65,9 @@ pub(crate) struct ImportArgs {
     /// column or JSON pointer.
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
+    /// The line of a CSV file's header. Lines above it are skipped, and rows below it are data unless they repeat it.
+    #[arg(long, value_name = "LINE", requires = "key_field")]
+    header_line: Option<NonZeroUsize>,
     /// Import each top-level key as a document. This reads the output of `starling export`.
     #[arg(long, conflicts_with = "key_field")]
     split: bool,
@@ -93,7 +97,7 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
     let sources = Sources::find(&args.paths, args.format, &naming);
     report_skipped(&sources.skipped);
     let unmarked = sources.unmarked_export().filter(|_| naming == Naming::PerFile);
-    let reader = Reader { naming, prefix: args.prefix };
+    let reader = Reader { naming, prefix: args.prefix, header_line: args.header_line.map(NonZeroUsize::get) };
     let items = unmarked.map(Item::Warning).into_iter().chain(reader.read(&sources.found));
     let mut tally = Tally::default();
     if args.diff {

@@ -1,148 +1,134 @@
 //! Reads CSV as spreadsheets save it. Each row becomes an object of strings.
 //!
-//! The header is the row that contains the key column. That also decides the separator, and skips a title above it.
+//! A row that repeats the header is skipped. A row that may be either a header or data is reported.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::io::Cursor;
+mod header;
+mod rows;
 
-use csv::{Reader, ReaderBuilder, StringRecord};
 use serde_json::{Map, Value};
 
 use super::{Fault, Origin, Part, Parts};
+use header::{Header, is_same_title};
+use rows::{Cursor, Flaw, Row};
 
-const SEPARATORS: [u8; 4] = *b",;\t|";
-
-/// Rows that are searched for the header.
-const HEADER_ROWS_MAX: usize = 50;
-
-/// Longest line. The parser takes up to nine times its length in memory.
+/// Longest line. Its cells take up to 32 times its length in memory.
 const LINE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The rows below the header, named by their cell in the column `key`.
-pub(super) fn rows(text: String, key: &str, origin: Origin) -> Result<Parts<'static>, Fault> {
+pub(super) fn records(
+    text: String,
+    key: &str,
+    header_line: Option<usize>,
+    origin: Origin,
+    warnings: &mut Vec<Fault>,
+) -> Result<Parts<'static>, Fault> {
     if let Some(line) = text.split(['\n', '\r']).position(|line| line.len() > LINE_BYTES_MAX) {
         let why = format!("too large: the line is longer than {} MiB", LINE_BYTES_MAX >> 20);
         return Err(origin.at(line + 1).fault(why));
     }
-    let exact = Header::find(&text, &|cell| cell == key);
-    let header =
-        exact.or_else(|| Header::find(&text, &|cell| cell.eq_ignore_ascii_case(key))).ok_or_else(|| {
-            let first = text.trim_start().lines().next().unwrap_or_default();
-            origin.fault(format!(
-            "no column `{key}` in the first {HEADER_ROWS_MAX} rows, with comma, semicolon, tab or `|` as the \
-             separator; the file starts with `{first:.100}`"
-        ))
-        })?;
-    let mut seen = BTreeSet::new();
-    if let Some(twice) = (0..header.cells.len()).find_map(|column| seen.replace(header.field(column))) {
-        return Err(origin.fault(format!("the column `{twice}` appears twice; rename one")));
-    }
-    let mut reader = parser(text, header.separator);
-    reader.records().nth(header.row);
-    Ok(Box::new(std::iter::from_fn(move || {
+    let header = match header_line {
+        Some(line) => Header::on_line(&text, key, line, &origin)?,
+        None => Header::find(&text, key, &origin, warnings)?,
+    };
+    let rows = Some(header.end);
+    let doubts = if header_line.is_some() { Doubts::AreData } else { Doubts::AreReported };
+    Ok(Box::new(Table { text, header, rows, doubts, origin }))
+}
+
+/// The treatment of later rows that look like a header.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubts {
+    AreReported,
+    AreData,
+}
+
+struct Table {
+    text: String,
+    header: Header,
+    /// `None` if the remaining rows cannot be read.
+    rows: Option<Cursor>,
+    doubts: Doubts,
+    origin: Origin,
+}
+
+impl Iterator for Table {
+    type Item = Result<Part, Fault>;
+
+    fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let start = reader.position().clone();
-            let row = match reader.records().next()? {
-                Ok(row) => row,
-                Err(error) => return Some(Err(origin.fault(format!("invalid CSV: {error}")))),
-            };
-            let cells = || row.iter().map(str::trim);
-            if cells().all(str::is_empty) || cells().eq(header.cells.iter().map(str::trim)) {
+            let row = self.rows.as_mut()?.row(&self.text)?;
+            let (origin, header) = (self.origin.at(row.line), &self.header.row);
+            let is_repeat = row.has_titles_of(header);
+            if row.flaw.is_none() && (row.width() == 0 || is_repeat && header.width() > 1) {
                 continue;
             }
-            let written =
-                &reader.get_ref().get_ref()[start.byte() as usize..reader.position().byte() as usize];
-            let blank_lines = written.bytes().take_while(|byte| *byte == b'\n').count();
-            let origin = origin.at(start.line() as usize + blank_lines);
-            if row.as_slice().contains('\n') && written.matches('"').count() % 2 == 1 {
-                return Some(Err(
-                    origin.fault("invalid CSV: a quote is not closed, so later rows run into this one")
-                ));
-            }
-            let why = "text follows a closing quote, so the quotes are dropped; quote the whole cell and double those inside";
-            let dropped = drops_quotes(written, header.separator).then(|| origin.fault(why));
-            return Some(
-                header.part(&row, origin).map(|part| Part { warning: part.warning.or(dropped), ..part }),
-            );
+            let as_data = format!("if it is data, use --header-line {}", header.line);
+            return Some(match (row.flaw, self.doubts) {
+                (Some(Flaw::OpenQuote { last_line }), _) => Err(origin.fault(format!(
+                    "invalid CSV: a quote is not closed, so the lines up to {last_line} run into this row"
+                ))),
+                (_, Doubts::AreReported) if is_repeat => {
+                    Err(origin.fault(format!("the row repeats the header; remove it, or {as_data}")))
+                }
+                (_, Doubts::AreReported) if self.header.is_replaced_by(&row) => {
+                    self.rows = None;
+                    Err(origin.fault(format!(
+                        "the row `{:.100}` looks like a header with other columns, so the rest was not read; split \
+                         the file here, or {as_data}",
+                        row.shown()
+                    )))
+                }
+                _ => self.part(&row, origin),
+            });
         }
-    })))
-}
-
-/// Returns true if a row has a cell such as `"Best" tea`, whose quotes the parser drops.
-fn drops_quotes(row: &str, separator: u8) -> bool {
-    row.trim().split(char::from(separator)).any(|cell| {
-        let quoted = cell.strip_prefix('"').and_then(|rest| rest.split_once('"'));
-        quoted.is_some_and(|(inside, after)| {
-            !inside.is_empty() && !after.trim().is_empty() && !after.starts_with('"')
-        })
-    })
-}
-
-fn parser<T: AsRef<[u8]>>(text: T, separator: u8) -> Reader<Cursor<T>> {
-    ReaderBuilder::new().delimiter(separator).has_headers(false).flexible(true).from_reader(Cursor::new(text))
-}
-
-struct Header {
-    separator: u8,
-    /// Number of rows before the header.
-    row: usize,
-    cells: StringRecord,
-    key_column: usize,
-}
-
-impl Header {
-    fn find(text: &str, matches: &dyn Fn(&str) -> bool) -> Option<Self> {
-        let start = &text.as_bytes()[..text.len().min(LINE_BYTES_MAX)];
-        let candidates = SEPARATORS.into_iter().flat_map(|separator| {
-            let rows = parser(start, separator).into_records().take(HEADER_ROWS_MAX);
-            rows.map_while(Result::ok).enumerate().filter_map(move |(row, cells)| {
-                let key_column = cells.iter().position(|cell| matches(cell.trim()))?;
-                Some(Self { separator, row, cells, key_column })
-            })
-        });
-        // A row with nothing but the key is a title, unless the table has one column.
-        candidates.min_by_key(|header| {
-            let named = header.cells.iter().filter(|cell| !cell.trim().is_empty()).count();
-            (named == 1, header.row, Reverse(named))
-        })
     }
+}
 
-    fn title(&self, column: usize) -> Option<&str> {
-        self.cells.get(column).map(str::trim).filter(|title| !title.is_empty())
-    }
-
-    fn field(&self, column: usize) -> String {
-        self.title(column).map_or_else(|| format!("column {}", column + 1), str::to_owned)
-    }
-
-    fn part(&self, row: &StringRecord, origin: Origin) -> Result<Part, Fault> {
-        let columns = self.cells.len();
+impl Table {
+    fn part(&self, row: &Row, origin: Origin) -> Result<Part, Fault> {
+        let (header, columns) = (&self.header, self.header.row.cells.len());
         let mismatch =
-            |advice| origin.fault(format!("expected {columns} cells, found {}; {advice}", row.len()));
-        if row.iter().skip(columns).any(|cell| !cell.trim().is_empty()) {
+            |advice| origin.fault(format!("expected {columns} cells, found {}; {advice}", row.cells.len()));
+        if row.width() > columns {
             return Err(mismatch("quote cells that contain the separator"));
         }
         // If the header has a space after the separator, treat that space as padding in the rows too.
-        let cell = |column: usize| {
-            let cell = row.get(column).unwrap_or_default();
-            if self.cells[column].starts_with(' ') { cell.trim_start() } else { cell }
+        let cell = |column: usize| match row.cells.get(column) {
+            Some(cell) if header.row.cells[column].is_padded && !cell.is_quoted => cell.text.trim_start(),
+            cell => cell.map_or("", |cell| &cell.text),
         };
-        let name = cell(self.key_column).trim().to_owned();
+        let name = cell(header.key_column).trim().to_owned();
         if name.is_empty() {
-            return Err(origin
-                .fault(format!("the row has no `{}` to name the document", self.field(self.key_column))));
+            let key = header.field(header.key_column);
+            return Err(origin.fault(format!("the row has no `{key}` to name the document")));
         }
-        let is_short = (row.len()..columns).any(|column| self.title(column).is_some());
-        let warning = is_short.then(|| mismatch("the missing ones are read as empty")).or_else(|| {
-            let is_total =
-                matches!(name.to_lowercase().as_str(), "total" | "subtotal" | "grand total" | "sum");
-            is_total.then(|| origin.fault(format!("`{name}` looks like a row of totals, but is imported")))
-        });
+        let is_short = row.cells.len() < header.row.width();
+        let warning = is_short
+            .then(|| mismatch("the missing ones are read as empty"))
+            .or_else(|| self.suspicion(row, &name).map(|why| origin.fault(why)));
         let fields: Map<String, Value> = (0..columns)
-            .filter(|column| self.title(*column).is_some() || !cell(*column).is_empty())
-            .map(|column| (self.field(column), cell(column).into()))
+            .filter(|column| !header.row.title(*column).is_empty() || !cell(*column).is_empty())
+            .map(|column| (header.field(column), cell(column).into()))
             .collect();
-        Ok(Part { text: Value::Object(fields).to_string(), name: Some(name), origin, warning })
+        let part = Part::new(Value::Object(fields).to_string(), origin);
+        Ok(Part { name: Some(name), warnings: Vec::from_iter(warning), ..part })
+    }
+
+    /// A warning for a row that is imported, but may not be meant as it is read.
+    fn suspicion(&self, row: &Row, name: &str) -> Option<String> {
+        let header = &self.header;
+        let kind = if matches!(name.to_lowercase().as_str(), "total" | "subtotal" | "grand total" | "sum") {
+            "a row of totals"
+        } else if self.doubts == Doubts::AreReported
+            && is_same_title(name, header.row.title(header.key_column))
+        {
+            "a header"
+        } else if header.above.iter().any(|title| row.has_titles_of(title)) {
+            "a repeated title"
+        } else {
+            let why = "text follows a closing quote, so the quotes are dropped; quote the whole cell and double those inside";
+            return (row.flaw == Some(Flaw::TextAfterQuote)).then(|| why.to_owned());
+        };
+        Some(format!("`{name}` looks like {kind}, but is imported"))
     }
 }

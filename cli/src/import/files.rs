@@ -130,8 +130,11 @@ impl Source {
             }
         }
         let limit = TEXT_BYTES_MAX >> 20;
-        Err(origin
-            .fault(format!("too large: more than {limit} MiB; split the file, or convert it to NDJSON")))
+        let remedy = match self.format {
+            FileFormat::Consul | FileFormat::Etcd => "dump and import one prefix at a time",
+            _ => "split the file, or convert it to NDJSON",
+        };
+        Err(origin.fault(format!("too large: more than {limit} MiB; {remedy}")))
     }
 
     pub(super) fn text(&self) -> Result<String, Fault> {

@@ -1,13 +1,16 @@
 //! Reads the output of `consul kv export` and `etcdctl get -w json`.
 //!
-//! Each key becomes a document. A value that is a JSON object is the document; any other is kept unchanged in the
-//! field `value`.
+//! Each key becomes one document. A key that cannot is named in an error, and no value replaces another.
+
+mod body;
+mod name;
+
+use std::collections::HashMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_json::json;
+use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
 
 use super::{Fault, Origin, Part, Parts, spans};
 
@@ -26,17 +29,20 @@ struct Entry {
 }
 
 /// The keys of a Consul export, without its folders.
-pub(super) fn consul(dump: Part) -> Parts<'static> {
-    Box::new(entries(dump).filter_map(|entry| match entry {
+pub(super) fn consul(dump: Part, prefix: &str) -> Parts<'static> {
+    let mut documents = Documents::below(prefix);
+    Box::new(entries(dump).filter_map(move |entry| match entry {
         Ok((entry, _)) if entry.key.ends_with('/') && entry.value.as_deref().is_none_or(str::is_empty) => {
             None
         }
-        entry => Some(entry.and_then(|(entry, origin)| entry.document(origin))),
+        entry => {
+            Some(entry.and_then(|(entry, origin)| documents.convert(entry.key.as_bytes(), &entry, origin)))
+        }
     }))
 }
 
 /// The keys of an etcd range response.
-pub(super) fn etcd(dump: &Part, warnings: &mut Vec<Fault>) -> Result<Parts<'static>, Fault> {
+pub(super) fn etcd(dump: &Part, prefix: &str, warnings: &mut Vec<Fault>) -> Result<Parts<'static>, Fault> {
     let origin = Origin::of(&dump.origin.file);
     if spans::member(&dump.text, "header").is_none() {
         return Err(origin.fault("this is not the output of `etcdctl get -w json`: it has no `header`"));
@@ -48,12 +54,20 @@ pub(super) fn etcd(dump: &Part, warnings: &mut Vec<Fault>) -> Result<Parts<'stat
         warnings.push(origin.fault("the dump has no keys; run `etcdctl get` with --prefix"));
         "[]"
     });
-    Ok(Box::new(entries(Part::new(keys.to_owned(), origin)).map(|entry| {
+    let has_value = |entry| spans::member(entry, "value").is_some();
+    if spans::pointed(keys, "/0").is_some() && !spans::inside(keys, '[').into_iter().flatten().any(has_value)
+    {
+        let why =
+            "no key has a value, so every document gets an empty one; run `etcdctl get` without --keys-only";
+        warnings.push(origin.fault(why));
+    }
+    let mut documents = Documents::below(prefix);
+    Ok(Box::new(entries(Part::new(keys.to_owned(), origin)).map(move |entry| {
         let (entry, origin) = entry?;
-        let key = STANDARD.decode(&entry.key).ok().and_then(|key| String::from_utf8(key).ok());
+        let key = STANDARD.decode(&entry.key);
         let key =
-            key.ok_or_else(|| origin.fault(format!("the key {:?} is not base64 of UTF-8 text", entry.key)))?;
-        Entry { key, ..entry }.document(origin)
+            key.map_err(|_| origin.fault(format!("the key {:?} is not base64; dump it again", entry.key)))?;
+        documents.convert(&key, &entry, origin)
     })))
 }
 
@@ -75,27 +89,61 @@ fn entries(list: Part) -> impl Iterator<Item = Result<(Entry, Origin), Fault>> {
     })
 }
 
-impl Entry {
-    fn document(self, origin: Origin) -> Result<Part, Fault> {
-        let (key, encoded) = (self.key, self.value.unwrap_or_default());
-        let bytes = STANDARD
-            .decode(&encoded)
-            .map_err(|_| origin.fault(format!("the value of {key:?} is not base64")))?;
-        let text = match String::from_utf8(bytes) {
-            Ok(text)
-                if text.trim_start().starts_with('{')
-                    && serde_json::from_str::<IgnoredAny>(&text).is_ok() =>
-            {
-                text
-            }
-            Ok(text) => json!({ "value": text }).to_string(),
-            Err(_) => json!({ "value": { "$bytes": encoded } }).to_string(),
-        };
-        let warning = match (self.flags, self.lease) {
-            (0, 0) => None,
-            (0, _) => Some(origin.fault(format!("{key:?} has a lease, but its document will not expire"))),
-            (flags, _) => Some(origin.fault(format!("the flags of {key:?} ({flags}) are not imported"))),
-        };
-        Ok(Part { text, name: Some(key.trim_matches('/').to_owned()), origin, warning })
+/// Converts the entries of one dump.
+struct Documents {
+    /// The key that has taken each name. The size of the dump bounds it.
+    keys: HashMap<String, Vec<u8>>,
+    /// The length that the prefix leaves for a name.
+    name_bytes_max: usize,
+}
+
+impl Documents {
+    fn below(prefix: &str) -> Self {
+        Self { keys: HashMap::new(), name_bytes_max: DOCUMENT_NAME_BYTES_MAX.saturating_sub(prefix.len()) }
     }
+
+    fn convert(&mut self, key: &[u8], entry: &Entry, origin: Origin) -> Result<Part, Fault> {
+        let (name, shown) = (self.name(key).map_err(|why| origin.fault(why))?, shown(key));
+        let value = STANDARD.decode(entry.value.as_deref().unwrap_or_default());
+        let value =
+            value.map_err(|_| origin.fault(format!("the value of {shown} is not base64; dump it again")))?;
+        let (text, reshaped) = body::of(&value);
+        let is_renamed = std::str::from_utf8(key).map(|key| key.trim_matches('/')) != Ok(name.as_str());
+        let warnings = [
+            is_renamed.then(|| format!("the key {shown} is not a valid name, so it is imported as {name:?}")),
+            reshaped.map(|how| format!("the value of {shown} {how}")),
+            (entry.lease != 0).then(|| format!("{shown} has a lease, but its document will not expire")),
+            (entry.flags != 0).then(|| format!("the flags of {shown} ({}) are not imported", entry.flags)),
+        ];
+        let warnings = warnings.into_iter().flatten().map(|why| origin.fault(why)).collect();
+        Ok(Part { name: Some(name), warnings, ..Part::new(text, origin) })
+    }
+
+    fn name(&mut self, key: &[u8]) -> Result<String, String> {
+        let name = name::of(key);
+        if name.len() > self.name_bytes_max {
+            return Err(format!(
+                "the key {} is too long: a name and its prefix have {DOCUMENT_NAME_BYTES_MAX} bytes at most; copy the \
+                 value to a shorter key",
+                shown(key)
+            ));
+        }
+        let owner = self.keys.entry(name.clone()).or_insert_with(|| key.to_owned());
+        if owner != key {
+            return Err(format!(
+                "the key {} would replace {}, because both are named {name:?}; copy the value to another key, or \
+                 import this key alone with another --prefix",
+                shown(key),
+                shown(owner)
+            ));
+        }
+        Ok(name)
+    }
+}
+
+/// A key in quotes, for a message. One that is much too long is cut.
+fn shown(key: &[u8]) -> String {
+    let text = std::str::from_utf8(key)
+        .map_or_else(|_| format!("\"{}\"", key.escape_ascii()), |key| format!("{key:?}"));
+    text.chars().take(2 * DOCUMENT_NAME_BYTES_MAX).collect()
 }

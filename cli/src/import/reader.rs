@@ -11,8 +11,8 @@ use super::size::FILE_VALUES_MAX;
 use super::syntax::likely_cause;
 use super::yaml::{self, Dialect};
 use super::{
-    EXPORT_VALUES_MAX, Fault, FileFormat, Item, Items, Lines, Origin, Part, Parts, Record, Size, csv,
-    key_value, names, spans, standard_json, strict_json, toml,
+    EXPORT_VALUES_MAX, Fault, FileFormat, Item, Items, Lines, Numbers, Origin, Part, Parts, Record, Size,
+    csv, key_value, names, spans, standard_json, strict_json, toml,
 };
 
 const NOT_AN_OBJECT: &str = "a document must be an object; to import the items of a list, use --key-field";
@@ -39,6 +39,8 @@ pub(crate) struct Reader {
     pub(crate) naming: Naming,
     /// The prefix of every name.
     pub(crate) prefix: String,
+    /// The line of a CSV file's header, counted from 1. Without it, the header is detected.
+    pub(crate) header_line: Option<usize>,
 }
 
 impl Reader {
@@ -64,33 +66,60 @@ impl Reader {
 
     fn parts(&self, source: &Source, warnings: &mut Vec<Fault>) -> Result<Parts<'_>, Fault> {
         let origin = Origin::of(&source.path);
-        let documents = match (source.format, &self.naming) {
+        let document = match (source.format, &self.naming) {
             (FileFormat::Ndjson, _) => return self.lines(source),
-            (FileFormat::Csv, Naming::KeyField(column)) => return csv::rows(source.text()?, column, origin),
+            (FileFormat::Csv, Naming::KeyField(column)) => {
+                return csv::records(source.text()?, column, self.header_line, origin, warnings);
+            }
             (FileFormat::Csv, _) => return Err(origin.fault("CSV rows need names: use --key-field COLUMN")),
-            (FileFormat::Consul, _) => return Ok(key_value::consul(json(source)?)),
-            (FileFormat::Etcd, _) => return key_value::etcd(&json(source)?, warnings),
+            (FileFormat::Consul, _) => return Ok(key_value::consul(json(source)?, &self.prefix)),
+            (FileFormat::Etcd, _) => return key_value::etcd(&json(source)?, &self.prefix, warnings),
             (FileFormat::Json, Naming::Split) if source.is_too_large() => {
                 return Ok(spans::members_by_line(Lines::new(source.open()?), origin));
             }
             (FileFormat::Json | FileFormat::Export, _) => {
                 let document = json(source)?;
                 warnings.extend(key_value::suggest_format(&document.text).map(|why| origin.fault(why)));
-                vec![document]
+                document
             }
-            (FileFormat::Yaml, naming) => {
-                yaml::documents(&source.text()?, Dialect::Core, naming, &origin, warnings)?
+            (FileFormat::Yaml | FileFormat::Kubernetes | FileFormat::Toml, _) => {
+                return self.converted(source, warnings);
             }
-            (FileFormat::Kubernetes, _) => {
-                let manifests =
-                    yaml::documents(&source.text()?, Dialect::Kubectl, &self.naming, &origin, warnings)?;
-                return Ok(Box::new(manifests.into_iter().flat_map(kubernetes_objects)));
-            }
-            (FileFormat::Toml, naming) => vec![toml::document(&source.text()?, naming, &origin)?],
             (FileFormat::Automerge, _) => {
                 let value = read_automerge_file(&source.bytes()?).map_err(|error| origin.fault(error))?;
-                vec![Part::new(value.to_text(), origin.clone())]
+                Part::new(value.to_text(), origin)
             }
+        };
+        Ok(self.cut(document))
+    }
+
+    /// The records of a YAML or TOML file. If their content names them, it is also converted for its spellings.
+    fn converted(&self, source: &Source, warnings: &mut Vec<Fault>) -> Result<Parts<'_>, Fault> {
+        let text = source.text()?;
+        let parts = self.convert(source, &text, Numbers::Parsed, warnings)?;
+        if !matches!(self.naming, Naming::KeyField(_)) && source.format != FileFormat::Kubernetes {
+            return Ok(parts);
+        }
+        let spellings = self.convert(source, &text, Numbers::AsWritten, &mut Vec::new())?;
+        let pairs = parts.zip(spellings);
+        Ok(Box::new(pairs.map(|(part, spellings)| Ok(Part { spellings: Some(spellings?.text), ..part? }))))
+    }
+
+    fn convert(
+        &self,
+        source: &Source,
+        text: &str,
+        numbers: Numbers,
+        warnings: &mut Vec<Fault>,
+    ) -> Result<Parts<'_>, Fault> {
+        let origin = Origin::of(&source.path);
+        let mut yaml = |dialect| yaml::documents(text, dialect, numbers, &self.naming, &origin, warnings);
+        let documents = match source.format {
+            FileFormat::Kubernetes => {
+                return Ok(Box::new(yaml(Dialect::Kubectl)?.into_iter().flat_map(kubernetes_objects)));
+            }
+            FileFormat::Toml => vec![toml::document(text, numbers, &self.naming, &origin)?],
+            _ => yaml(Dialect::Core)?,
         };
         if self.naming == Naming::PerFile && documents.len() > 1 {
             return Err(origin.fault(SEVERAL_DOCUMENTS));
@@ -123,8 +152,8 @@ impl Reader {
     }
 
     fn record(&self, source: &Source, part: Part, warnings: &mut Vec<Fault>) -> Result<Record, Fault> {
-        let Part { text, name, origin, warning } = part;
-        warnings.extend(warning);
+        let Part { text, name, spellings, origin, warnings: earlier } = part;
+        warnings.extend(earlier);
         if text.trim_start().starts_with('[') {
             let advice = if source.format == FileFormat::Ndjson { " and --format json" } else { "" };
             return Err(origin.fault(format!("{NOT_AN_OBJECT}{advice}")));
@@ -135,7 +164,9 @@ impl Reader {
         })?;
         let (name, body) = match name {
             Some(name) => (name, body),
-            None => self.name(source, body).map_err(|why| origin.fault(why))?,
+            None => self
+                .name(source, body, spellings.as_deref().unwrap_or(&text))
+                .map_err(|why| origin.fault(why))?,
         };
         if !body.is_object() {
             return Err(origin.fault(NOT_AN_OBJECT));
@@ -160,16 +191,18 @@ impl Reader {
     }
 
     /// Returns the document name and content of a record.
-    fn name(&self, source: &Source, mut record: Value) -> Result<(String, Value), String> {
+    fn name(&self, source: &Source, mut record: Value, written: &str) -> Result<(String, Value), String> {
         let is_export_line = source.format == FileFormat::Ndjson
             && record["op"] == "put"
             && record["value"].is_object()
             && record.as_object().is_some_and(|members| members.len() == 3);
         let name = match (&self.naming, source.format) {
-            (Naming::KeyField(field), _) if !(is_export_line && field == "doc") => key(&record, field)?,
-            _ if is_export_line => return Ok((key(&record, "doc")?, record["value"].take())),
+            (Naming::KeyField(field), _) if !(is_export_line && field == "doc") => {
+                key(&record, written, field)?
+            }
+            _ if is_export_line => return Ok((key(&record, written, "doc")?, record["value"].take())),
             (_, FileFormat::Ndjson) => return Err(UNNAMED_LINE.to_owned()),
-            (_, FileFormat::Kubernetes) => kubernetes_name(&record)?,
+            (_, FileFormat::Kubernetes) => kubernetes_name(&record, written)?,
             _ if source.stem.is_empty() && self.prefix.is_empty() => {
                 return Err(
                     "standard input has no name: use --key-field, --split or --prefix NAME".to_owned()
@@ -196,10 +229,16 @@ fn json(source: &Source) -> Result<Part, Fault> {
     Err(origin.at(error.line()).fault(format!("invalid JSON: {error}{advice}")))
 }
 
-fn key(record: &Value, field: &str) -> Result<String, String> {
-    match if field.starts_with('/') { record.pointer(field) } else { record.get(field) } {
+/// The name in a field of a record. A number is taken from the record's text, because `1.50` and `1.5` are two names.
+fn key(record: &Value, written: &str, field: &str) -> Result<String, String> {
+    let is_pointer = field.starts_with('/');
+    match if is_pointer { record.pointer(field) } else { record.get(field) } {
         Some(Value::String(key)) => Ok(key.clone()),
-        Some(Value::Number(key)) => Ok(key.to_string()),
+        Some(Value::Number(key)) => {
+            let written =
+                if is_pointer { spans::pointed(written, field) } else { spans::member(written, field) };
+            Ok(written.map_or_else(|| key.to_string(), |key| key.trim_matches('"').to_owned()))
+        }
         Some(_) => Err(format!("the field `{field}` names the document, so it must be a string or a number")),
         None => Err(format!("the record has no field `{field}` to name the document")),
     }
@@ -214,9 +253,10 @@ fn kubernetes_objects(manifest: Part) -> Parts<'static> {
     }
 }
 
-fn kubernetes_name(object: &Value) -> Result<String, String> {
-    let name = format!("{}/{}", key(object, "kind")?.to_lowercase(), key(object, "/metadata/name")?);
-    Ok(match key(object, "/metadata/namespace") {
+fn kubernetes_name(object: &Value, written: &str) -> Result<String, String> {
+    let key = |field| key(object, written, field);
+    let name = format!("{}/{}", key("kind")?.to_lowercase(), key("/metadata/name")?);
+    Ok(match key("/metadata/namespace") {
         Ok(namespace) if !namespace.is_empty() => format!("{namespace}/{name}"),
         _ => name,
     })

@@ -73,8 +73,16 @@ pub(super) fn inside(text: &str, opening: char) -> Option<impl Iterator<Item = &
 /// The text of one member of an object.
 pub(super) fn member<'a>(object: &'a str, key: &str) -> Option<&'a str> {
     let mut texts = inside(object, '{')?;
-    from_fn(|| texts.next().zip(texts.next()))
-        .find_map(|(name, value)| (name.trim_matches('"') == key).then_some(value))
+    let is_key = |name| serde_json::from_str::<String>(name).is_ok_and(|name| name == key);
+    from_fn(|| texts.next().zip(texts.next())).find_map(|(name, value)| is_key(name).then_some(value))
+}
+
+/// The text of the value at a JSON pointer.
+pub(super) fn pointed<'a>(text: &'a str, pointer: &str) -> Option<&'a str> {
+    pointer.split('/').skip(1).try_fold(text, |text, step| match inside(text, '[') {
+        Some(mut items) => items.nth(step.parse().ok()?),
+        None => member(text, &step.replace("~1", "/").replace("~0", "~")),
+    })
 }
 
 /// A position inside a list or object.

@@ -3,7 +3,11 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::{Item, Naming, Reader, Sources, TEXT_BYTES_MAX};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::{FileFormat, Item, Naming, Reader, Sources, TEXT_BYTES_MAX};
 
 struct Directory(tempfile::TempDir);
 
@@ -22,9 +26,16 @@ impl Directory {
 
 /// Returns the name and body of each record, and the warnings and errors.
 fn read(naming: Naming, prefix: &str, paths: &[PathBuf]) -> (Vec<(String, String)>, Vec<String>) {
-    let reader = Reader { naming, prefix: prefix.to_owned() };
+    read_with(&Reader { naming, prefix: prefix.to_owned(), header_line: None }, None, paths)
+}
+
+fn read_with(
+    reader: &Reader,
+    format: Option<FileFormat>,
+    paths: &[PathBuf],
+) -> (Vec<(String, String)>, Vec<String>) {
     let (mut records, mut faults) = (Vec::new(), Vec::new());
-    for item in reader.read(&Sources::find(paths, None, &reader.naming).found) {
+    for item in reader.read(&Sources::find(paths, format, &reader.naming).found) {
         match item {
             Item::Record(record) | Item::Superseded(record) => {
                 records.push((record.name, record.body.to_string()))
@@ -41,6 +52,17 @@ fn key(field: &str) -> Naming {
 
 fn pairs(records: &[(String, String)]) -> Vec<(&str, &str)> {
     records.iter().map(|(name, body)| (name.as_str(), body.as_str())).collect()
+}
+
+fn names(records: &[(String, String)]) -> Vec<&str> {
+    records.iter().map(|(name, _)| name.as_str()).collect()
+}
+
+/// Checks that each warning or error contains its expected text.
+#[track_caller]
+fn assert_faults(faults: &[String], expected: &[&str]) {
+    let are_expected = faults.iter().zip(expected).all(|(fault, expected)| fault.contains(expected));
+    assert!(are_expected && faults.len() == expected.len(), "expected {expected:?}, got {faults:?}");
 }
 
 #[test]
@@ -81,8 +103,7 @@ fn lists_and_yaml_streams_are_records_too() {
     let stream = directory.file("stream.yml", "meta: {id: c}\n---\nmeta: {id: d}\n");
     let (records, faults) = read(key("/meta/id"), "", &[list, stream]);
     assert_eq!(faults, Vec::<String>::new());
-    let names: Vec<_> = records.iter().map(|(name, _)| name.as_str()).collect();
-    assert_eq!(names, ["a", "b", "c", "d"]);
+    assert_eq!(names(&records), ["a", "b", "c", "d"]);
 }
 
 #[test]
@@ -190,7 +211,9 @@ fn csv_is_read_as_spreadsheets_save_it() {
             let (records, faults) = read(key("id"), "", &[directory.file("f.csv", &text)]);
             let rows =
                 vec![("007", r#"{"id":"007","price":"1,50"}"#), ("8", r#"{"id":"8","price":"a\"\nb"}"#)];
-            assert_eq!((pairs(&records), faults), (rows, vec![]), "{text}");
+            assert_eq!(pairs(&records), rows, "{text}");
+            let is_skipped = !title.is_empty() && !title.starts_with("sep=");
+            assert_faults(&faults, if is_skipped { &["from line 1"] } else { &[] });
         }
     }
 }
@@ -205,7 +228,12 @@ fn a_broken_table_names_the_cause() {
         ("id,a\n\n1,2,50\n", ":3: expected 2 cells, found 3"),
         ("id,a\nTotal\n", ":2: expected 2 cells, found 1"),
         ("id,a\n,2\n", ":2: the row has no `id`"),
-        ("id,a\n1,\"2\n3,4\n", ":2: invalid CSV: a quote is not closed"),
+        ("id,a\n1,\"2\n3,4\n", ":2: invalid CSV: a quote is not closed, so the lines up to 3"),
+        ("id,a\r1,2\r3,\"4\r5,6\r", ":3: invalid CSV: a quote is not closed"),
+        ("id,a\n1,\"2\n3,\"4\n5,6\n", ":2: invalid CSV: a quote is not closed"),
+        ("id,a\n1,\"2", ":2: invalid CSV: a quote is not closed"),
+        ("id,\"a\n1,2\n", ":1: invalid CSV: a quote in the header"),
+        ("id,a\n1,\"2\n2\"\n,3\n", ":4: the row has no `id`"),
     ] {
         let (_, faults) = read(key("id"), "", &[directory.file("f.csv", text)]);
         assert!(matches!(&faults[..], [fault] if fault.contains(cause)), "{text}: {faults:?}");
@@ -222,4 +250,162 @@ fn a_typed_table_may_have_capitals_and_spaces_after_commas() {
 fn yaml_indented_with_no_break_spaces_gets_a_warning() {
     let (_, faults) = read(Naming::PerFile, "", &[Directory::new().file("f.yaml", "a:\n\u{a0}b: 1\n")]);
     assert!(matches!(&faults[..], [fault] if fault.contains(":2: a no-break space")), "{faults:?}");
+}
+
+#[test]
+fn a_header_is_never_guessed_silently() {
+    let directory = Directory::new();
+    for (text, expected, causes) in [
+        ("ID,language\n1,en\n2,id\n3,fr\n", &["1", "2", "3"][..], &[][..]),
+        ("ID,id\n1,a\n", &["a"], &[]),
+        ("code,language\n1,en\n2,id\n3,fr\n", &[], &[":3: the header is ambiguous"]),
+        (",language\n0,id\n1,fr\n", &[], &[":2: the header is ambiguous"]),
+        ("code,language\n\n1,en\n\n2,id\n", &[], &[":5: the header is ambiguous"]),
+        ("code;languages\n1;en,id\n2;de,fr\n", &[], &[":2: the header is ambiguous"]),
+        ("language\nid\nfr\n", &[], &[":2: the header is ambiguous"]),
+        ("Shop,North\nid,a,b\n1,2,3\n", &["1"], &[":2: this row is read as the header"]),
+        ("Stock,\nid,a\n1,2\nStock,\nid,a\n", &["1", "Stock"], &["from line 1", ":4: `Stock` looks like"]),
+        ("id,a\n1,x\n\u{feff}\"id\",A,\n2,y\n", &["1", "2"], &[]),
+        ("id,a\n1,x\na,id\ny,2\n", &["1"], &[":3: the row `a, id` looks like a header"]),
+        ("id,a\nid,Indonesian\n", &["id"], &[":2: `id` looks like a header"]),
+        ("id\nen\nid\nfr\n", &["en", "fr"], &[":3: the row repeats the header"]),
+    ] {
+        let (records, faults) = read(key("id"), "", &[directory.file("f.csv", text)]);
+        assert_eq!(names(&records), expected, "{text}");
+        assert_faults(&faults, causes);
+    }
+}
+
+#[test]
+fn a_given_header_line_settles_an_ambiguous_table() {
+    let directory = Directory::new();
+    let reader = Reader { naming: key("id"), prefix: String::new(), header_line: Some(2) };
+    for (text, expected, causes) in [
+        ("\"Shop,North\nid,a\n1,x\nid,a\na,id\n", &["1", "a"][..], &[][..]),
+        ("Languages\nid\nid\n", &["id"], &[]),
+        ("id,a\n1,x\n", &[], &[":2: no column `id`"]),
+        ("id,a", &[], &[":2: no column `id`"]),
+    ] {
+        let (records, faults) = read_with(&reader, None, &[directory.file("f.csv", text)]);
+        assert_eq!(names(&records), expected, "{text}");
+        assert_faults(&faults, causes);
+    }
+}
+
+#[test]
+fn spaces_around_a_quoted_cell_are_padding() {
+    let text = "id, \"a\", b\n1, \" x, y\" , \"Best\" tea\n";
+    let (records, faults) = read(key("id"), "", &[Directory::new().file("f.csv", text)]);
+    assert_eq!(
+        (pairs(&records), faults),
+        (vec![("1", r#"{"a":" x, y","b":"\"Best\" tea","id":"1"}"#)], vec![])
+    );
+}
+
+#[test]
+fn a_numeric_key_is_taken_as_it_is_written() {
+    let directory = Directory::new();
+    for (file, field, text, expected) in [
+        (
+            "f.ndjson",
+            "id",
+            "{\"id\":1.50}\n{\"id\":1.5}\n{\"i\\u0064\": 1E3}\n{\"id\":-0}",
+            "1.50 1.5 1E3 -0",
+        ),
+        ("f.json", "/a~1b/1", r#"[{"a/b": [1, 2.0]}]"#, "2.0"),
+        (
+            "f.yaml",
+            "id",
+            "- id: 0x1F\n- {a: &a +1.0, id: *a}\n- <<: {id: .50}\n---\nid: 7",
+            "0x1F +1.0 .50 7",
+        ),
+        ("f.toml", "id", "id = 1_000", "1_000"),
+        ("f.toml", "/a/0/id", "[[a]]\nid = 1.50 # half", "1.50"),
+    ] {
+        let (records, faults) = read(key(field), "", &[directory.file(file, text)]);
+        assert_eq!((names(&records).join(" "), faults), (expected.to_owned(), vec![]));
+    }
+}
+
+#[test]
+fn toml_that_is_split_reads_as_it_does_whole() {
+    let directory = Directory::new();
+    let text = "# Shops\nb.x = 1\na = {l = [\n[1],\n]}\n'b'.y = '''\n[c]\n'''\n\n[c.d]\nb = 2\n\
+                [[\"\\u0062\".z]]\n [ c ] # again\nl = [\n[\"a\"]]\n[\"\"]\n[[b.z]]\nn = 1";
+    let paths = [directory.file("f.toml", text)];
+    let (split, faults) = read(Naming::Split, "", &paths);
+    let joined = Value::from_iter(split.iter().map(|(name, body)| (name, body.parse::<Value>().unwrap())));
+    assert_eq!((joined.to_string(), faults), (read(Naming::PerFile, "", &paths).0.remove(0).1, vec![]));
+    for (text, cause) in [
+        ("[a]\nx = 1\n[b]\n[a]\n", ":4: invalid TOML"),
+        ("[a]\n[b]\nx = [\n[a.c]\n", "invalid TOML"),
+        ("= 1\n[a]\n", ":1: invalid TOML"),
+        ("[a]\n[b]\nx = nan\n", ":2: b: JSON cannot represent"),
+    ] {
+        let (records, faults) = read(Naming::Split, "", &[directory.file("f.toml", text)]);
+        assert_eq!(records, [], "{text}");
+        assert_faults(&faults, &[cause]);
+    }
+}
+
+fn read_etcd(entries: &[(&[u8], &[u8])]) -> (Vec<(String, String)>, Vec<String>) {
+    let entry = |(key, value): &(&[u8], &[u8])| match value {
+        [] => json!({"key": STANDARD.encode(key)}),
+        _ => json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value)}),
+    };
+    let dump = json!({"header": {}, "kvs": Vec::from_iter(entries.iter().map(entry))});
+    let reader = Reader { naming: Naming::PerFile, prefix: String::new(), header_line: None };
+    read_with(&reader, Some(FileFormat::Etcd), &[Directory::new().file("f.json", &dump.to_string())])
+}
+
+#[test]
+fn an_etcd_key_that_is_no_name_is_escaped_or_reported() {
+    for (key, name) in [
+        (&b"/s/http://h:80"[..], "s/http:/%2Fh:80"),
+        (b"a///b/", "a/%2F%2Fb"),
+        (b"/", "%2F"),
+        (b"./a/..", "%2E/a/%2E%2E"),
+        (b"a\n\xff\xc2\x85", "a%0A%FF%C2%85"),
+    ] {
+        let (records, faults) = read_etcd(&[(key, b"1")]);
+        assert_eq!(names(&records), [name]);
+        assert_faults(&faults, &[name]);
+    }
+    let (records, faults) = read_etcd(&[(b"/a", b"1"), (b"a/", b"2"), (&[b'k'; 513], b"3")]);
+    assert_eq!(pairs(&records), [("a", r#"{"value":"1"}"#)]);
+    assert_faults(&faults, &[r#"the key "a/" would replace "/a""#, "kkk\" is too long"]);
+    assert_faults(&read_etcd(&[(b"a", b""), (b"b", b"")]).1, &["--keys-only"]);
+}
+
+#[test]
+fn an_etcd_value_that_is_no_document_is_kept_as_text() {
+    let deep = "{\"a\":".repeat(70) + "1" + &"}".repeat(70);
+    for value in [
+        r#"{"a":1,"a":2}"#,
+        r#"{"id":123456789012345678901234567890}"#,
+        r#"{"q":{"$text":{"$search":"tea"}}}"#,
+        r#"{"$time":"2026-01-01T00:00:00Z"}"#,
+        r#"{"n":{"$counter":9223372036854775807}}"#,
+        r#"{"a":1e999}"#,
+        &deep,
+    ] {
+        let (records, faults) = read_etcd(&[(b"k", value.as_bytes())]);
+        assert_eq!(records, [("k".to_owned(), json!({ "value": value }).to_string())]);
+        assert_faults(&faults, &["the value of \"k\" is kept as text"]);
+    }
+}
+
+#[test]
+fn an_etcd_value_larger_than_one_write_is_cut_into_parts() {
+    for value in [vec![0xff; 900_000], "\0é".repeat(150_000).into_bytes()] {
+        let (records, faults) = read_etcd(&[(b"k", &value)]);
+        assert_faults(&faults, &["`parts`"]);
+        let body: Value = records[0].1.parse().unwrap();
+        assert!(super::steps::plan(&body).is_ok());
+        let bytes = |part: &Value| match part.as_str() {
+            Some(text) => text.as_bytes().to_vec(),
+            None => STANDARD.decode(part["$bytes"].as_str().unwrap()).unwrap(),
+        };
+        assert!(body["parts"].as_array().unwrap().iter().flat_map(bytes).eq(value));
+    }
 }

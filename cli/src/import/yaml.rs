@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::size::{FILE_VALUES_MAX, NESTING_MAX, too_deep, too_many_values};
 use super::syntax::likely_cause;
-use super::{Fault, Naming, Origin, Part, spans};
+use super::{Fault, Naming, Numbers, Origin, Part, spans};
 pub(super) use scalar::Dialect;
 
 /// Bytes that the anchors and aliases of one file may copy.
@@ -30,6 +30,7 @@ const WARNINGS_MAX: usize = 20;
 pub(super) fn documents(
     text: &str,
     dialect: Dialect,
+    numbers: Numbers,
     naming: &Naming,
     origin: &Origin,
     warnings: &mut Vec<Fault>,
@@ -51,6 +52,7 @@ pub(super) fn documents(
         text,
         parser: Parser::new_from_str_with_options(text, options),
         dialect,
+        numbers,
         at: origin.at(1),
         json: String::new(),
         anchors: HashMap::new(),
@@ -86,6 +88,7 @@ struct Converter<'a> {
     text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
     dialect: Dialect,
+    numbers: Numbers,
     /// The start of the latest event.
     at: Origin,
     /// The current document so far.
@@ -171,7 +174,11 @@ impl<'a> Converter<'a> {
             }
             None => Ok(text.into()),
         };
-        self.json.push_str(&value.map_err(|why| self.at.fault(why))?.to_string());
+        let value = match value.map_err(|why| self.at.fault(why))? {
+            Value::Number(_) if self.numbers == Numbers::AsWritten => text.into(),
+            value => value,
+        };
+        self.json.push_str(&value.to_string());
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Tests `export` as JSON, NDJSON and Automerge files, on running and stopped nodes. Automerge for JavaScript must open
+//! Tests `export` as JSON, NDJSON, CSV and Automerge files, on running and stopped nodes. Automerge for JavaScript must open
 //! the files.
 
 use std::collections::BTreeMap;
@@ -123,6 +123,50 @@ fn what_is_exported_is_what_is_read_back_running_or_stopped() {
         let read = |directory: &str| fs::read(Path::new(directory).join(&file)).expect("a file");
         assert_eq!(read(&again), read(&below), "{file}");
     }
+}
+
+#[test]
+fn a_csv_export_has_every_field_and_no_formula() {
+    let (_home, node) = crate::node_with_shop("one");
+    assert_eq!(node.run(&["export", "--format", "csv"]).expect(0).stdout, "\u{feff}doc\r\n");
+    for (name, value) in [
+        ("=a", json!({"qty": {"$counter": -3}, "note": {"$text": "=1+1"}, "@tags": ["é", 1]})),
+        ("b", json!({"qty": 1.5, "note": "two\nlines", "doc": true})),
+    ] {
+        node.run(&["put", name, &value.to_string()]).expect(0);
+    }
+    assert_eq!(
+        node.run(&["export", "--format", "csv"]).expect(0).stdout,
+        "\u{feff}_doc,'@tags,doc,note,qty\r\n'=a,\"[\"\"é\"\",1]\",,'=1+1,-3\r\nb,,true,\"two\nlines\",1.5\r\n"
+    );
+    assert!(node.run(&["export", "--format", "csv", "--dir", "out"]).expect(2).stderr.contains("--dir"));
+}
+
+#[test]
+fn an_automerge_export_names_the_documents_that_other_programs_show_differently() {
+    let (home, node) = crate::node_with_shop("one");
+    let mut value = documents()["forms"].clone();
+    value["list"] = json!([1.5, null, true, {"big": u64::MAX}]);
+    // Both readers pick one of two strings, but automerge keeps both words of a text.
+    for (name, ports) in [
+        ("alike", ["80", "81", "90"].map(Value::from)),
+        ("mixed", ["80", "81", "90"].map(|port| json!({"$text": port}))),
+    ] {
+        let [base, one, other] = ports.map(|port| {
+            value["port"] = port;
+            value.to_string()
+        });
+        node.run(&["put", name, &base]).expect(0);
+        let heads = node.run(&["get", name, "--heads"]).expect(0);
+        node.run(&["put", name, &one]).expect(0);
+        node.run(&["put", name, &other, "--base", heads.line()]).expect(0);
+    }
+    let out = home.path().join("out").display().to_string();
+    let stderr = node.run(&["export", "--format", "automerge", "--dir", &out]).expect(0).stderr;
+    assert!(
+        stderr.contains(r#""mixed" differently, first at "/port""#) && stderr.lines().count() == 1,
+        "{stderr}"
+    );
 }
 
 /// Runs a command, and returns its output or the error.

@@ -319,6 +319,13 @@ fn a_document_larger_than_one_write_is_loaded_in_order_and_once() {
     assert_eq!(host.run("get minutes --heads").expect(0).stdout, heads);
 }
 
+fn dry_run_within_256_mib(directory: &TempDir, arguments: &str) -> Ran {
+    let mut capped = Command::new("sh");
+    let script = format!("ulimit -d 262144 && exec \"$0\" import --dry-run {arguments}");
+    capped.args(["-c", &script, env!("CARGO_BIN_EXE_starling")]).current_dir(directory);
+    run_with_input(capped, "")
+}
+
 #[test]
 fn oversized_input_is_refused_within_256_mib() {
     let directory = tempfile::tempdir().unwrap();
@@ -337,18 +344,23 @@ fn oversized_input_is_refused_within_256_mib() {
         ("deep.json", format!("{{\"a\":{deep}}}"), "too deep"),
     ] {
         fs::write(directory.path().join(name), text).unwrap();
-        let mut capped = Command::new("sh");
-        let script = "ulimit -d 262144 && exec \"$0\" import --dry-run \"$1\"";
-        capped.args(["-c", script, env!("CARGO_BIN_EXE_starling"), name]).current_dir(&directory);
-        let ran = run_with_input(capped, "").expect(2);
+        let ran = dry_run_within_256_mib(&directory, name).expect(2);
         assert!(ran.stderr.contains(cause), "{name}: {}", ran.stderr);
     }
 }
 
 #[test]
+fn toml_is_split_within_256_mib() {
+    let directory = tempfile::tempdir().unwrap();
+    let table = |n| format!("[t{n}]\n{}", "#\n".repeat(5_000));
+    fs::write(directory.path().join("f.toml"), (0..1_000).map(table).collect::<String>()).unwrap();
+    assert_eq!(dry_run_within_256_mib(&directory, "f.toml --split").expect(0).stdout.lines().count(), 1_000);
+}
+
+#[test]
 fn a_version_a_hash_and_a_partly_quoted_cell_get_a_warning() {
     let host = Host::new();
-    let read = json!({"3.1": {"id": 3.1, "sha": 1234e56}});
+    let read = json!({"3.10": {"id": 3.1, "sha": 1234e56}});
     host.imports("f.yaml --key-field id", "- {id: 3.10, sha: 1234e56}\n", read, &["`3.10`", "`1234e56`"]);
     let read = json!({"1": {"id": "1", "n": "Best tea"}});
     host.imports("f.tsv --key-field id", "id\tn\n1\t\"Best\" tea\n", read, &["closing quote"]);

@@ -1,0 +1,161 @@
+//! Finds the header of a table, and with it the separator.
+//!
+//! The header is the first row with the key column. Rows above it are skipped with a warning. If they look like a part
+//! of the table, the key may be a cell of its data, so the file is refused.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::iter::from_fn;
+
+use super::LINE_BYTES_MAX;
+use super::rows::{Cursor, Flaw, Row};
+use crate::import::{Fault, Origin};
+
+const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+
+/// Rows that are searched for the header.
+const HEADER_ROWS_MAX: usize = 50;
+
+pub(super) struct Header {
+    pub(super) row: Row,
+    pub(super) key_column: usize,
+    /// The start of the next row.
+    pub(super) end: Cursor,
+    /// The skipped rows that are not blank.
+    pub(super) above: Vec<Row>,
+    /// The column names in lower case.
+    titles: BTreeSet<String>,
+}
+
+impl Header {
+    pub(super) fn find(
+        text: &str,
+        key: &str,
+        origin: &Origin,
+        warnings: &mut Vec<Fault>,
+    ) -> Result<Self, Fault> {
+        let text = first_lines(text);
+        let candidates = SEPARATORS.into_iter().flat_map(|separator| first_rows(text, separator));
+        let mut header = Self::best(candidates, key)
+            .ok_or_else(|| no_column(text, key, &format!("in the first {HEADER_ROWS_MAX} rows"), origin))?;
+        let line = header.row.line;
+        if let Some(rival) = SEPARATORS.into_iter().find_map(|separator| header.rival(text, key, separator)) {
+            return Err(origin.at(line).fault(format!(
+                "the header is ambiguous: this row has the column `{key}`, but line {} (`{:.100}`) looks like a part \
+                 of the table; correct --key-field, or use --header-line {line} to skip the lines above",
+                rival.line,
+                rival.shown()
+            )));
+        }
+        let rows = first_rows(text, header.end.separator).map(|(row, _)| row);
+        header.above = rows.take_while(|row| row.line < line).filter(|row| row.width() > 0).collect();
+        warnings.extend(header.above.first().map(|first| {
+            origin.at(line).fault(format!(
+                "this row is read as the header, and the text from line {} (`{:.100}`) up to it is skipped; \
+                 use --header-line {line} to confirm",
+                first.line,
+                first.shown()
+            ))
+        }));
+        header.checked(origin)
+    }
+
+    pub(super) fn on_line(text: &str, key: &str, line: usize, origin: &Origin) -> Result<Self, Fault> {
+        let candidates = SEPARATORS.into_iter().filter_map(|separator| {
+            let mut cursor = Cursor::at_line(text, line, separator);
+            cursor.row(text).map(|row| (row, cursor))
+        });
+        let written = text.split(['\n', '\r']).nth(line.saturating_sub(1)).unwrap_or_default();
+        let header = Self::best(candidates, key);
+        header.ok_or_else(|| no_column(written, key, "in this row", &origin.at(line)))?.checked(origin)
+    }
+
+    /// A row with nothing but the key is a title, unless the table has one column.
+    fn best(rows: impl Iterator<Item = (Row, Cursor)>, key: &str) -> Option<Self> {
+        let candidates = rows.filter_map(|(row, end)| {
+            let column = |matches: fn(&str, &str) -> bool| {
+                (0..row.cells.len()).find(|column| matches(row.title(*column), key))
+            };
+            let key_column = column(|title, key| title == key).or_else(|| column(is_same_title))?;
+            let titles = row.titles().map(str::to_lowercase).collect();
+            Some(Self { row, key_column, end, above: Vec::new(), titles })
+        });
+        candidates.min_by_key(|header| {
+            let named = header.row.titles().count();
+            (named == 1, header.row.line, Reverse(named))
+        })
+    }
+
+    /// Returns an earlier row that is as wide as the header or has the key too, if the file has this separator.
+    fn rival(&self, text: &str, key: &str, separator: char) -> Option<Row> {
+        let width = Cursor::at_line(text, self.row.line, separator).row(text)?.width();
+        if separator != self.end.separator && width < 2 {
+            return None;
+        }
+        let rows = first_rows(text, separator).map(|(row, _)| row).take_while(|row| row.line < self.row.line);
+        let mut rows = Vec::from_iter(rows);
+        let is_rival =
+            |row: &Row| row.width() >= width || row.titles().any(|title| is_same_title(title, key));
+        let first = rows.iter().position(is_rival)?;
+        // A single such row is a title if a blank row sets it off, or if it is one cell directly above a wider table.
+        let is_title = match &rows[first + 1..] {
+            [] => rows[first].width() == 1 && width > 1,
+            [next, rest @ ..] => next.width() == 0 && !rest.iter().any(is_rival),
+        };
+        (!is_title).then(|| rows.swap_remove(first))
+    }
+
+    fn checked(self, origin: &Origin) -> Result<Self, Fault> {
+        let (origin, mut seen) = (origin.at(self.row.line), BTreeSet::new());
+        if matches!(self.row.flaw, Some(Flaw::OpenQuote { .. })) {
+            return Err(origin.fault("invalid CSV: a quote in the header is not closed"));
+        }
+        if let Some(twice) = (0..self.row.cells.len()).find_map(|column| seen.replace(self.field(column))) {
+            return Err(origin.fault(format!("the column `{twice}` appears twice; rename one")));
+        }
+        Ok(self)
+    }
+
+    /// The field that holds a column's cells.
+    pub(super) fn field(&self, column: usize) -> String {
+        match self.row.title(column) {
+            "" => format!("column {}", column + 1),
+            title => title.to_owned(),
+        }
+    }
+
+    /// Returns true if a row names the key column and another one, as the header of a second table does.
+    pub(super) fn is_replaced_by(&self, row: &Row) -> bool {
+        let is_key = |title: &str| is_same_title(title, self.row.title(self.key_column));
+        row.titles().any(is_key)
+            && row.titles().any(|title| !is_key(title) && self.titles.contains(&title.to_lowercase()))
+    }
+}
+
+/// Compares column names, ignoring case.
+pub(super) fn is_same_title(one: &str, other: &str) -> bool {
+    one.chars().flat_map(char::to_lowercase).eq(other.chars().flat_map(char::to_lowercase))
+}
+
+/// The whole lines that fit the limit of one line. This bounds the memory of the search.
+fn first_lines(text: &str) -> &str {
+    let start = text.as_bytes().get(..=LINE_BYTES_MAX);
+    let end = start.and_then(|start| start.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')));
+    end.map_or(text, |end| &text[..=end])
+}
+
+/// The rows that may be the header, each with the start of the next. Excel's line `sep=;` is not a row.
+fn first_rows(text: &str, separator: char) -> impl Iterator<Item = (Row, Cursor)> {
+    let first = text.split(['\n', '\r']).next().unwrap_or_default().trim_matches('"');
+    let is_directive = first.strip_prefix("sep=").is_some_and(|rest| rest.len() == 1);
+    let mut cursor = Cursor::at_line(text, 1 + usize::from(is_directive), separator);
+    from_fn(move || cursor.row(text).map(|row| (row, cursor))).take(HEADER_ROWS_MAX)
+}
+
+fn no_column(text: &str, key: &str, place: &str, origin: &Origin) -> Fault {
+    let first = text.trim_start().split(['\n', '\r']).next().unwrap_or_default();
+    origin.fault(format!(
+        "no column `{key}` {place}, with comma, semicolon, tab or `|` as the separator; the text starts with \
+         `{first:.100}`"
+    ))
+}
