@@ -16,7 +16,7 @@ use crate::output::Format;
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Node to connect to: `unix:PATH`, `http://HOST:PORT` or `https://HOST:PORT`. Default: the API socket in the data directory,
+    /// Node to connect to: `unix:PATH`, `http://HOST:PORT[/PATH]` or `https://HOST:PORT[/PATH]`. Default: the API socket in the data directory,
     /// then in /run/starling, then in /var/lib/starling.
     #[arg(long, global = true, value_name = "ADDRESS")]
     pub(crate) node: Option<String>,

@@ -1,12 +1,18 @@
 //! Exponential backoff with jitter.
 //!
 //! The delay doubles with each failure up to a maximum. Jitter reduces it by up to half, so clients that failed
-//! together do not retry together. The caller does the waiting.
+//! together do not retry together.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
-use starling_api::{ClientError, ExitCode as Exit};
+use starling_api::ClientError;
+
+use crate::output::note;
+
+/// Backoff between attempts to reach the node.
+pub(crate) const RECONNECT: Backoff =
+    Backoff { first: Duration::from_millis(200), most: Duration::from_secs(5) };
 
 /// Backoff parameters.
 #[derive(Debug, Clone, Copy)]
@@ -33,12 +39,23 @@ pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// Returns true if the error is transient, as when the node is restarting or busy.
-pub(crate) fn is_transient(error: &ClientError) -> bool {
-    match error {
-        ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
-        ClientError::Refused(problem) => problem.exit_code() == Exit::TryLater,
-        ClientError::NotUnderstood { .. } | ClientError::BadRequest(_) => false,
+/// Repeats a request for as long as a proxy answers in place of the node. `command` names the caller in the log.
+pub(crate) async fn past_proxy<T>(
+    command: &str,
+    mut request: impl AsyncFnMut() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut failures = 0_u32;
+    loop {
+        match request().await {
+            Err(error) if error.is_from_proxy() => {
+                if failures == 0 {
+                    note(&format!("{command}: {error}; waiting for the node"));
+                }
+                failures = failures.saturating_add(1);
+                tokio::time::sleep(RECONNECT.pause(failures, random())).await;
+            }
+            outcome => return outcome,
+        }
     }
 }
 

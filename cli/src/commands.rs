@@ -51,6 +51,7 @@ pub(crate) mod sim;
 pub(crate) mod space;
 pub(crate) mod splice;
 pub(crate) mod status;
+pub(crate) mod sync;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod ui;

@@ -15,6 +15,7 @@ use starling_api::space::JoinState;
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
 
 use crate::args::{Global, MessageArg};
+use crate::backoff::past_proxy;
 use crate::failure::Failure;
 use crate::output::note;
 
@@ -48,6 +49,14 @@ impl Session {
         let (session, mut annotation) = (Self::open(global)?, AnnotationQuery::default());
         annotation.message.clone_from(&message.message);
         Ok(Self { client: session.client.with_annotation(annotation), ..session })
+    }
+
+    /// Like [`Self::space`], for a long-running command: waits while a proxy cannot reach the node.
+    pub(crate) async fn await_space(&self, command: &str) -> Result<String, Failure> {
+        if self.space.is_none() && matches!(self.address, NodeAddress::Http { .. }) {
+            past_proxy(command, async || self.client.spaces().await).await?;
+        }
+        self.space().await
     }
 
     /// Returns the space given by `--space`, or the node's only space.
@@ -93,11 +102,11 @@ fn named_node(global: &Global, text: &str) -> Result<Client, Failure> {
     let client = if text.starts_with("https://") {
         Client::https(text, global.ca_cert.as_deref())?
     } else {
-        Client::new(text.parse().map_err(|error| {
+        Client::from_url(text).map_err(|error| {
             Failure::usage(format!("invalid node address `{text}`"))
                 .caused_by(&error)
                 .next("use `--node unix:/path/to/api.sock` or `--node http://127.0.0.1:4711`")
-        })?)
+        })?
     };
     if let NodeAddress::Unix(_) = client.address() {
         return Ok(client);

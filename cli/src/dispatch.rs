@@ -45,6 +45,7 @@ pub(crate) enum Command {
     Insert(commands::insert::InsertArgs),
     Rm(commands::rm::RmArgs),
     Watch(commands::watch::WatchArgs),
+    Sync(commands::sync::SyncArgs),
     Register(commands::register::RegisterArgs),
     Import(commands::import::ImportArgs),
     Export(commands::export::ExportArgs),
@@ -123,6 +124,8 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
             runtime()?.block_on(commands::watch::run(global, args, out))
         }
         Command::Watch(args) => interruptible(commands::watch::run(global, args, out)),
+        // Handles interrupts itself, to stop its command.
+        Command::Sync(args) => runtime()?.block_on(commands::sync::run(global, args)),
         // Handles interrupts itself, to remove its entry.
         Command::Register(args) => commands::register::run(global, args, &runtime()?),
         Command::Import(args) => interruptible(commands::import::run(global, args, out)),

@@ -157,6 +157,11 @@ impl From<ClientError> for Failure {
                          only with the same --request-id",
                 )
             }
+            ClientError::NotUnderstood { .. } if error.is_from_proxy() => {
+                Self::new(exit, "not-understood", "a proxy cannot reach the node")
+                    .caused_by(&error)
+                    .next("check that the node runs, and that the proxy forwards to its `http` address")
+            }
             ClientError::NotUnderstood { .. } => {
                 Self::new(exit, "not-understood", "unexpected response: not a compatible Starling node")
                     .caused_by(&error)

@@ -9,7 +9,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Setup", &["demo", "up", "space", "invite", "join", "id", "config", "token"]),
     (
         "Document",
-        &["get", "ls", "put", "set", "patch", "edit", "inc", "insert", "splice", "rm", "watch", "register"],
+        &[
+            "get", "ls", "put", "set", "patch", "edit", "inc", "insert", "splice", "rm", "watch", "sync",
+            "register",
+        ],
     ),
     ("Bulk", &["import", "export", "batch"]),
     ("History", &["history", "blame", "diff", "undo", "revert", "conflicts", "resolve", "erase"]),
@@ -93,6 +96,8 @@ const EXAMPLES: &[&str] = &[
     "space leave shops --dry-run",
     "splice notes /body 0 0 Hello",
     "status --all",
+    "sync config/ --to /etc/app/conf.d --exec 'systemctl reload app'",
+    "sync svc/web/ --template upstream.j2 --to /etc/nginx/conf.d/web.conf --exec 'nginx -s reload'",
     "token create till --role writer --prefix sales/ --expires 30d",
     "token revoke till",
     "ui --port 4780",

@@ -13,7 +13,7 @@ pub(crate) use table::{Digest, Rejection, SlotKey, Source, Table};
 
 use crate::bucket::Rate;
 use crate::document::Json;
-use crate::exchange::confirm::Body;
+use crate::exchange::confirm::{Body, Envelope};
 use crate::id::{AuthorKey, DocumentName};
 use crate::time::{Moment, WallTime};
 
@@ -48,6 +48,38 @@ pub struct Entry {
     pub ttl: Duration,
     /// Expiry time on this node.
     pub deadline: Moment,
+}
+
+/// A signed version of an entry, in the form in which a shell keeps it across a restart.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Saved {
+    #[n(0)]
+    pub(crate) envelope: Envelope,
+    #[n(1)]
+    expiry: Option<WallTime>,
+}
+
+impl Saved {
+    /// Expiry time by this node's clock. `None` for a removal, and for a version that had expired when it was saved.
+    pub fn expiry(&self) -> Option<WallTime> {
+        self.expiry
+    }
+
+    /// The author. The signature is checked only when the version is restored.
+    pub fn author(&self) -> AuthorKey {
+        self.envelope.author
+    }
+
+    /// The entry's name and TTL, or `None` if the version is damaged.
+    pub fn name_and_ttl(&self) -> Option<(DocumentName, Duration)> {
+        let version: Version = crate::codec::decode(&self.envelope.body, Version::DOMAIN).ok()?;
+        Some((version.name.clone(), version.ttl()))
+    }
+
+    pub(crate) fn remaining_ms(&self, now: WallTime) -> u32 {
+        let remaining = self.expiry.map_or(0, |expiry| expiry.0.saturating_sub(now.0).max(0));
+        u32::try_from(remaining).unwrap_or(u32::MAX)
+    }
 }
 
 /// An invalid entry.

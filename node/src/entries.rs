@@ -1,5 +1,8 @@
 //! A copy of the replica's expiring entries, so that readers and watchers never wait for the replica.
 
+mod file;
+mod first_sync;
+
 use std::{
     collections::BTreeMap,
     ops::Bound,
@@ -14,41 +17,51 @@ use starling_crdt::{
 use tokio::sync::broadcast;
 
 use crate::clock::Clock;
+pub(crate) use file::{Contents, EntryFile};
+pub(crate) use first_sync::FIRST_SYNC_MAX;
+use first_sync::FirstSync;
 
 /// Maximum changes a watcher may lag behind. Beyond that it compares all entries.
 const CHANGES_BUFFERED: usize = 1_024;
 
-/// A node that has just started gets at least this long to fetch entries from its peers.
-const FIRST_SYNC_MIN: Duration = Duration::from_secs(3);
-/// The first sync counts as complete once no new name has arrived for this long.
-const FIRST_SYNC_QUIET: Duration = Duration::from_secs(2);
-/// Ends the first sync in a fleet where new names never stop.
-const FIRST_SYNC_MAX: Duration = Duration::from_secs(30);
-
-type Entries = BTreeMap<(SpaceId, String), Arc<Entry>>;
+type Key = (SpaceId, String);
+type Entries = BTreeMap<Key, Arc<Entry>>;
 
 /// The current expiring entries. Reads check each deadline themselves, in case the replica is stalled on its disk.
 pub(crate) struct LiveEntries {
     entries: Mutex<Entries>,
     changes: broadcast::Sender<(SpaceId, String)>,
     first_sync: Mutex<FirstSync>,
+    file: EntryFile,
     clock: Clock,
 }
 
 impl LiveEntries {
     pub(crate) fn new(clock: Clock) -> Self {
         let first_sync = Mutex::new(FirstSync::new(clock.uptime()));
-        Self { entries: Mutex::default(), changes: broadcast::channel(CHANGES_BUFFERED).0, first_sync, clock }
+        Self {
+            entries: Mutex::default(),
+            changes: broadcast::channel(CHANGES_BUFFERED).0,
+            first_sync,
+            file: EntryFile::default(),
+            clock,
+        }
     }
 
     /// Sets or removes the entry for a name. An unchanged refresh wakes no watcher.
     pub(crate) fn set(&self, space: SpaceId, name: &DocumentName, entry: Option<Entry>) {
         let key = (space, name.to_string());
+        self.file.mark_dirty(space);
+        self.first_sync().on_version(
+            &key,
+            entry.as_ref().map(|entry| entry.deadline),
+            self.clock.now().monotonic,
+        );
         let changed = match entry.map(Arc::new) {
             Some(new) => {
                 let old = self.lock().insert(key.clone(), new.clone());
                 if old.is_none() {
-                    self.first_sync().on_new_name(self.clock.uptime());
+                    self.first_sync().on_new_name(space, self.clock.uptime());
                 }
                 !old.is_some_and(|old| self.is_live(&old) && is_refresh(&old, &new))
             }
@@ -90,9 +103,33 @@ impl LiveEntries {
         self.changes.subscribe()
     }
 
-    /// Remaining time during which entries may be missing after startup. It can grow until it reaches zero.
-    pub(crate) fn first_sync_remaining(&self) -> Duration {
-        self.first_sync().end.saturating_sub(self.clock.uptime())
+    pub(crate) fn file(&self) -> &EntryFile {
+        &self.file
+    }
+
+    /// Expects more entries of a space until it has synced with a peer.
+    pub(crate) fn await_peer(&self, space: SpaceId) {
+        self.first_sync().await_peer(space, self.clock.uptime());
+    }
+
+    /// Expects a refresh of an entry that was live before the restart.
+    pub(crate) fn await_refresh(&self, space: SpaceId, name: &str, ttl: Duration) {
+        let deadline = self.get(space, name).map(|entry| entry.deadline);
+        self.first_sync().await_refresh((space, name.to_owned()), deadline, ttl, self.clock.uptime());
+    }
+
+    pub(crate) fn on_synced(&self, space: SpaceId) {
+        self.first_sync().on_synced(space, self.clock.uptime());
+    }
+
+    /// Returns true if the entry was live before the restart, and no newer version of it has arrived since.
+    pub(crate) fn awaits_refresh(&self, key: &Key) -> bool {
+        self.first_sync().awaits_refresh(key)
+    }
+
+    /// Returns true while entries under a prefix may be missing, because the node has just started or synced.
+    pub(crate) fn may_be_incomplete(&self, spaces: &[SpaceId], prefix: &str) -> bool {
+        self.first_sync().is_running(spaces, prefix, self.clock.uptime())
     }
 
     fn first_sync(&self) -> MutexGuard<'_, FirstSync> {
@@ -111,37 +148,4 @@ impl LiveEntries {
 /// Returns true if the two entries look the same to a watcher.
 pub(crate) fn is_refresh(old: &Entry, new: &Entry) -> bool {
     (old.author, &old.value) == (new.author, &new.value)
-}
-
-/// Estimates the end of the first sync: the uptime at which the node has fetched its peers' entries after starting. It
-/// is only an estimate, because the node cannot know which peers will still connect.
-struct FirstSync {
-    end: Duration,
-    end_max: Duration,
-}
-
-impl FirstSync {
-    fn new(uptime: Duration) -> Self {
-        Self { end: uptime + FIRST_SYNC_MIN, end_max: uptime + FIRST_SYNC_MAX }
-    }
-
-    fn on_new_name(&mut self, uptime: Duration) {
-        if uptime < self.end {
-            self.end = (uptime + FIRST_SYNC_QUIET).clamp(self.end, self.end_max);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_sync_lasts_while_names_arrive_and_never_starts_again() {
-        for (arrivals, end) in [(10..11, 13), (10..18, 19), (10..100, 40), (14..100, 13)] {
-            let mut sync = FirstSync::new(Duration::from_secs(10));
-            arrivals.for_each(|second| sync.on_new_name(Duration::from_secs(second)));
-            assert_eq!(sync.end, Duration::from_secs(end));
-        }
-    }
 }

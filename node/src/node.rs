@@ -39,7 +39,7 @@ pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
 
 /// Timeout for the replica thread to exit. With one second for the network, shutdown stays within five.
 const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum time for writing the sync record during a shutdown.
+/// Maximum time for writing the sync record and the expiring entries during a shutdown.
 const SYNC_RECORD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum wait for listeners at startup. The node runs without those that do not come up.
@@ -315,7 +315,11 @@ impl NodeBuilder {
             stop_service,
             _directory: directory,
         };
-        tokio::join!(node.await_addresses(config.listen.len()), node.service.save_sync_record());
+        tokio::join!(
+            node.await_addresses(config.listen.len()),
+            node.service.save_sync_record(),
+            node.service.restore_entries()
+        );
         for ticket in tickets {
             let space = ticket.genesis.space_id();
             node.service.expect_first_sync(space).map_err(AskError::Refused)?;
@@ -458,7 +462,8 @@ impl Node {
             tracing::error!(event = "http_failed", "the API server stopped after an internal error");
         }
         // The record names the last commit, so it is written while the replica still has the store open.
-        tokio::time::timeout(SYNC_RECORD_TIMEOUT, service.save_sync_record()).await.ok();
+        let saving = async { tokio::join!(service.save_sync_record(), service.save_entries()) };
+        tokio::time::timeout(SYNC_RECORD_TIMEOUT, saving).await.ok();
         self.inbox.0.close();
         let ended = match tokio::time::timeout(REPLICA_STOP_TIMEOUT, replica).await {
             Ok(Ok(Ok(()))) => Ok(()),

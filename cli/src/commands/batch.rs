@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 use starling_api::ExitCode as Exit;
+use starling_api::NodeAddress;
 use starling_api::client::{BatchLines, BatchName, BatchResults};
 use starling_api::document::{BatchLine, BatchResult};
 use tokio::sync::mpsc;
@@ -30,6 +31,11 @@ const LINES_UNANSWERED_MAX: usize = 16_384;
 /// Idle time on the input after which the request is closed, so that all its results arrive. The next line opens a new
 /// request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Size and idle time at which a request through a proxy ends. nginx stops forwarding a body once the node responds, so
+/// the body must fit in a socket buffer.
+const WHOLE_BYTES_MAX: usize = 32 * 1024;
+const WHOLE_IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// Apply many writes from NDJSON, one per line.
 ///
@@ -76,6 +82,8 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     let space = session.space().await?;
     tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
     tally.unit.announce(out);
+    let is_remote = matches!(session.address, NodeAddress::Http { .. });
+    let is_proxied = is_remote && session.client.is_behind_proxy().await.unwrap_or(false);
     let to = Target { session: &session, space: &space, id: args.request_id };
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
         let mut next = Some(line);
@@ -84,6 +92,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
                 Some((doc, value)) => {
                     tally.result(&line.origin, &to.large(doc, line.number).write(value).await?, out)
                 }
+                None if is_proxied => next = to.send_whole(line, &mut lines, &mut tally, out).await?,
                 None => next = to.send(line, &mut lines, &mut tally, out).await?,
             }
         }
@@ -259,6 +268,41 @@ impl Target<'_> {
             None => Ok(large),
             Some(origin) => Err(self.broke_off(&origin)),
         }
+    }
+
+    /// Like [`Self::send`], for a proxy that may wait for the end of a request before it forwards it.
+    async fn send_whole(
+        &self,
+        first: Line<Parsed>,
+        lines: &mut mpsc::Receiver<Line>,
+        tally: &mut Tally,
+        out: &mut Output,
+    ) -> Result<Option<Line<Parsed>>, Failure> {
+        let name = self.id.clone().map(|id| BatchName { id, first: first.number });
+        let (mut origins, mut batch, mut bytes) =
+            (vec![first.origin], vec![first.read.line], first.read.size.bytes);
+        let mut unsent = None;
+        while let Ok(Some(line)) = tokio::time::timeout(WHOLE_IDLE_TIME_MAX, lines.recv()).await {
+            match line.read {
+                Ok(read) if read.large_put().is_none() && bytes + read.size.bytes <= WHOLE_BYTES_MAX => {
+                    bytes += read.size.bytes;
+                    origins.push(line.origin);
+                    batch.push(read.line);
+                }
+                read => {
+                    unsent = Some(Line { read, ..line });
+                    break;
+                }
+            }
+        }
+        let mut results = self.session.client.whole_batch(self.space, name.as_ref(), &batch).await?;
+        for origin in &origins {
+            tally.result(origin, &results.next().await?.ok_or_else(|| self.broke_off(origin))?, out);
+        }
+        Ok(unsent.and_then(|Line { origin, number, read }| {
+            let read = read.map_err(|why| tally.wrong(&origin, &why, out)).ok()?;
+            Some(Line { origin, number, read })
+        }))
     }
 
     fn broke_off(&self, origin: &str) -> Failure {

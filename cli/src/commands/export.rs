@@ -1,7 +1,7 @@
 //! `starling export`: writes documents to standard output or a directory.
 
 mod csv;
-mod files;
+pub(super) mod files;
 mod portable;
 
 use std::path::PathBuf;

@@ -2,17 +2,17 @@
 
 use std::io;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process_group};
-use starling_api::{ClientError, ExitCode as Exit};
+use serde_json::Value;
+use starling_api::{ClientError, Code, ExitCode as Exit};
 use tokio::process::{Child, Command};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::args::{Global, duration};
-use crate::backoff::is_transient;
 use crate::commands::input;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -21,7 +21,7 @@ use crate::signals::Signals;
 
 /// Refreshes per TTL. The entry survives the loss of one.
 const REFRESHES: u32 = 3;
-/// Longest time between refreshes: a restarted node that has no peers lacks the entry until the next.
+/// Longest time between refreshes: a restored node that has no peers lacks the entry until the next.
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Longest time between attempts while the node is unreachable.
 const RETRY: Duration = Duration::from_secs(1);
@@ -31,7 +31,8 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keep an expiring entry alive while a check passes.
 ///
 /// Puts the entry three times per TTL, and at least once a minute. Removes it while the check fails, and on SIGINT or
-/// SIGTERM. If this process or its host dies, the entry expires. If the node restarts or has not joined yet, the command waits.
+/// SIGTERM. A later `register` of the same name on the same node takes the entry over, and this one then leaves it alone.
+/// If this process or its host dies, the entry expires. If the node restarts or has not joined yet, the command waits.
 #[derive(Debug, Args)]
 pub(crate) struct RegisterArgs {
     /// The entry's name, such as svc/web/host-1.
@@ -54,14 +55,20 @@ pub(crate) fn run(global: &Global, args: RegisterArgs, runtime: &Runtime) -> Out
     let json = input::argument(Some(&args.json))?;
     runtime.block_on(async {
         let session = Session::open(global)?;
-        let registration = Registration { space: session.space().await?, session, json, args };
+        let space = session.await_space("register").await?;
+        let holder =
+            UNIX_EPOCH.elapsed().map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        let registration = Registration { session, space, json, holder, args };
         let mut signals = Signals::listen()?;
         tokio::select! {
             refused = registration.keep_alive() => return Err(refused.into()),
             () = signals.received() => {}
         }
         match timeout(REMOVAL_TIMEOUT, registration.put(Duration::ZERO)).await {
-            Ok(Ok(())) => registration.log_state("removed"),
+            Ok(Ok(true)) => registration.log_state("removed"),
+            Ok(Ok(false)) => {
+                registration.log_state("stopped; the entry is gone or belongs to another process")
+            }
             _ => registration.log_state("cannot be removed now, and will expire"),
         }
         Ok(Exit::Done)
@@ -72,6 +79,8 @@ struct Registration {
     session: Session,
     space: String,
     json: String,
+    /// The start time of this process, by which the node tells it from its predecessor and successor.
+    holder: u64,
     args: RegisterArgs,
 }
 
@@ -88,9 +97,9 @@ impl Registration {
             };
             let ttl = if checked.is_ok() { self.args.ttl } else { Duration::ZERO };
             let (state, pause) = match (self.put(ttl).await, checked) {
-                (Ok(()), Ok(())) => ("registered".to_owned(), interval),
-                (Ok(()), Err(why)) => (format!("not registered: the check {why}"), interval),
-                (Err(error), _) if is_transient(&error) || is_joining(&error) => {
+                (Ok(_), Ok(())) => ("registered".to_owned(), interval),
+                (Ok(_), Err(why)) => (format!("not registered: the check {why}"), interval),
+                (Err(error), _) if error.is_transient() || is_joining(&error) => {
                     (format!("{error}; retrying"), interval.min(RETRY))
                 }
                 (Err(error), _) => return error,
@@ -103,8 +112,30 @@ impl Registration {
         }
     }
 
-    async fn put(&self, ttl: Duration) -> Result<(), ClientError> {
-        self.session.client.put_entry(&self.space, &self.args.doc, self.json.clone(), ttl).await.map(drop)
+    /// Returns true if the put changed the entry's value.
+    async fn put(&self, ttl: Duration) -> Result<bool, ClientError> {
+        let (client, space, name) = (&self.session.client, &self.space, &self.args.doc);
+        let written = match client.put_entry_as(self.holder, space, name, self.json.clone(), ttl).await {
+            // A 0.2 node knows no holders, so only the value tells whose entry it is.
+            Err(error) if error.is_unknown_parameter("holder") => {
+                if ttl.is_zero() && self.shows_another_value().await? {
+                    return Ok(false);
+                }
+                client.put_entry(space, name, self.json.clone(), ttl).await
+            }
+            written => written,
+        };
+        Ok(written?.changed)
+    }
+
+    async fn shows_another_value(&self) -> Result<bool, ClientError> {
+        match self.session.client.document(&self.space, &self.args.doc).await {
+            Ok(shown) => Ok(serde_json::from_str::<Value>(&self.json).is_ok_and(|own| own != shown.value)),
+            Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     fn log_state(&self, state: &str) {

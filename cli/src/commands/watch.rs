@@ -1,8 +1,8 @@
 //! `starling watch`: prints changes, or runs a command for each.
 
 mod exec;
-mod follow;
-mod hook;
+pub(super) mod follow;
+pub(super) mod hook;
 mod place;
 mod queue;
 
@@ -21,10 +21,11 @@ use starling_api::fleet::is_pattern;
 use tokio::sync::mpsc;
 
 use crate::args::{Global, duration};
+use crate::backoff::past_proxy;
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Output, note};
-use follow::{Delivery, Follower, OtherStore};
+use follow::{DELIVERIES_MAX, Delivery, Feed, Follower, OtherStore};
 use hook::Hook;
 use place::SavedPosition;
 use queue::Bounds;
@@ -33,12 +34,9 @@ use starling_api::ExitCode as Exit;
 /// Upper limit of `--jobs`.
 const JOBS_MAX: u16 = 64;
 
-/// Updates buffered ahead of the consumer. When the buffer is full, reading pauses and the node holds further changes.
-const DELIVERIES_MAX: usize = 64;
-
 /// Print changes as they happen, or run a command for each.
 ///
-/// Each line has the position, `changed`, `deleted` or `expired`, the document and the author (a name on a
+/// Each line has the position, `changed`, `deleted`, `expired` or `unmatched`, the document and the author (a name on a
 /// terminal, a key in a pipe). If the node restarts, the watch resumes from its last position.
 ///
 /// With a --space pattern, each change starts with its space, and the watch includes spaces that are added later.
@@ -61,8 +59,11 @@ pub(crate) struct WatchArgs {
     /// Include each value: in the last column, or as `value` in JSON.
     #[arg(long)]
     values: bool,
-    /// Start after this position (the first column) instead of now. All changes of one commit share a position, so use
-    /// --resume to continue an interrupted watch.
+    /// Only values that match this RFC 9535 filter, such as '@.port == 80'. One that stops matching is reported as
+    /// `unmatched`, and to --exec as deleted.
+    #[arg(long = "where", value_name = "FILTER")]
+    filter: Option<String>,
+    /// Start after this position (the first column) instead of now. Changes of the same commit may be repeated.
     #[arg(long, value_name = "POSITION", conflicts_with = "resume")]
     since: Option<String>,
     /// Save the last handled position under this name and resume from it next time. The first run starts from
@@ -75,6 +76,10 @@ pub(crate) struct WatchArgs {
     /// Run this with `sh -c` for each change instead of printing it.
     #[arg(long, value_name = "CMD")]
     exec: Option<String>,
+    /// Also run the command once the initial state is handled, even if that is empty. It then gets STARLING_SYNCED=1 and
+    /// no STARLING_DOCUMENT.
+    #[arg(long, requires_all = ["exec", "initial"])]
+    exec_on_synced: bool,
     /// Maximum number of commands running at once, each for a different document.
     #[arg(long, value_name = "N", requires = "exec", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(JOBS_MAX)))]
     jobs: u16,
@@ -96,13 +101,13 @@ impl WatchArgs {
 
 pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
-    let mut space = session.space().await?;
+    let mut space = session.await_space("watch").await?;
     let mut query = FeedQuery::default();
-    (query.prefix, query.since) = (args.prefix, args.since);
+    (query.prefix, query.since, query.filter) = (args.prefix, args.since, args.filter);
     (query.initial, query.values, query.entries) = (args.initial, args.values, true);
     let mut place = None;
     if let Some(name) = &args.resume {
-        space = match session.client.space(&space).await {
+        space = match past_proxy("watch", async || session.client.space(&space).await).await {
             Err(_) if is_pattern(&space) => space,
             found => found?.id,
         };
@@ -115,7 +120,8 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         place = Some(opened);
     }
     let other_store = if place.is_some() { OtherStore::ResendAll } else { OtherStore::End };
-    let follower = Follower::open(&session, space.clone(), query, other_store).await?;
+    let follower =
+        Feed { session: &session, command: "watch", space: space.clone(), query, other_store }.open().await?;
     let Some(command) = args.exec else {
         let names = if out.is_terminal() { names(&session, &space).await } else { BTreeMap::new() };
         return print_all(follower, place, &names, out).await;
@@ -129,7 +135,8 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         stdout: if out.is_json() { || io::stderr().into() } else { Stdio::inherit },
     };
     let bounds = Bounds { jobs: args.jobs.into(), tries: NonZeroU32::new(args.tries) };
-    exec::run(follower, place, &hook, bounds, out).await
+    let marker_space = args.exec_on_synced.then_some(space);
+    exec::run(follower, place, &hook, bounds, marker_space, out).await
 }
 
 /// Returns the members' names by key.
@@ -163,7 +170,7 @@ async fn print_all(
                 }
                 Some(Delivery::Synced(position)) => print_marker(&position, out)?,
                 Some(Delivery::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
-                None => {}
+                Some(Delivery::Reset) | None => {}
             },
             refused = &mut follow => return refused.map(|()| Exit::Done),
             () = until(save_due), if save_due.is_some() => place.as_mut().map_or(Ok(()), SavedPosition::save)?,
@@ -171,15 +178,19 @@ async fn print_all(
     }
 }
 
-async fn until(moment: Option<Instant>) {
+pub(super) async fn until(moment: Option<Instant>) {
     if let Some(moment) = moment {
         tokio::time::sleep_until(moment.into()).await;
     }
 }
 
+fn marker_json(position: &Position) -> serde_json::Value {
+    serde_json::json!({ "synced": true, "position": position })
+}
+
 fn print_marker(position: &Position, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        out.json_line(&serde_json::json!({ "synced": true, "position": position }))?;
+        out.json_line(&marker_json(position))?;
     } else if out.is_terminal() {
         out.line(&format!("{position}  synced"))?;
     } else {
@@ -194,6 +205,7 @@ fn print(event: &Change, names: &BTreeMap<String, String>, out: &mut Output) -> 
     }
     let what = match (event.deleted, event.ttl_ms) {
         (false, _) => "changed",
+        (true, _) if event.unmatched => "unmatched",
         (true, None) => "deleted",
         (true, Some(_)) => "expired",
     };

@@ -1,6 +1,7 @@
 //! Expiring entries and `register` on real nodes.
 
 use std::fs;
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -90,14 +91,67 @@ fn entries_are_opt_in_and_paged_among_documents() {
 }
 
 #[test]
-fn a_watch_reports_an_entry_that_vanished_while_it_was_disconnected() {
-    let (home, node) = node_with_shop("one");
-    node.run(&["put", "svc/a", "{}", "--ttl", "1h"]).expect(0);
+fn watchers_hear_only_of_what_really_changed_during_a_restart() {
+    let (home, mut node) = node_with_shop("one");
+    let put = |node: &Node, name, ttl| node.run(&["put", name, "{}", "--ttl", ttl]).expect(0);
+    put(&node, "svc/kept", "1h");
     let watch = watch(&node);
-    assert_eq!([next(&watch), next(&watch)], ["changed svc/a {}", "synced"]);
+    assert_eq!([next(&watch), next(&watch)], ["changed svc/kept {}", "synced"]);
+    let from_now = Running::start(node.command(&[
+        "watch",
+        "svc/",
+        "--resume",
+        "a",
+        "--state-dir",
+        home.path().to_str().expect("UTF-8"),
+    ]));
+    until("the watch begins", TIMEOUT, || home.path().join("watch-a.json").exists());
+    kill_process(Pid::from_child(node.process()), Signal::TERM).expect("it runs");
+    wait_for(node.process(), TIMEOUT).expect("it ends");
+    let node = Node::start(home.path(), &[]);
+    node.run(&["get", "svc/kept"]).expect(0);
+    put(&node, "svc/new", "1h");
+    assert_eq!([next(&watch), next(&from_now)], ["changed svc/new {}", "changed svc/new"]);
+
     node.kill();
+    fs::remove_file(home.path().join("entries.cbor")).expect("a file");
     let _node = Node::start(home.path(), &[]);
-    assert_eq!(next(&watch), "expired svc/a");
+    for watch in [watch, from_now] {
+        assert_eq!([next(&watch), next(&watch)], ["expired svc/kept", "expired svc/new"]);
+    }
+}
+
+#[test]
+fn a_removal_that_no_peer_saw_survives_a_crash() {
+    let (_home, one, two) = two_members();
+    two.run(&["put", "svc/a", "{}", "--ttl", "1h"]).expect(0);
+    until("the entry replicates", TIMEOUT, || one.run(&["get", "svc/a"]).code == Some(0));
+    until("the peer is blocked", TIMEOUT, || one.run(&["peers", "block", "ship"]).code == Some(0));
+    until("the link is down", TIMEOUT, || !two.run(&["peers"]).stdout.contains("shore"));
+    two.run(&["rm", "svc/a"]).expect(0);
+    let directory = two.directory.clone();
+    two.kill();
+    one.run(&["peers", "unblock", "ship"]).expect(0);
+    let address = one.run(&["--output", "json", "id"]).expect(0).json()["addresses"][0].clone();
+    let two = Node::start(&directory, &["--join", address.as_str().expect("an address")]);
+    until("the removal spreads", TIMEOUT, || one.run(&["get", "svc/a"]).code == Some(3));
+    two.run(&["get", "svc/a"]).expect(3);
+}
+
+#[test]
+fn a_stopping_register_leaves_the_entry_of_its_successor() {
+    let (_home, node) = node_with_shop("one");
+    let (client, watch) = (client(&node), watch(&node));
+    let mut old = Running::start(node.command(&["register", "svc/a", "{}", "--ttl", "1h"]));
+    until("it registers", TIMEOUT, || next(&watch) == "changed svc/a {}");
+    let put = |holder, json, ttl| {
+        runtime().block_on(client.put_entry_as(holder, "shop", "svc/a", json, ttl)).expect("a put").changed
+    };
+    assert!(!put(u64::MAX, "{}", 10 * TIMEOUT));
+    kill_process(Pid::from_child(&old.child), Signal::TERM).expect("it runs");
+    assert!(wait_for(&mut old.child, TIMEOUT).expect("it ends").success());
+    assert!(!put(u64::MAX, r#"{"other":1}"#, Duration::ZERO), "another value is not removed");
+    assert!(put(u64::MAX, "{}", Duration::ZERO), "the entry was still there");
 }
 
 #[test]

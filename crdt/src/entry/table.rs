@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
-use super::{CLOCK_SKEW_MAX, Entry, NAMES_PER_AUTHOR_MAX, PUTS_PER_AUTHOR, Put, VALUE_BYTES_MAX, Version};
+use super::{
+    CLOCK_SKEW_MAX, Entry, NAMES_PER_AUTHOR_MAX, PUTS_PER_AUTHOR, Put, Saved, VALUE_BYTES_MAX, Version,
+};
 use crate::bucket::{Bucket, Rate};
 use crate::exchange::confirm::{Envelope, Signed};
 use crate::id::{AuthorKey, DocumentName};
@@ -228,6 +230,19 @@ impl Table {
             let remaining = slot.deadline.map_or(0, |at| at.since(now).as_millis());
             (key, slot.version.envelope(), u32::try_from(remaining).unwrap_or(u32::MAX))
         })
+    }
+
+    /// Returns every version, including the tombstones.
+    pub(crate) fn save(&self, now: Now) -> Vec<Saved> {
+        let expiry = |at: Moment| {
+            let remaining = i64::try_from(at.since(now.monotonic).as_millis()).unwrap_or(i64::MAX);
+            WallTime(now.wall.0.saturating_add(remaining))
+        };
+        let save = |slot: &Slot| Saved {
+            envelope: slot.version.envelope().clone(),
+            expiry: slot.deadline.map(expiry),
+        };
+        self.slots.values().map(save).collect()
     }
 
     fn add(&mut self, key: SlotKey, slot: Slot) {

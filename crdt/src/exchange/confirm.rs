@@ -76,7 +76,7 @@ impl Body for Ack {
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) struct Envelope {
     #[n(0)]
-    author: AuthorKey,
+    pub(crate) author: AuthorKey,
     #[n(1)]
     pub(crate) body: ByteVec,
     #[n(2)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::AwaitedSync;
 use crate::charter::{Draft, Ticket, VerifiedStatement};
-use crate::entry::Put;
+use crate::entry::{Put, Saved};
 use crate::id::{ChangeHash, DocumentName};
 
 /// A local request about one space. The reply is [`Reply::Done`](super::Reply::Done) unless stated.
@@ -51,4 +51,8 @@ pub enum Command {
         /// As for [`Command::AwaitSync`].
         awaited: Option<AwaitedSync>,
     },
+    /// Emits [`Action::SavedEntries`](super::Action::SavedEntries) before the reply.
+    SaveEntries,
+    /// Adds the expiring entries of an earlier run. Invalid and outdated ones are ignored.
+    RestoreEntries(Vec<Saved>),
 }

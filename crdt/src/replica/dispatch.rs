@@ -208,6 +208,11 @@ impl Core {
                 self.check_write_permission(space, &put.name)?;
                 self.entries.put(step, &self.identity, self.spaces.require(space)?, put)?;
             }
+            Command::SaveEntries => {
+                let saved = self.entries.save(step.now, self.spaces.require(space)?);
+                step.actions.push(Action::SavedEntries(space, saved));
+            }
+            Command::RestoreEntries(saved) => self.entries.restore(step.now, &self.spaces, space, saved),
             Command::FormerMembers => {
                 return self.reporter().former_members(self.now, space).map(Reply::Members);
             }

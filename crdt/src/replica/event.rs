@@ -193,6 +193,8 @@ pub enum Action {
     },
     /// The last connection that this node opened to the member did not carry a sync. Prefer another transport for the next.
     Reroute(AuthorKey),
+    /// The result of [`Command::SaveEntries`].
+    SavedEntries(SpaceId, Vec<crate::entry::Saved>),
 }
 
 impl Action {

@@ -17,6 +17,7 @@ mod retention;
 mod tls;
 mod tokens;
 mod undo;
+mod url;
 mod watch;
 
 use std::time::Duration;
@@ -66,6 +67,8 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 pub struct Client {
     annotation: Option<Box<AnnotationQuery>>,
     authorization: Option<header::HeaderValue>,
+    /// Precedes every route; empty unless a proxy serves the node below a path.
+    base_path: String,
     connections: Connections,
     request_time_max: Duration,
 }
@@ -77,6 +80,7 @@ impl Client {
         Self {
             annotation: None,
             authorization: None,
+            base_path: String::new(),
             connections: Connections::new(address),
             request_time_max: REQUEST_TIME_MAX,
         }
@@ -383,7 +387,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn batch(&self, space: &str) -> Result<(BatchLines, BatchResults), ClientError> {
-        self.start_batch(self.request(Method::POST, &self.annotate(&route::batch(space)))?).await
+        self.start_batch(self.batch_request(space, None)?).await
     }
 
     /// Starts a batch whose lines are safe to send again.
@@ -395,25 +399,71 @@ impl Client {
         space: &str,
         name: &BatchName,
     ) -> Result<(BatchLines, BatchResults), ClientError> {
-        let first = name.first.to_string();
-        let path = self.annotate(&route::with_query(&route::batch(space), &[("first", Some(&first))]));
+        self.start_batch(self.batch_request(space, Some(name))?).await
+    }
+
+    /// Sends a batch in one piece. Unlike a streaming batch, it passes a proxy that buffers requests.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn whole_batch(
+        &self,
+        space: &str,
+        name: Option<&BatchName>,
+        lines: &[BatchLine],
+    ) -> Result<BatchResults, ClientError> {
+        let mut body = Vec::new();
+        for line in lines {
+            body.extend_from_slice(&exchange::to_json(line)?);
+            body.push(b'\n');
+        }
+        let mut request = self.batch_request(space, name)?;
+        *request.body_mut() = RequestBody::Whole(Some(body.into()));
+        self.batch_results(request, mpsc::channel(1).1).await
+    }
+
+    /// Returns true if a proxy has added a `Server` or `Via` header to a response. The node sends neither.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn is_behind_proxy(&self) -> Result<bool, ClientError> {
+        let (_, headers, _) = self.exchange(self.request(Method::GET, route::SPACES)?).await?;
+        Ok(headers.contains_key(header::SERVER) || headers.contains_key(header::VIA))
+    }
+
+    fn batch_request(
+        &self,
+        space: &str,
+        name: Option<&BatchName>,
+    ) -> Result<Request<RequestBody>, ClientError> {
+        let first = name.map(|name| name.first.to_string());
+        let path = self.annotate(&route::with_query(&route::batch(space), &[("first", first.as_deref())]));
         let mut request = self.request(Method::POST, &path)?;
-        request.headers_mut().insert(IDEMPOTENCY_HEADER, exchange::header_value(&name.id)?);
-        self.start_batch(request).await
+        let headers = request.headers_mut();
+        headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(NDJSON_MEDIA_TYPE));
+        if let Some(name) = name {
+            headers.insert(IDEMPOTENCY_HEADER, exchange::header_value(&name.id)?);
+        }
+        Ok(request)
     }
 
     async fn start_batch(
         &self,
         mut request: Request<RequestBody>,
     ) -> Result<(BatchLines, BatchResults), ClientError> {
-        let (sender, receiver) = mpsc::channel(batch::LINES_WAITING_MAX);
-        request
-            .headers_mut()
-            .insert(header::CONTENT_TYPE, header::HeaderValue::from_static(NDJSON_MEDIA_TYPE));
+        let ((sender, receiver), (reader, read_by)) =
+            (mpsc::channel(batch::LINES_WAITING_MAX), mpsc::channel(1));
         *request.body_mut() = RequestBody::Lines(receiver);
+        Ok((BatchLines { sender, reader }, self.batch_results(request, read_by).await?))
+    }
+
+    async fn batch_results(
+        &self,
+        request: Request<RequestBody>,
+        read_by: mpsc::Receiver<()>,
+    ) -> Result<BatchResults, ClientError> {
         let (response, connection) = self.accepted(request).await?;
-        let (reader, read_by) = mpsc::channel(1);
-        let results = BatchResults {
+        Ok(BatchResults {
             address: self.address().clone(),
             body: response.into_body(),
             read: Vec::new(),
@@ -421,8 +471,7 @@ impl Client {
             idle_timeout: self.idle_timeout(),
             read_by,
             _connection: connection,
-        };
-        Ok((BatchLines { sender, reader }, results))
+        })
     }
 
     /// Sends all `lines`, passes each result to `on_result` and returns the number of results.

@@ -16,6 +16,9 @@ pub const POSITION_EVENT: &str = "position";
 /// Name of the event that follows the current state, or the changes that a resumed watch had missed.
 pub const SYNCED_EVENT: &str = "synced";
 
+/// Name of the events that list the live entries at the start of a watch with `present`.
+pub const PRESENT_EVENT: &str = "present";
+
 /// Query of `GET /v1/spaces/{space}/watch`. It extends [`WatchQuery`].
 ///
 /// `{space}` may be a pattern such as `shop-*`. The watch then follows every matching space, also those added later.
@@ -40,6 +43,12 @@ pub struct FeedQuery {
     /// Send the named events `position` and `synced`.
     #[serde(default)]
     pub markers: bool,
+    /// Only values that match this RFC 9535 filter. One that stops matching is `deleted` and `unmatched`.
+    #[serde(rename = "where")]
+    pub filter: Option<String>,
+    /// In a watch of entries from now, first list the live ones as events named `present`.
+    #[serde(default)]
+    pub present: bool,
 }
 
 impl From<WatchQuery> for FeedQuery {
@@ -56,7 +65,7 @@ pub struct Change {
     /// Its name, version and author.
     #[serde(flatten)]
     pub event: WatchEvent,
-    /// Its value, if requested and not above 4 MiB.
+    /// Its value, if requested and not above 4 MiB. Nodes since 0.3 always send that of an entry.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub value: Option<Value>,
     /// The TTL of an expiring entry, in milliseconds.
@@ -65,11 +74,14 @@ pub struct Change {
     /// The name of its space, in a watch of a pattern.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub space_name: Option<String>,
+    /// True if it still exists, and is `deleted` only because it no longer matches the watch's filter.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub unmatched: bool,
 }
 
 impl From<WatchEvent> for Change {
     fn from(event: WatchEvent) -> Self {
-        Self { event, value: None, ttl_ms: None, space_name: None }
+        Self { event, value: None, ttl_ms: None, space_name: None, unmatched: false }
     }
 }
 
@@ -89,4 +101,6 @@ pub enum Update {
     Change(Change),
     /// The watch has caught up. It comes once for each connection.
     Synced(Position),
+    /// An entry that was live when the watch began. The client keeps these to itself.
+    Present(Change),
 }

@@ -82,7 +82,11 @@ impl Outlet {
                 }
                 Action::TopicMembers(members) => self.network.set_topic_members(members),
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
-                Action::Synced(space) => self.handle.recovery().set_synced(space),
+                Action::SavedEntries(space, saved) => self.handle.entries().file().set(space, saved),
+                Action::Synced(space) => {
+                    self.handle.entries().on_synced(space);
+                    self.handle.recovery().set_synced(space);
+                }
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
                 Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),
                 Action::Pruned(space, prune) => {

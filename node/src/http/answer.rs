@@ -16,6 +16,10 @@ use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, DRAIN_BYTES_MAX, DRAIN_TIME_MAX};
 use crate::service::{Service, ServiceError, refused};
 
+/// The header that makes nginx pass a streamed response on as it arrives.
+pub(super) const UNBUFFERED: (HeaderName, HeaderValue) =
+    (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
+
 /// `Retry-After` for a busy node, in seconds.
 const RETRY_BUSY: HeaderValue = HeaderValue::from_static("1");
 /// `Retry-After` for a full disk or quota, in seconds. It is longer because an operator must free space first.

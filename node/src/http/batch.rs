@@ -16,7 +16,7 @@ use starling_crdt::document::body;
 
 use self::lines::Lines;
 use super::{
-    answer::{PathParams, QueryParams},
+    answer::{PathParams, QueryParams, UNBUFFERED},
     input,
 };
 use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
@@ -45,7 +45,8 @@ pub(super) async fn run(
         let results = batch.results().await?;
         Some((Ok::<_, Infallible>(encode(&results)), batch))
     });
-    Ok(([(header::CONTENT_TYPE, NDJSON_MEDIA_TYPE)], Body::from_stream(results)).into_response())
+    Ok(([(header::CONTENT_TYPE, NDJSON_MEDIA_TYPE)], [UNBUFFERED], Body::from_stream(results))
+        .into_response())
 }
 
 fn decode(line: Result<Vec<u8>, ServiceError>) -> BatchItem {

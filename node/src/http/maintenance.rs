@@ -10,7 +10,7 @@ use starling_api::{
     status::LogLevel,
 };
 
-use super::answer::{JsonBody, JsonResult, ok};
+use super::answer::{JsonBody, JsonResult, UNBUFFERED, ok};
 use crate::service::{Service, ServiceError};
 
 pub(super) async fn compact(service: Service) -> JsonResult<Compacted> {
@@ -19,7 +19,7 @@ pub(super) async fn compact(service: Service) -> JsonResult<Compacted> {
 
 pub(super) async fn backup(service: Service) -> Result<Response, ServiceError> {
     let body = Body::from_stream(service.backup().await?);
-    Ok(([(header::CONTENT_TYPE, BACKUP_MEDIA_TYPE)], body).into_response())
+    Ok(([(header::CONTENT_TYPE, BACKUP_MEDIA_TYPE)], [UNBUFFERED], body).into_response())
 }
 
 pub(super) async fn verify(

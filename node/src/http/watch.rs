@@ -11,13 +11,13 @@ use futures::{Stream, StreamExt as _, future::ready, stream};
 use starling_api::{
     Code,
     document::POSITION_HEADER,
-    feed::{Change, FeedQuery, POSITION_EVENT, SYNCED_EVENT, Update},
+    feed::{Change, FeedQuery, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update},
 };
 use starling_crdt::id::Position;
 use tokio::time::timeout;
 
 use super::{
-    answer::{PathParams, QueryParams, header_text},
+    answer::{PathParams, QueryParams, UNBUFFERED, header_text},
     limits::COMMENT_PERIOD,
 };
 use crate::service::{Service, ServiceError, refused};
@@ -34,31 +34,38 @@ pub(super) async fn watch(
 ) -> Result<Response, ServiceError> {
     query.since = header_text(&parts, &LAST_EVENT_ID)?.or(query.since);
     let feed = service.follow(&space, &query)?;
-    let (began, markers) = (feed.began, query.markers || query.initial || query.entries);
+    let (positions, markers) = (feed.positions, query.markers || query.initial || query.entries);
+    let began = positions.text(feed.began);
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
-        (HeaderName::from_static(POSITION_HEADER), position_header(began)?),
+        (HeaderName::from_static(POSITION_HEADER), position_header(&began)?),
+        UNBUFFERED,
     ];
-    let start = if markers { marker(POSITION_EVENT, began) } else { beginning(began) };
+    let start = if markers { marker(POSITION_EVENT, &began) } else { beginning(&began) };
     let events = feed.updates.filter_map(move |(update, id)| {
         ready(match update {
-            Update::Change(change) => Some((event(&change, id), id)),
-            _ => id.filter(|_| markers).map(|id| (marker(SYNCED_EVENT, id), Some(id))),
+            Update::Change(change) => {
+                Some((event(id.map(|id| format!("id: {}\n", positions.text(id))), &change), id))
+            }
+            Update::Present(change) => {
+                Some((event(Some(format!("event: {PRESENT_EVENT}\n")), &change), None))
+            }
+            _ => id.filter(|_| markers).map(|id| (marker(SYNCED_EVENT, &positions.text(id)), Some(id))),
         })
     });
     let events = stream::iter([(start, None)]).chain(events);
-    let body = with_comments(events, began, move |sent| feed.progress.beyond(sent));
+    let body = with_comments(events, feed.began, move |sent| feed.progress.beyond(sent));
     Ok((headers, Body::from_stream(body)).into_response())
 }
 
-fn position_header(position: Position) -> Result<HeaderValue, ServiceError> {
-    HeaderValue::try_from(position.to_string()).map_err(|error| refused(Code::Internal, error.to_string()))
+fn position_header(position: &str) -> Result<HeaderValue, ServiceError> {
+    HeaderValue::try_from(position).map_err(|error| refused(Code::Internal, error.to_string()))
 }
 
 /// Encodes a position as an ID without data. A client stores it without dispatching an event (WHATWG HTML,
 /// section 9.2.6), and resumes from it if the connection breaks before the next event.
-fn beginning(began: Position) -> Bytes {
+fn beginning(began: &str) -> Bytes {
     format!("id: {began}\n\n").into()
 }
 
@@ -71,7 +78,8 @@ fn with_comments(
     stream::unfold((events, began, beyond), |(mut events, sent, beyond)| async move {
         let (bytes, id) = match timeout(COMMENT_PERIOD, events.next()).await {
             Ok(event) => event?,
-            Err(_) => beyond(sent).map_or((COMMENT, None), |reached| (beginning(reached), Some(reached))),
+            Err(_) => beyond(sent)
+                .map_or((COMMENT, None), |reached| (beginning(&reached.to_string()), Some(reached))),
         };
         Some((Ok(bytes), (events, id.unwrap_or(sent), beyond)))
     })
@@ -79,15 +87,13 @@ fn with_comments(
 
 /// Encodes a named event that carries a position. It has data because some clients ignore the ID of an event without
 /// any.
-fn marker(name: &str, position: Position) -> Bytes {
+fn marker(name: &str, position: &str) -> Bytes {
     format!("event: {name}\nid: {position}\ndata: {{\"position\":\"{position}\"}}\n\n").into()
 }
 
-fn event(change: &Change, id: Option<Position>) -> Bytes {
+/// Encodes a change, after the line with its ID or name.
+fn event(line: Option<String>, change: &Change) -> Bytes {
     // Strings and JSON values always serialize.
     let data = serde_json::to_string(change).unwrap_or_default();
-    match id {
-        Some(id) => format!("id: {id}\ndata: {data}\n\n").into(),
-        None => format!("data: {data}\n\n").into(),
-    }
+    format!("{}data: {data}\n\n", line.unwrap_or_default()).into()
 }

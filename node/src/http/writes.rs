@@ -24,7 +24,7 @@ use super::{
 };
 use crate::service::{Confirm, Service, ServiceError, WriteOptions, WriteOutcome, refused, report};
 
-/// The fields of [`WriteQuery`] and `AnnotationQuery`, and the TTL of an expiring entry.
+/// The fields of [`WriteQuery`] and `AnnotationQuery`, and the TTL and holder of an expiring entry.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
@@ -33,6 +33,7 @@ pub(super) struct Query {
     confirm: Option<String>,
     timeout: Option<String>,
     ttl: Option<String>,
+    holder: Option<u64>,
     message: Option<String>,
     unit: Option<String>,
 }
@@ -40,9 +41,12 @@ pub(super) struct Query {
 impl Query {
     /// Separates the annotation. A put must take its `ttl` first.
     fn split(self) -> Result<(WriteQuery, Annotation), ServiceError> {
-        let Self { base, if_heads, confirm, timeout, ttl, message, unit } = self;
+        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit } = self;
         if ttl.is_some() {
             return Err(refused(Code::BadRequest, "ttl is only valid with PUT"));
+        }
+        if holder.is_some() {
+            return Err(refused(Code::BadRequest, "holder is only valid with ttl"));
         }
         Ok((WriteQuery { base, if_heads, confirm, timeout }, input::annotation(message, unit)?))
     }
@@ -57,6 +61,7 @@ pub(super) async fn put(
 ) -> Result<Response, ServiceError> {
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
     let ttl = query.ttl.take();
+    let holder = query.holder.take_if(|_| ttl.is_some());
     let (query, annotation) = query.split()?;
     if let Some(ttl) = ttl {
         if !can_apply_to_entry(&query, &parts)? {
@@ -72,7 +77,7 @@ pub(super) async fn put(
             ));
         }
         let ttl = duration::parse(&ttl).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
-        let written = service.put_entry(&place.0, &place.1, &value, ttl).await?;
+        let written = service.put_entry_as(holder, &place.0, &place.1, &value, ttl).await?;
         let status = if written.created { StatusCode::CREATED } else { StatusCode::OK };
         return Ok(JsonResponse(status, written).into_response());
     }

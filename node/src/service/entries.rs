@@ -1,6 +1,8 @@
 //! Expiring entries. They share their names with documents, and a stored document hides an entry.
 
 mod allowance;
+mod holders;
+pub(super) mod saving;
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,11 +17,24 @@ use starling_crdt::{
 
 use super::{Service, ServiceError, backend::Backend, dot_segments, read, refused, report};
 pub(super) use allowance::EntryAllowances;
+pub(super) use holders::Holders;
 
 impl Service {
     /// Creates or refreshes this node's expiring entry. A TTL of zero removes it.
     pub async fn put_entry(
         &self,
+        space: &str,
+        name: &str,
+        value: &Json,
+        ttl: Duration,
+    ) -> Result<Written, ServiceError> {
+        self.put_entry_as(None, space, name, value, ttl).await
+    }
+
+    /// Like [`Self::put_entry`]. With a holder, the put changes nothing if the entry belongs to another process.
+    pub(crate) async fn put_entry_as(
+        &self,
+        holder: Option<u64>,
         space: &str,
         name: &str,
         value: &Json,
@@ -37,23 +52,13 @@ impl Service {
         }
         let shown = || node.handle.entries().get(space, name.as_str()).map(|entry| entry.value.clone());
         let before = shown();
-        if let Some(credential) = &node.credential {
-            // An unknown space must not get a usage record.
-            node.reader().space(space)?;
-            node.entry_allowances.charge(
-                credential,
-                space,
-                &name,
-                ttl,
-                node.handle.clock().now().monotonic,
-            )?;
+        if holder.is_none_or(|holder| node.admit_holder(holder, space, &name, value, ttl)) {
+            node.put_entry(space, &name, put, ttl).await?;
         }
-        node.command(space, Command::PutEntry(put)).await.inspect_err(|_| {
-            if node.credential.is_some() {
-                node.entry_allowances.refund(space, &name);
-            }
-        })?;
         let after = shown();
+        if ttl.is_zero() && before.is_some() {
+            saving::save_removal(node).await;
+        }
         Ok(Written {
             heads: Heads::default(),
             position: report::position(read::position(node.reader())?),
@@ -98,6 +103,50 @@ impl Service {
 }
 
 impl Backend {
+    async fn put_entry(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        put: Put,
+        ttl: Duration,
+    ) -> Result<(), ServiceError> {
+        if let Some(credential) = &self.credential {
+            // An unknown space must not get a usage record.
+            self.reader().space(space)?;
+            self.entry_allowances.charge(
+                credential,
+                space,
+                name,
+                ttl,
+                self.handle.clock().now().monotonic,
+            )?;
+        }
+        self.command(space, Command::PutEntry(put)).await.map(drop).inspect_err(|_| {
+            if self.credential.is_some() {
+                self.entry_allowances.refund(space, name);
+            }
+        })
+    }
+
+    /// Returns true unless the put would overwrite or remove the entry of another process on this node.
+    fn admit_holder(
+        &self,
+        holder: u64,
+        space: SpaceId,
+        name: &DocumentName,
+        value: &Json,
+        ttl: Duration,
+    ) -> bool {
+        let shown = self.handle.entries().get(space, name.as_str());
+        let is_another_value =
+            shown.as_ref().is_some_and(|entry| entry.author == self.key() && entry.value != value.to_text());
+        if ttl.is_zero() && is_another_value {
+            return false;
+        }
+        let now = self.handle.clock().now().monotonic;
+        self.entry_holders.admit((space, name.clone()), holder, ttl, now) || shown.is_none()
+    }
+
     /// The live entry of this name, unless a document hides it.
     pub(super) fn visible_entry(
         &self,

@@ -127,6 +127,7 @@ impl Service {
                 () = monitor::watch(node, self.stopping()) => {}
                 () = readiness::track(node) => {}
                 () = first_sync::track(node) => {}
+                () = super::entries::saving::track(node) => {}
                 () = census::run(node) => {}
             }
         }

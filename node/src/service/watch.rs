@@ -9,6 +9,8 @@
 mod current;
 mod entries;
 mod feed;
+mod positions;
+mod selection;
 mod spaces;
 
 use std::{

@@ -91,7 +91,7 @@ fn failed(path: &str, error: Errno) -> Failure {
 }
 
 /// Maps a document name to path components. Distinct names map to distinct paths.
-fn components(document: &str, extension: &str) -> Vec<String> {
+pub(crate) fn components(document: &str, extension: &str) -> Vec<String> {
     let segments: Vec<&str> = document.split('/').collect();
     let mut components = Vec::new();
     for (place, segment) in segments.iter().enumerate() {

@@ -15,11 +15,11 @@ use starling_api::ExitCode as Exit;
 use starling_api::feed::Change;
 use tokio::sync::{mpsc, watch};
 
-use super::follow::{Delivery, Follower};
-use super::hook::{Ending, Hook};
+use super::follow::{DELIVERIES_MAX, Delivery, Follower};
+use super::hook::{Ending, Hook, Input};
 use super::place::SavedPosition;
-use super::queue::{Bounds, Queue, Run, Verdict, key};
-use super::{DELIVERIES_MAX, until};
+use super::queue::{Bounds, Queue, Run, Verdict, is_marker, key, marker};
+use super::{marker_json, until};
 use crate::backoff::random;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
@@ -52,6 +52,8 @@ struct Work<'a> {
     place: Option<SavedPosition>,
     out: &'a mut Output,
     bounds: Bounds,
+    /// The watched space, if the command also runs for the `synced` marker.
+    marker_space: Option<String>,
 }
 
 /// Runs the command for each change. Ends on a signal, on a permanent error from the node, or when a change exhausts
@@ -61,6 +63,7 @@ pub(super) async fn run(
     place: Option<SavedPosition>,
     hook: &Hook,
     bounds: Bounds,
+    marker_space: Option<String>,
     out: &mut Output,
 ) -> Outcome {
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
@@ -68,7 +71,7 @@ pub(super) async fn run(
     let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
     let mut follow = pin!(follower.run(to));
     let mut running = FuturesUnordered::new();
-    let mut work = Work { queue: Queue::new(bounds), place, out, bounds };
+    let mut work = Work { queue: Queue::new(bounds), place, out, bounds, marker_space };
     let ended: Outcome = loop {
         while let Some(run) = work.queue.start(Instant::now()) {
             running.push(one(hook, run, stopped.clone()));
@@ -97,8 +100,31 @@ pub(super) async fn run(
 
 async fn one(hook: &Hook, run: Run, stopped: watch::Receiver<bool>) -> Done {
     let began = Instant::now();
-    let ending = hook.run(&run, stopped).await;
+    let ending = hook.run(input(&run), stopped).await;
     Done { run, ending, took: began.elapsed() }
+}
+
+fn input(run: &Run) -> Input {
+    let (event, document) = (&run.event, Some(&run.event).filter(|event| !is_marker(event)));
+    let flag = |is_set: bool| is_set.then(|| "1".to_owned());
+    let variables = vec![
+        ("STARLING_SPACE", Some(event.space.clone())),
+        ("STARLING_DOCUMENT", document.map(|event| event.name.clone())),
+        ("STARLING_POSITION", Some(event.position.to_string())),
+        ("STARLING_HEADS", document.map(|event| event.heads.to_string())),
+        ("STARLING_AUTHOR", event.author.clone()),
+        ("STARLING_DELETED", flag(event.deleted)),
+        ("STARLING_SYNCED", flag(is_marker(event))),
+        ("STARLING_TRY", Some(run.attempt.to_string())),
+    ];
+    // Serialising an event cannot fail.
+    let json = document.map_or_else(|| Ok(marker_json(&event.position).to_string()), serde_json::to_string);
+    Input { variables, stdin: json.unwrap_or_default() + "\n" }
+}
+
+/// The name of a run's subject in messages.
+fn label(run: &Run) -> &str {
+    if is_marker(&run.event) { "synced" } else { &run.event.name }
 }
 
 impl Work<'_> {
@@ -106,7 +132,12 @@ impl Work<'_> {
         match deliveries {
             Some(Delivery::Change(event)) => self.queue.push(event),
             Some(Delivery::Reached(position)) => self.queue.reached(position),
-            Some(Delivery::Synced(_)) | None => {}
+            Some(Delivery::Synced(position)) => {
+                if let Some(space) = &self.marker_space {
+                    self.queue.push(marker(space.clone(), position));
+                }
+            }
+            Some(Delivery::Reset) | None => {}
         }
         self.keep();
     }
@@ -114,7 +145,7 @@ impl Work<'_> {
     /// Processes a finished run. With `--resume`, giving up on a change ends the watch, because continuing would skip
     /// the change permanently.
     fn end(&mut self, done: Done) -> Result<(), Failure> {
-        let (name, tries) = (&done.run.event.name, done.run.attempt);
+        let (name, tries) = (label(&done.run), done.run.attempt);
         let verdict = match done.ending {
             Ending::Succeeded => self.queue.succeeded(&key(&done.run.event)),
             _ => self.queue.failed(&key(&done.run.event), Instant::now(), random()),
@@ -145,6 +176,13 @@ impl Work<'_> {
         if !self.out.is_json() {
             return Ok(());
         }
+        if is_marker(&done.run.event) {
+            return if why.is_none() {
+                self.out.json_line(&marker_json(&done.run.event.position))
+            } else {
+                Ok(())
+            };
+        }
         let took_ms = u64::try_from(done.took.as_millis()).unwrap_or(u64::MAX);
         let (event, tries) = (&done.run.event, done.run.attempt);
         self.out.json_line(&Handled { event, outcome, tries, took_ms, why })
@@ -165,7 +203,7 @@ fn given_up(done: &Done, place: &SavedPosition) -> Failure {
     Failure::new(
         Exit::Failed,
         "command-failed",
-        format!("{}: gave up after {} tries", done.run.event.name, done.run.attempt),
+        format!("{}: gave up after {} tries", label(&done.run), done.run.attempt),
     )
     .because(done.ending.to_string())
     .because(format!(
@@ -173,4 +211,21 @@ fn given_up(done: &Done, place: &SavedPosition) -> Failure {
         place.path().display()
     ))
     .next("fix the command and restart the watch; `--tries 0` retries forever")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absent_fields_unset_their_variables() {
+        let set = |event| {
+            let variables = input(&Run { event, attempt: 2 }).variables.into_iter();
+            Vec::from_iter(variables.filter_map(|(name, value)| Some(format!("{}={}", &name[9..], value?))))
+        };
+        let mut event = marker("s".to_owned(), starling_api::Position("p-1".to_owned()));
+        assert_eq!(set(event.clone()), ["SPACE=s", "POSITION=p-1", "SYNCED=1", "TRY=2"]);
+        event.event.name = "a b".to_owned();
+        assert_eq!(set(event), ["SPACE=s", "DOCUMENT=a b", "POSITION=p-1", "HEADS=", "TRY=2"]);
+    }
 }

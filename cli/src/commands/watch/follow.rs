@@ -1,250 +1,181 @@
 //! Follows a space's change feed across node restarts.
 //!
 //! Delivery is at least once: no change is missed while the node keeps the same store. Each disconnect and reconnect is
-//! logged once. If the store was replaced, the follower reports this and can resend every document.
-
-use std::time::Duration;
+//! logged once. If the store was replaced, the follower reports this and can send every document again.
 
 use starling_api::client::{ClientError, Watch};
-use starling_api::document::WatchEvent;
 use starling_api::feed::{Change, FeedQuery, Update};
-use starling_api::listing::{Item, ListingQuery};
-use starling_api::{Client, Code, Position, fleet};
+use starling_api::{Code, Position};
 use tokio::sync::mpsc::Sender;
 
-use crate::backoff::{Backoff, is_transient, random};
+use crate::backoff::{RECONNECT, past_proxy, random};
 use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::note;
 
-/// Backoff between reconnection attempts.
-const RETRY: Backoff = Backoff { first: Duration::from_millis(200), most: Duration::from_secs(5) };
+/// Updates buffered ahead of the consumer. When the buffer is full, reading pauses and the node holds further changes.
+pub(crate) const DELIVERIES_MAX: usize = 64;
 
 /// An update for the consumer.
 #[derive(Debug)]
-pub(super) enum Delivery {
+pub(crate) enum Delivery {
     /// A document changed, or is being resent.
     Change(Change),
-    /// The initial state is complete. Sent once, and only with `--initial`.
+    /// The initial state is complete. Sent once for each initial state.
     Synced(Position),
     /// All changes up to this position have been sent.
     Reached(Position),
+    /// A new initial state follows, and replaces everything sent so far. See [`OtherStore::StartOver`].
+    Reset,
 }
 
 /// The action to take when the position belongs to another store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OtherStore {
+pub(crate) enum OtherStore {
     /// Fail with the node's error.
     End,
     /// Resend every document, including deleted ones, then continue.
     ResendAll,
+    /// Send [`Delivery::Reset`] and the current state, then continue.
+    StartOver,
+}
+
+/// The subject of a [`Follower`].
+pub(crate) struct Feed<'session> {
+    pub(crate) session: &'session Session,
+    /// The command's name, for the log.
+    pub(crate) command: &'static str,
+    pub(crate) space: String,
+    pub(crate) query: FeedQuery,
+    pub(crate) other_store: OtherStore,
 }
 
 /// A watch that reconnects.
-pub(super) struct Follower<'session> {
-    session: &'session Session,
-    space: String,
-    query: FeedQuery,
-    other_store: OtherStore,
+pub(crate) struct Follower<'session> {
+    feed: Feed<'session>,
     watch: Watch<'session>,
-    /// Set when every document must be resent before the watch continues.
-    resend_all: bool,
 }
 
-impl<'session> Follower<'session> {
-    /// Starts the watch. Fails without retrying if the node is unreachable.
-    pub(super) async fn open(
-        session: &'session Session,
-        space: String,
-        query: FeedQuery,
-        other_store: OtherStore,
-    ) -> Result<Self, Failure> {
-        let (watch, resend_all) = match watch(&session.client, &space, query.clone()).await {
-            Err(error) if other_store == OtherStore::ResendAll && is_of_another_store(&error) => {
-                report_resend(&error);
-                (watch(&session.client, &space, from_now(&query)).await?, true)
+impl<'session> Feed<'session> {
+    /// Starts the watch. Waits for a node behind a proxy, and fails without retrying if nothing answers.
+    pub(crate) async fn open(self) -> Result<Follower<'session>, Failure> {
+        let watch = past_proxy(self.command, async || match self.watch(self.query.clone()).await {
+            Err(error) if self.other_store == OtherStore::ResendAll && is_of_another_store(&error) => {
+                self.report(&error);
+                let mut query = self.query.clone();
+                query.since = Some(self.first_position().await?.0);
+                self.watch(query).await
             }
-            outcome => (outcome?, false),
-        };
-        Ok(Self { session, space, query, other_store, watch, resend_all })
+            outcome => outcome,
+        });
+        Ok(Follower { watch: watch.await?, feed: self })
     }
 
+    async fn watch(&self, query: FeedQuery) -> Result<Watch<'session>, ClientError> {
+        let mut watch = self.session.client.follow(&self.space, query).await?;
+        // Disable the client's own retries, so that a disconnect is reported immediately.
+        watch.set_patience(std::time::Duration::ZERO);
+        Ok(watch)
+    }
+
+    /// Returns the position before the first commit of the node's store.
+    async fn first_position(&self) -> Result<Position, ClientError> {
+        let mut query = FeedQuery::default();
+        query.prefix.clone_from(&self.query.prefix);
+        let now = self.watch(query).await?.position().map(ToString::to_string).unwrap_or_default();
+        Ok(Position(format!("{}-0", now.split('-').next().unwrap_or_default())))
+    }
+
+    fn report(&self, error: &ClientError) {
+        self.note(&error.to_string());
+        if self.other_store == OtherStore::StartOver {
+            return self.note("cannot resume from that position; reading the current state again");
+        }
+        self.note("cannot resume from that position; reporting every document again, including deleted ones");
+        self.note(
+            "deletions that were pruned or erased are not reported, so drop the documents that are missing",
+        );
+    }
+
+    fn note(&self, text: &str) {
+        note(&format!("{}: {text}", self.command));
+    }
+}
+
+impl Follower<'_> {
     /// Sends updates until the receiver closes or the node returns a permanent error.
-    pub(super) async fn run(mut self, to: Sender<Delivery>) -> Result<(), Failure> {
-        let (mut begins, mut marker_due) = (true, self.query.initial);
+    pub(crate) async fn run(mut self, to: Sender<Delivery>) -> Result<(), Failure> {
+        let mut marker_due = self.feed.query.initial;
+        let mut deliveries = Vec::from_iter(self.watch.position().cloned().map(Delivery::Reached));
         loop {
-            if std::mem::take(&mut self.resend_all) {
-                if !self.list(&to).await? {
+            for delivery in deliveries.drain(..) {
+                if to.send(delivery).await.is_err() {
                     return Ok(());
                 }
-                begins = true;
-            }
-            if std::mem::take(&mut begins)
-                && let Some(position) = self.watch.position()
-                && to.send(Delivery::Reached(position.clone())).await.is_err()
-            {
-                return Ok(());
             }
             match self.watch.next_update().await {
                 Ok(Update::Synced(position)) if marker_due => {
                     marker_due = false;
-                    if to.send(Delivery::Synced(position.clone())).await.is_err()
-                        || to.send(Delivery::Reached(position)).await.is_err()
-                    {
-                        return Ok(());
-                    }
+                    deliveries.extend([Delivery::Synced(position.clone()), Delivery::Reached(position)]);
                 }
                 Ok(Update::Change(event)) => {
-                    // Only the last event of a commit carries its position.
+                    // An entry's position may be ahead of the documents that were delivered.
                     let reached =
                         self.watch.position().filter(|position| **position == event.position).cloned();
-                    if to.send(Delivery::Change(event)).await.is_err() {
-                        return Ok(());
-                    }
-                    if let Some(position) = reached
-                        && to.send(Delivery::Reached(position)).await.is_err()
-                    {
-                        return Ok(());
-                    }
+                    deliveries.push(Delivery::Change(event));
+                    deliveries.extend(reached.map(Delivery::Reached));
                 }
+                Ok(Update::Synced(position)) => deliveries.push(Delivery::Reached(position)),
                 Ok(_) => {}
-                Err(error) => self.reconnect_with_backoff(error).await?,
+                Err(error) => {
+                    let reset = self.reconnect_with_backoff(error).await?;
+                    marker_due |= reset.is_some();
+                    deliveries.extend(reset);
+                }
             }
         }
     }
 
-    /// Reconnects with backoff until it succeeds or the error is permanent.
-    async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<(), Failure> {
-        let mut failures = 0;
+    /// Reconnects with backoff until it succeeds or the error is permanent. Returns the reset, if there was one.
+    async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<Option<Delivery>, Failure> {
+        let (mut failures, mut is_other_store) = (0_u32, false);
         loop {
-            if self.other_store == OtherStore::ResendAll && is_of_another_store(&error) {
-                report_resend(&error);
-                self.resend_all = true;
-                match watch(&self.session.client, &self.space, from_now(&self.query)).await {
-                    Ok(watch) => self.watch = watch,
-                    Err(refused) => {
-                        error = refused;
-                        continue;
-                    }
-                }
-                return Ok(());
-            }
-            if !is_transient(&error) {
+            if self.feed.other_store != OtherStore::End && is_of_another_store(&error) {
+                self.feed.report(&error);
+                is_other_store = true;
+            } else if !error.is_transient() {
                 return Err(error.into());
-            }
-            failures += 1;
-            if failures == 1 {
+            } else if failures == 0 {
                 let after = self.watch.position().map_or_else(|| "now".to_owned(), ToString::to_string);
-                note(&format!("watch: {error}; reconnecting to resume after {after}"));
+                self.feed.note(&format!("{error}; reconnecting to resume after {after}"));
             }
-            tokio::time::sleep(RETRY.pause(failures, random())).await;
-            match self.watch.reconnect().await {
-                Ok(()) => {
-                    note(&format!("watch: reconnected to {}", self.session.address));
-                    return Ok(());
+            failures = failures.saturating_add(1);
+            tokio::time::sleep(RECONNECT.pause(failures, random())).await;
+            let attempt = if is_other_store {
+                self.begin_again().await
+            } else {
+                self.watch.reconnect().await.map(|()| None)
+            };
+            match attempt {
+                Ok(reset) => {
+                    self.feed.note(&format!("reconnected to {}", self.feed.session.address));
+                    return Ok(reset);
                 }
                 Err(refused) => error = refused,
             }
         }
     }
 
-    /// Sends every document, including deleted ones. Returns false if the receiver has closed.
-    async fn list(&mut self, to: &Sender<Delivery>) -> Result<bool, Failure> {
-        let Some(position) = self.watch.position().cloned() else { return Ok(true) };
-        let spaces = match self.session.client.space(&self.space).await {
-            Err(_) if fleet::is_pattern(&self.space) => {
-                let all = self.session.client.spaces().await?.items.into_iter();
-                all.filter(|space| fleet::matches(&self.space, &space.name))
-                    .map(|space| (space.id, Some(space.name)))
-                    .collect()
-            }
-            found => vec![(found?.id, None)],
-        };
-        for space in &spaces {
-            if !self.list_space(to, space, &position).await? {
-                return Ok(false);
-            }
+    async fn begin_again(&mut self) -> Result<Option<Delivery>, ClientError> {
+        if self.feed.other_store == OtherStore::StartOver {
+            self.watch = self.feed.watch(self.feed.query.clone()).await?;
+            return Ok(Some(Delivery::Reset));
         }
-        Ok(true)
+        self.watch.seek(self.feed.first_position().await?);
+        self.watch.reconnect().await.map(|()| None)
     }
-
-    /// Sends the documents of one space, given by its ID and the name to report.
-    async fn list_space(
-        &self,
-        to: &Sender<Delivery>,
-        (space, name): &(String, Option<String>),
-        position: &Position,
-    ) -> Result<bool, Failure> {
-        let mut query = ListingQuery::default();
-        (query.prefix, query.values) = (self.query.prefix.clone(), self.query.values || self.query.initial);
-        (query.deleted, query.entries) = (true, true);
-        let mut failures = 0;
-        loop {
-            let page = match self.session.client.list(space, &query).await {
-                Err(error) if is_transient(&error) => {
-                    failures += 1;
-                    if failures == 1 {
-                        note(&format!("watch: {error}; reconnecting"));
-                    }
-                    tokio::time::sleep(RETRY.pause(failures, random())).await;
-                    continue;
-                }
-                page => page?,
-            };
-            failures = 0;
-            for item in page.items {
-                let mut change = event(space, item, position);
-                change.space_name.clone_from(name);
-                if to.send(Delivery::Change(change)).await.is_err() {
-                    return Ok(false);
-                }
-            }
-            query.after = page.next;
-            if query.after.is_none() {
-                return Ok(true);
-            }
-        }
-    }
-}
-
-async fn watch<'session>(
-    client: &'session Client,
-    space: &str,
-    query: FeedQuery,
-) -> Result<Watch<'session>, ClientError> {
-    let mut watch = client.follow(space, query).await?;
-    // Disable the client's own retries, so that a disconnect is reported immediately.
-    watch.set_patience(Duration::ZERO);
-    Ok(watch)
-}
-
-fn from_now(query: &FeedQuery) -> FeedQuery {
-    let mut now = query.clone();
-    (now.since, now.initial, now.values) = (None, false, query.values || query.initial);
-    now
-}
-
-fn event(space: &str, item: Item, position: &Position) -> Change {
-    let mut change = Change::from(WatchEvent {
-        space: space.to_owned(),
-        name: item.document.name,
-        heads: item.document.heads,
-        author: item.document.author,
-        position: position.clone(),
-        deleted: item.document.deleted,
-    });
-    (change.value, change.ttl_ms) = (item.value, item.ttl_ms);
-    change
 }
 
 fn is_of_another_store(error: &ClientError) -> bool {
     error.problem().is_some_and(|problem| problem.code == Code::PositionOfAnotherStore)
-}
-
-fn report_resend(error: &ClientError) {
-    note(&format!("watch: {error}"));
-    note("watch: cannot resume from that position; reporting every document again, including deleted ones");
-    note(
-        "watch: deletions that were pruned or erased are not reported, so drop the documents that are missing",
-    );
 }

@@ -1,8 +1,8 @@
-//! Runs the command of `watch --exec` once.
+//! Runs the command of `watch --exec` or `sync --exec` once.
 //!
 //! The change is passed in environment variables and on standard input, so a shell never parses a document name. On a
-//! timeout, or when the watch ends, the command's process group gets SIGTERM and then SIGKILL. Scheduling and retries
-//! are in `queue`.
+//! timeout, or when the watch ends, the command's process group gets SIGTERM and then SIGKILL. The caller schedules
+//! and retries.
 
 use std::ffi::OsString;
 use std::io;
@@ -17,8 +17,6 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
-use super::queue::Run;
-
 /// Grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -26,22 +24,29 @@ const GRACE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The command and its settings.
-pub(super) struct Hook {
+pub(crate) struct Hook {
     /// The script for `sh -c`.
-    pub(super) command: String,
+    pub(crate) command: String,
     /// Timeout of one run.
-    pub(super) time_max: Duration,
+    pub(crate) time_max: Duration,
     /// The watched node's address, passed on so that the command can query it.
-    pub(super) node: NodeAddress,
+    pub(crate) node: NodeAddress,
     /// Environment variables for reaching a remote node.
-    pub(super) remote: Vec<(&'static str, OsString)>,
+    pub(crate) remote: Vec<(&'static str, OsString)>,
     /// Creates the command's standard output.
-    pub(super) stdout: fn() -> Stdio,
+    pub(crate) stdout: fn() -> Stdio,
+}
+
+/// The input of one run.
+pub(crate) struct Input {
+    /// Environment variables. `None` unsets one.
+    pub(crate) variables: Vec<(&'static str, Option<String>)>,
+    pub(crate) stdin: String,
 }
 
 /// The outcome of a run.
 #[derive(Debug)]
-pub(super) enum Ending {
+pub(crate) enum Ending {
     /// Exited with code 0.
     Succeeded,
     /// Exited with another code.
@@ -72,20 +77,18 @@ impl std::fmt::Display for Ending {
 }
 
 impl Hook {
-    /// Runs the command for one change, until it exits, times out or `stop` becomes true.
-    pub(super) async fn run(&self, run: &Run, stop: Receiver<bool>) -> Ending {
-        let mut child = match self.spawn(run) {
+    /// Runs the command until it exits, times out or `stop` becomes true.
+    pub(crate) async fn run(&self, input: Input, stop: Receiver<bool>) -> Ending {
+        let mut child = match self.spawn(&input) {
             Ok(child) => child,
             Err(error) => return Ending::NotStarted(error),
         };
         // An unreaped child keeps its PID, so this is the right process group.
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let reaper = group.and_then(|group| spawn_reaper(group).ok());
-        // Serialising an event cannot fail.
-        let json = serde_json::to_string(&run.event).unwrap_or_default() + "\n";
         let stdin = child.stdin.take();
         let cause = tokio::select! {
-            ended = wait(&mut child, stdin, json) => ended,
+            ended = wait(&mut child, stdin, input.stdin) => ended,
             () = tokio::time::sleep(self.time_max) => Ending::TimedOut(self.time_max),
             () = stopped(stop) => Ending::Stopped,
         };
@@ -99,10 +102,10 @@ impl Hook {
         cause
     }
 
-    fn spawn(&self, run: &Run) -> io::Result<Child> {
+    fn spawn(&self, input: &Input) -> io::Result<Child> {
         let mut command = Command::new("/bin/sh");
-        command.arg("-c").arg(&self.command);
-        for (name, value) in variables(run, &self.node) {
+        command.arg("-c").arg(&self.command).env("STARLING_NODE", self.node.to_string());
+        for (name, value) in &input.variables {
             match value {
                 Some(value) => command.env(name, value),
                 None => command.env_remove(name),
@@ -128,21 +131,6 @@ fn spawn_reaper(group: Pid) -> io::Result<Child> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
-}
-
-/// Returns the command's environment variables. `None` unsets a variable.
-fn variables(run: &Run, node: &NodeAddress) -> [(&'static str, Option<OsString>); 8] {
-    let event = &run.event;
-    [
-        ("STARLING_NODE", Some(node.to_string().into())),
-        ("STARLING_SPACE", Some(event.space.clone().into())),
-        ("STARLING_DOCUMENT", Some(event.name.clone().into())),
-        ("STARLING_POSITION", Some(event.position.to_string().into())),
-        ("STARLING_HEADS", Some(event.heads.to_string().into())),
-        ("STARLING_AUTHOR", event.author.clone().map(Into::into)),
-        ("STARLING_DELETED", event.deleted.then(|| "1".into())),
-        ("STARLING_TRY", Some(run.attempt.to_string().into())),
-    ]
 }
 
 /// Writes the command's input and waits for it to exit. The command need not read its input.
@@ -171,7 +159,8 @@ fn ending(status: io::Result<ExitStatus>) -> Ending {
     }
 }
 
-async fn stopped(mut stop: Receiver<bool>) {
+/// Waits until `stop` becomes true.
+pub(crate) async fn stopped(mut stop: Receiver<bool>) {
     // The sender outlives every run, so a closed channel is not a request to stop.
     if stop.wait_for(|stop| *stop).await.is_err() {
         std::future::pending::<()>().await;
@@ -193,33 +182,5 @@ async fn end(child: &mut Child, group: Option<Pid>) {
     if timeout(GRACE, gone).await.is_err() {
         let _ = kill_process_group(group, Signal::KILL);
         let _ = child.wait().await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use starling_api::Position;
-    use starling_api::document::WatchEvent;
-
-    #[test]
-    fn absent_fields_unset_their_variables() {
-        let event = WatchEvent {
-            space: "s".to_owned(),
-            name: "a b".to_owned(),
-            heads: Default::default(),
-            author: None,
-            position: Position("p-1".to_owned()),
-            deleted: false,
-        };
-        let node = "unix:/x/api.sock".parse().unwrap();
-        let run = Run { event: event.into(), attempt: 2 };
-        let variables = variables(&run, &node);
-        let value = |name| variables.iter().find(|row| row.0 == name).and_then(|row| row.1.clone());
-        assert_eq!(value("STARLING_DOCUMENT"), Some("a b".into()));
-        assert_eq!(value("STARLING_NODE"), Some("unix:/x/api.sock".into()));
-        assert_eq!(value("STARLING_TRY"), Some("2".into()));
-        assert_eq!(value("STARLING_DELETED"), None);
-        assert_eq!(value("STARLING_AUTHOR"), None);
     }
 }

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use starling_api::Position;
+use starling_api::document::WatchEvent;
 use starling_api::feed::Change;
+use starling_api::{Heads, Position};
 
 use crate::backoff::Backoff;
 
@@ -94,6 +95,16 @@ pub(super) fn key(event: &Change) -> String {
     if event.space_name.is_some() { format!("{}\0{}", event.space, event.name) } else { event.name.clone() }
 }
 
+/// The `synced` marker, as a change without a name. It runs after every earlier change is handled.
+pub(super) fn marker(space: String, position: Position) -> Change {
+    WatchEvent { space, name: String::new(), heads: Heads::default(), author: None, position, deleted: false }
+        .into()
+}
+
+pub(super) fn is_marker(event: &Change) -> bool {
+    event.name.is_empty()
+}
+
 impl Queue {
     pub(super) const fn new(bounds: Bounds) -> Self {
         Self { bounds, documents: BTreeMap::new(), marks: VecDeque::new(), pushed: 0, running: 0 }
@@ -126,7 +137,10 @@ impl Queue {
         if self.running >= self.bounds.jobs {
             return None;
         }
-        let ready = self.documents.values_mut().filter_map(|entry| Some((entry.ready(now)?, entry)));
+        let first = self.documents.values().filter_map(Entry::oldest).min();
+        let ready = self.documents.iter_mut().filter_map(|(key, entry)| {
+            Some((entry.ready(now).filter(|oldest| !key.is_empty() || Some(*oldest) == first)?, entry))
+        });
         let (_, entry) = ready.min_by_key(|(oldest, _)| *oldest)?;
         entry.running = entry.waiting.take();
         entry.not_before = None;
@@ -192,7 +206,7 @@ mod tests {
     use super::*;
 
     fn event(name: &str, commit: u64) -> Change {
-        starling_api::document::WatchEvent {
+        WatchEvent {
             space: "s".to_owned(),
             name: name.to_owned(),
             heads: Default::default(),
@@ -247,6 +261,17 @@ mod tests {
         assert_eq!(queue.start(now).map(|run| run.event.name.clone()).as_deref(), Some("a"));
         queue.succeeded("c");
         assert_eq!(queue.handled(), Some(at(2)));
+    }
+
+    #[test]
+    fn the_marker_waits_for_every_earlier_change() {
+        let (mut queue, now) = (queue(2, 3), Instant::now());
+        push_commit(&mut queue, "a", 1);
+        queue.push(marker("s".to_owned(), at(1)));
+        queue.start(now).expect("a");
+        assert_eq!(queue.start(now), None);
+        queue.succeeded("a");
+        assert!(is_marker(&queue.start(now).expect("the marker").event));
     }
 
     #[test]

@@ -5,7 +5,7 @@ mod space;
 use std::collections::BTreeMap;
 
 use self::space::SpaceEntries;
-use crate::entry::{Digest, Put, Rejection, Source, Version};
+use crate::entry::{Digest, Put, Rejection, Saved, Source, Version};
 use crate::exchange::confirm::Signed;
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
@@ -92,6 +92,19 @@ impl Entries {
                 entries.spread(now.monotonic);
             }
         }
+    }
+
+    pub(crate) fn save(&self, now: Now, space: &Space) -> Vec<Saved> {
+        self.0.get(&space.id).map(|entries| entries.table.save(now)).unwrap_or_default()
+    }
+
+    /// Adds the versions of an earlier run, with the same checks as for those of a peer.
+    pub(crate) fn restore(&mut self, now: Now, spaces: &Spaces, id: SpaceId, saved: Vec<Saved>) {
+        let verify = |saved: Saved| {
+            let remaining_ms = saved.remaining_ms(now.wall);
+            Some((Signed::verify(id, saved.envelope).ok()?, remaining_ms))
+        };
+        self.on_page(now, spaces, id, saved.into_iter().filter_map(verify).collect());
     }
 
     pub(crate) fn tick(&mut self, now: Now, spaces: &Spaces, outbox: &mut Outbox) {

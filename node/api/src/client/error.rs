@@ -79,6 +79,22 @@ impl ClientError {
         }
     }
 
+    /// Returns true if the request may succeed later, as when the node is restarting or busy.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Unreachable(_) | Self::Lost { .. } | Self::TimedOut { .. } => true,
+            Self::Refused(problem) => problem.exit_code() == ExitCode::TryLater,
+            Self::NotUnderstood { .. } | Self::BadRequest(_) => self.is_from_proxy(),
+        }
+    }
+
+    /// Returns true if a proxy answered with 502, 503 or 504 in place of the node.
+    #[must_use]
+    pub const fn is_from_proxy(&self) -> bool {
+        matches!(self, Self::NotUnderstood { status: 502..=504, .. })
+    }
+
     /// The node's problem document, if it rejected the request.
     #[must_use]
     pub fn problem(&self) -> Option<&Problem> {

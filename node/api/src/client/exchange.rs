@@ -59,7 +59,7 @@ impl Client {
         }
         request
             .method(method)
-            .uri(path)
+            .uri(format!("{}{path}", self.base_path))
             .header(header::HOST, host)
             .body(RequestBody::empty())
             .map_err(|error| ClientError::BadRequest(error.to_string()))

@@ -54,6 +54,24 @@ impl Client {
         self.answer(self.write_request(Method::PUT, &path, Some(json.into()), &WriteOptions::default())?)
             .await
     }
+
+    /// Like [`Client::put_entry`], for one of several processes that may put this name through the node. `holder` is the
+    /// process's start time in microseconds. A put yields to a later holder, and a removal affects only this one's value.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Nodes before 0.3 do not know the parameter `holder`.
+    pub async fn put_entry_as(
+        &self,
+        holder: u64,
+        space: &str,
+        name: &str,
+        json: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<Written, ClientError> {
+        let path = format!("{}?ttl={}ms&holder={holder}", route::document(space, name), ttl.as_millis());
+        self.answer(self.write_request(Method::PUT, &path, Some(json.into()), &WriteOptions::default())?)
+            .await
+    }
 }
 
 impl ClientError {

@@ -26,14 +26,16 @@ impl Tls {
 }
 
 impl Client {
-    /// A client for `https://HOST[:PORT]`. It trusts the certificates in the PEM file `ca`, or else the system's.
+    /// A client for `https://HOST[:PORT][/PATH]`. It trusts the certificates in the PEM file `ca`, or else the system's.
     ///
     /// # Errors
     /// [`ClientError::BadRequest`] if the URL or the certificates are unusable.
     pub fn https(url: &str, ca: Option<&Path>) -> Result<Self, ClientError> {
         let invalid =
-            || ClientError::BadRequest(format!("invalid URL {url:?}: expected https://HOST[:PORT]"));
-        let mut client = Self::new(address(url).ok_or_else(invalid)?);
+            || ClientError::BadRequest(format!("invalid URL {url:?}: expected https://HOST[:PORT][/PATH]"));
+        let (origin, base_path) = super::url::split(url);
+        let mut client = Self::new(address(origin).ok_or_else(invalid)?);
+        base_path.clone_into(&mut client.base_path);
         let config =
             ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
                 .with_safe_default_protocol_versions()

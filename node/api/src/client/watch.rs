@@ -12,7 +12,7 @@ use super::{Client, connection::Connection, error::ClientError};
 use crate::{
     Position,
     document::{POSITION_HEADER, WatchEvent},
-    feed::{Change, FeedQuery, SYNCED_EVENT, Update},
+    feed::{Change, FeedQuery, PRESENT_EVENT, SYNCED_EVENT, Update},
     route,
 };
 use entries::SeenEntries;
@@ -26,6 +26,9 @@ const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
 /// Initial and maximum backoff between reconnection attempts.
 const RESUME_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RESUME_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// Shortest time between connections, in case each is accepted and then ends at once.
+const RECONNECT_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// Maximum event size. Nodes send much smaller events.
 const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -51,6 +54,7 @@ pub struct Watch<'client> {
 struct Open {
     body: Incoming,
     parser: EventParser,
+    opened_at: Instant,
     _connection: Connection,
 }
 
@@ -98,6 +102,11 @@ impl<'client> Watch<'client> {
         Ok(())
     }
 
+    /// Continues after another position. The watch keeps what it knows of expiring entries.
+    pub fn seek(&mut self, position: Position) {
+        (self.position, self.open, self.synced) = (Some(position), None, None);
+    }
+
     /// Waits for the next event.
     ///
     /// # Errors
@@ -110,8 +119,8 @@ impl<'client> Watch<'client> {
         }
     }
 
-    /// Waits for the next change or `synced` marker. After a reconnect, live expiring entries are reported again.
-    /// Entries that this watch had reported and that are gone are reported as deleted.
+    /// Waits for the next change or `synced` marker. After a reconnect, it reports the expiring entries that have
+    /// changed or gone meanwhile. The position of every change is safe to resume from.
     ///
     /// # Errors
     /// As [`Watch::next`].
@@ -128,19 +137,10 @@ impl<'client> Watch<'client> {
                 continue;
             };
             if let Some(event) = open.parser.next() {
-                if let Some(id) = event.id {
-                    self.position = Some(Position(id));
+                if let Some(change) = self.take(event)? {
+                    return Ok(Update::Change(change));
                 }
-                if event.name == SYNCED_EVENT {
-                    self.synced.clone_from(&self.position);
-                }
-                if event.data.is_empty() || !event.name.is_empty() {
-                    continue;
-                }
-                let change: Change = serde_json::from_str(&event.data)
-                    .map_err(|error| self.not_understood(&error.to_string()))?;
-                self.entries.note(&change);
-                return Ok(Update::Change(change));
+                continue;
             }
             match timeout(IDLE_TIMEOUT, open.body.frame()).await {
                 Ok(Some(Ok(frame))) => {
@@ -150,9 +150,34 @@ impl<'client> Watch<'client> {
                         return Err(self.not_understood(what));
                     }
                 }
-                Ok(Some(Err(_)) | None) | Err(_) => self.open = None,
+                Ok(Some(Err(_)) | None) | Err(_) => {
+                    let earliest = open.opened_at + RECONNECT_INTERVAL_MIN;
+                    self.open = None;
+                    tokio::time::sleep_until(earliest).await;
+                }
             }
         }
+    }
+
+    /// Processes an event, and returns its change if that is to be delivered.
+    fn take(&mut self, Event { id, name, data }: Event) -> Result<Option<Change>, ClientError> {
+        let completes = id.is_some();
+        self.position = id.map(Position).or(self.position.take());
+        if name == SYNCED_EVENT {
+            self.synced.clone_from(&self.position);
+        }
+        if data.is_empty() || !(name.is_empty() || name == PRESENT_EVENT) {
+            return Ok(None);
+        }
+        let mut change: Change =
+            serde_json::from_str(&data).map_err(|error| self.not_understood(&error.to_string()))?;
+        // Nodes before 0.3 give every event of a commit the position after the whole commit.
+        if let Some(position) = self.position.as_ref().filter(|_| !completes && change.ttl_ms.is_none()) {
+            change.event.position = position.clone();
+        }
+        let is_news = self.entries.note(&change) && name.is_empty();
+        change.value.take_if(|_| !(self.query.values || self.query.initial));
+        Ok(is_news.then_some(change))
     }
 
     async fn resume(&mut self) -> Result<Open, ClientError> {
@@ -160,7 +185,7 @@ impl<'client> Watch<'client> {
         let mut pause = RESUME_PAUSE_MIN;
         loop {
             match self.connect().await {
-                Err(error) if is_transient(&error) && Instant::now() + pause < give_up => {
+                Err(error) if error.is_transient() && Instant::now() + pause < give_up => {
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RESUME_PAUSE_MAX);
                 }
@@ -171,7 +196,7 @@ impl<'client> Watch<'client> {
 
     async fn connect(&mut self) -> Result<Open, ClientError> {
         let query = &self.query;
-        let path = |entries: bool| {
+        let path = |entries: bool, present: bool| {
             let parameters = [
                 ("prefix", query.prefix.as_deref()),
                 ("since", query.since.as_deref()),
@@ -179,23 +204,35 @@ impl<'client> Watch<'client> {
                 ("values", query.values.then_some("true")),
                 ("markers", query.markers.then_some("true")),
                 ("entries", entries.then_some("true")),
+                ("where", query.filter.as_deref()),
+                ("present", present.then_some("true")),
             ];
             route::with_query(&route::watch(&self.space), &parameters)
         };
         let last = self.position.as_ref().map(|position| position.0.as_str());
-        let (response, connection) = match self.client.open_watch(&path(query.entries), last).await {
-            // A 0.1 node has no entries.
-            Err(error) if error.is_unknown_parameter("entries") => {
-                self.client.open_watch(&path(false), last).await?
+        let is_from_now = last.is_none() && query.since.is_none() && !query.initial;
+        let (mut entries, mut present) = (query.entries, query.entries && is_from_now);
+        let (response, connection) = loop {
+            match self.client.open_watch(&path(entries, present), last).await {
+                // A 0.1 node has no entries, and a 0.2 node does not list the present ones.
+                Err(error) if entries && error.is_unknown_parameter("entries") => {
+                    (entries, present) = (false, false)
+                }
+                Err(error) if present && error.is_unknown_parameter("present") => present = false,
+                opened => break opened?,
             }
-            opened => opened?,
         };
         self.entries.reconnected();
         if self.position.is_none() {
             let began = response.headers().get(POSITION_HEADER).and_then(|value| value.to_str().ok());
             self.position = began.map(|text| Position(text.to_owned()));
         }
-        Ok(Open { body: response.into_body(), parser: EventParser::default(), _connection: connection })
+        Ok(Open {
+            body: response.into_body(),
+            parser: EventParser::default(),
+            opened_at: Instant::now(),
+            _connection: connection,
+        })
     }
 
     fn not_understood(&self, what: &str) -> ClientError {
@@ -204,15 +241,6 @@ impl<'client> Watch<'client> {
             status: 200,
             what: format!("an event that cannot be read: {what}"),
         }
-    }
-}
-
-/// Returns true if the error may be transient, as when the node is restarting or busy.
-fn is_transient(error: &ClientError) -> bool {
-    match error {
-        ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
-        ClientError::Refused(problem) => problem.exit_code() == crate::ExitCode::TryLater,
-        ClientError::NotUnderstood { .. } | ClientError::BadRequest(_) => false,
     }
 }
 

@@ -340,8 +340,12 @@ fn writes(to: &mut Writer) {
         "name": "ttl", "in": "query", "required": false, "schema": { "type": "string" },
         "description": "Write an expiring entry with this TTL, from `1s` to `24h`. `0s` removes the entry.",
     });
+    let holder = json!({
+        "name": "holder", "in": "query", "required": false, "schema": { "type": "integer", "minimum": 0 },
+        "description": "With `ttl`: the start time of the calling process, in microseconds. The entry of a later process is left alone.",
+    });
     let put = write_of(to, PUT, "Write a document. Only the difference from the base is stored.")
-        .parameters(vec![ttl])
+        .parameters(vec![ttl, holder])
         .body(object())
         .refuses(&[BODY, VALUE, &[Code::UnknownHeads]]);
     to.operation(route::DOCUMENT, "put", put);

@@ -24,10 +24,10 @@ const FILTER_BYTES_MAX: usize = 1_024;
 /// Time limit for the regular expressions of one document.
 const DOCUMENT_TIME_MAX: Duration = Duration::from_secs(2);
 
-pub(super) struct Filter(Test);
+pub(in crate::service) struct Filter(Test);
 
 impl Filter {
-    pub(super) fn parse(text: &str) -> Result<Self, ServiceError> {
+    pub(in crate::service) fn parse(text: &str) -> Result<Self, ServiceError> {
         parse::filter(text).map(Self).map_err(|SyntaxError { offset, cause }| {
             let position = text.char_indices().take_while(|(at, _)| *at < offset).count() + 1;
             Problem::new(Code::BadRequest, format!("invalid filter at position {position}: {cause}"))
@@ -36,7 +36,7 @@ impl Filter {
         })
     }
 
-    pub(super) fn matches(&self, name: &str, value: Value) -> Result<bool, ServiceError> {
+    pub(in crate::service) fn matches(&self, name: &str, value: Value) -> Result<bool, ServiceError> {
         Evaluator::until(Instant::now() + DOCUMENT_TIME_MAX).test(&self.0, &value).map_err(|error| {
             Problem::new(Code::LimitReached, format!("the filter cannot test document {name:?}: {error}"))
                 .with_hint("use fewer or simpler patterns, or test single fields instead of `..`")

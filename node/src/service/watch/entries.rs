@@ -29,13 +29,25 @@ pub(super) struct EntryWatch {
     reported: BTreeMap<(SpaceId, String), Arc<Entry>>,
     /// Names that may differ from `reported`.
     pending: BTreeSet<(SpaceId, String)>,
+    /// The entries that were live when the watch began, until [`Self::pop_present`] has returned them.
+    present: BTreeMap<(SpaceId, String), Arc<Entry>>,
+    /// False while an entry that is missing after a restart may still return.
+    is_settled: bool,
 }
 
 impl EntryWatch {
     pub(super) fn new(node: Backend, spaces: Followed, prefix: String) -> Self {
         let changes = node.handle.entries().changes();
-        let mut watch =
-            Self { node, spaces, prefix, changes, reported: BTreeMap::new(), pending: BTreeSet::new() };
+        let mut watch = Self {
+            node,
+            spaces,
+            prefix,
+            changes,
+            reported: BTreeMap::new(),
+            pending: BTreeSet::new(),
+            present: BTreeMap::new(),
+            is_settled: false,
+        };
         watch.reported = watch.live();
         watch
     }
@@ -54,8 +66,23 @@ impl EntryWatch {
         self.pending.extend(std::mem::take(&mut self.reported).into_keys());
     }
 
+    /// Queues the live entries for [`Self::pop_present`].
+    pub(super) fn list_present(&mut self) {
+        self.present.clone_from(&self.reported);
+    }
+
+    /// Returns false while entries may be missing. Then queues the expiries that were held back.
+    pub(super) fn settle(&mut self) -> bool {
+        let spaces = self.spaces.list().unwrap_or_default();
+        self.is_settled = !self.node.handle.entries().may_be_incomplete(&spaces, &self.prefix);
+        if self.is_settled {
+            self.compare_all();
+        }
+        self.is_settled
+    }
+
     /// Marks every live or reported entry for comparison, and discards the queued notifications.
-    pub(super) fn compare_all(&mut self) {
+    fn compare_all(&mut self) {
         self.changes = self.changes.resubscribe();
         self.pending.extend(self.live().into_keys().chain(self.reported.keys().cloned()));
     }
@@ -87,34 +114,67 @@ impl EntryWatch {
         Some(())
     }
 
+    /// Returns the next entry that was live when the watch began.
+    pub(super) fn pop_present(&mut self, position: Position) -> Result<Option<Change>, ServiceError> {
+        while let Some((key, entry)) = self.present.pop_first() {
+            if self.is_visible(&key)? {
+                return self.change(key, &entry, position).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the next entry that appeared, changed or expired. Skips mere refreshes, and entries hidden by a
     /// document.
     pub(super) fn pop(&mut self, position: Position) -> Result<Option<Change>, ServiceError> {
         while let Some(key) = self.pending.pop_first() {
-            let (old, (space, name)) = (self.reported.remove(&key), key);
-            if !self.spaces.includes(space) || self.node.is_stored(space, &read::document_name(&name)?)? {
+            let old = self.reported.remove(&key);
+            if !self.is_visible(&key)? {
                 continue;
             }
-            let new = self.node.handle.entries().get(space, &name);
-            self.reported.extend(new.clone().map(|entry| ((space, name.clone()), entry)));
-            let entry = match (&old, &new) {
-                (Some(old), Some(new)) if is_refresh(old, new) => continue,
-                (_, Some(entry)) | (Some(entry), None) => entry,
-                (None, None) => continue,
-            };
-            let mut change = Change::from(WatchEvent {
-                space: space.to_string(),
-                name,
-                heads: Heads::default(),
-                author: Some(entry.author.to_string()),
-                position: report::position(position),
-                deleted: new.is_none(),
-            });
-            change.space_name = self.spaces.name(space);
-            change.ttl_ms = Some(report::millis(entry.ttl));
-            change.value = new.map(|entry| read::parse_value(&entry.value)).transpose()?;
-            return Ok(Some(change));
+            let entries = self.node.handle.entries();
+            match (old, entries.get(key.0, &key.1)) {
+                (old, Some(new)) => {
+                    self.reported.insert(key.clone(), new.clone());
+                    if !old.is_some_and(|old| is_refresh(&old, &new)) {
+                        return self.change(key, &new, position).map(Some);
+                    }
+                }
+                (Some(old), None) if !self.is_settled && entries.awaits_refresh(&key) => {
+                    self.reported.insert(key, old);
+                }
+                (Some(old), None) => {
+                    let mut change = self.change(key, &old, position)?;
+                    (change.event.deleted, change.value) = (true, None);
+                    return Ok(Some(change));
+                }
+                (None, None) => {}
+            }
         }
         Ok(None)
+    }
+
+    fn is_visible(&self, (space, name): &(SpaceId, String)) -> Result<bool, ServiceError> {
+        Ok(self.spaces.includes(*space) && !self.node.is_stored(*space, &read::document_name(name)?)?)
+    }
+
+    fn change(
+        &self,
+        (space, name): (SpaceId, String),
+        entry: &Entry,
+        position: Position,
+    ) -> Result<Change, ServiceError> {
+        let mut change = Change::from(WatchEvent {
+            space: space.to_string(),
+            name,
+            heads: Heads::default(),
+            author: Some(entry.author.to_string()),
+            position: report::position(position),
+            deleted: false,
+        });
+        change.space_name = self.spaces.name(space);
+        change.ttl_ms = Some(report::millis(entry.ttl));
+        change.value = Some(read::parse_value(&entry.value)?);
+        Ok(change)
     }
 }

@@ -7,7 +7,7 @@
 //! expiring entries, the marker, then live changes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -22,10 +22,17 @@ use starling_api::{
     Code,
     feed::{Change, FeedQuery, Update},
 };
-use starling_crdt::{id::Position, store::Timeline, view::Reader};
+use starling_crdt::{id::Position, replica::DocumentChange, store::Timeline, view::Reader};
 
-use super::{CurrentState, Event, Watch, entries::EntryWatch, log_end, spaces::Followed};
-use crate::service::{Service, ServiceError, read::parse_value, readiness::CHECK_PERIOD, refused, report};
+use super::{
+    CurrentState, Event, Watch,
+    entries::EntryWatch,
+    log_end,
+    positions::Positions,
+    selection::{Earlier, Selection},
+    spaces::Followed,
+};
+use crate::service::{Service, ServiceError, read::parse_value, readiness::CHECK_PERIOD, report};
 
 /// Larger values are left out of events, because clients limit an event's size.
 const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -38,6 +45,7 @@ pub struct Feed {
     /// Each update, with a new position to resume from if there is one. It ends when a [`Watch`] would.
     pub updates: BoxStream<'static, (Update, Option<Position>)>,
     pub(crate) progress: Progress,
+    pub(crate) positions: Positions,
 }
 
 /// The progress of a feed past changes that it does not select.
@@ -64,22 +72,27 @@ impl Service {
     /// Follows the documents and expiring entries that a query selects. The feed includes `Update::Synced` even if the
     /// query does not ask for markers.
     pub fn follow(&self, space: &str, query: &FeedQuery) -> Result<Feed, ServiceError> {
-        let parse = |text: &str| {
-            text.parse().map_err(|_| refused(Code::BadPosition, format!("invalid position {text:?}")))
-        };
-        let since: Option<Position> = query.since.as_deref().map(parse).transpose()?;
-        let mut watch = self.watch(space, query.prefix.as_deref(), since)?;
-        let (mut began, position) = (watch.began, watch.began);
-        if query.initial && since.is_none() {
-            began = Timeline::load(watch.node.store())?.position(0);
-            (watch.reached, watch.behind, watch.is_from_start) = (0, true, true);
+        let selection = query.filter.as_deref().map(Selection::new).transpose()?;
+        let (since, state) = query.since.as_deref().map(Positions::parse).transpose()?.unzip();
+        let mut state = state.flatten();
+        let mut watch = self.watch(space, query.prefix.as_deref(), state.or(since))?;
+        let (mut began, position) = (since.unwrap_or(watch.began), watch.began);
+        let is_fresh = query.initial && since.is_none();
+        if is_fresh {
+            (began, state) = (Timeline::load(watch.node.store())?.position(0), Some(position));
+        }
+        if let Some(state) = state {
+            (watch.reached, watch.opened) = (began.commit, state.commit);
+            (watch.behind, watch.is_from_start) = (true, true);
             watch.current = Some(CurrentState::default());
         }
         let mut entries = query
             .entries
             .then(|| EntryWatch::new(watch.node.clone(), watch.spaces.clone(), watch.prefix.clone()));
-        if let Some(entries) = entries.as_mut().filter(|_| query.initial || since.is_some()) {
-            entries.resend();
+        match &mut entries {
+            Some(entries) if query.initial || since.is_some() => entries.resend(),
+            Some(entries) if query.present || selection.is_some() => entries.list_present(),
+            _ => {}
         }
         let marker = if watch.awaits_sync() { Marker::AwaitingFirstSync } else { Marker::AwaitingEntries };
         let progress = Progress {
@@ -87,14 +100,33 @@ impl Service {
             spaces: watch.spaces.clone(),
             idle_at: watch.idle_at.clone(),
         };
-        let source = Source { watch, entries, values: query.values || query.initial, position, marker };
+        let positions = Positions { state };
+        let source = Source {
+            watch,
+            entries,
+            must_scan: selection.is_some() && !is_fresh,
+            selection,
+            earlier: if is_fresh { Earlier::Known } else { Earlier::Unknown },
+            values: query.values || query.initial,
+            sends_present: query.present,
+            position,
+            positions,
+            marker,
+            held: None,
+            ready: VecDeque::new(),
+        };
         let updates = stream::unfold(source, |mut source| async move {
             let update = source.next().await.inspect_err(log_end).ok()??;
             source.watch.caller.check_token().ok()?;
             Some((update, source))
         });
         let caller = self.clone();
-        Ok(Feed { began, progress, updates: updates.take_until(async move { caller.ended().await }).boxed() })
+        Ok(Feed {
+            began,
+            progress,
+            positions,
+            updates: updates.take_until(async move { caller.ended().await }).boxed(),
+        })
     }
 }
 
@@ -109,12 +141,26 @@ impl Watch {
 struct Source {
     watch: Watch,
     entries: Option<EntryWatch>,
+    selection: Option<Selection>,
+    /// True until the selection knows what matched when the watch began.
+    must_scan: bool,
+    /// Unknown while a watch that did not start with the current state catches up.
+    earlier: Earlier,
     values: bool,
+    sends_present: bool,
     /// The position reported with the marker and with expiring entries. Once the watch has caught up, every change up
     /// to it has been delivered.
     position: Position,
+    positions: Positions,
     marker: Marker,
+    /// The latest selected change of the commit in progress. A filter may drop the rest, which makes it the last.
+    held: Option<Change>,
+    /// At most two document events.
+    ready: VecDeque<Step>,
 }
+
+/// An update, and the position that it completes.
+type Step = (Update, Option<Position>);
 
 /// Progress towards the marker. On the marker, a client drops the entries that were not resent, so all of them must be
 /// sent first.
@@ -130,43 +176,47 @@ enum Marker {
 }
 
 impl Source {
-    async fn next(&mut self) -> Result<Option<(Update, Option<Position>)>, ServiceError> {
+    async fn next(&mut self) -> Result<Option<Step>, ServiceError> {
+        if let Some(change) = self.next_present().await? {
+            return Ok(Some((Update::Present(change), None)));
+        }
+        if let Some(selection) = self.selection.as_mut().filter(|_| self.must_scan) {
+            selection.scan(&self.watch).await?;
+            // The scan may have seen changes that the watcher has not, so they are read as part of catching up.
+            (self.must_scan, self.watch.behind) = (false, true);
+        }
         loop {
+            if let Some(step) = self.ready.pop_front() {
+                return Ok(Some(step));
+            }
             while self.watch.behind && self.watch.ready.is_empty() {
                 self.watch.read_past().await?;
             }
             if let Some(event) = self.watch.ready.pop_front() {
-                return self.document(event).await.map(Some);
+                self.document(event).await?;
+                continue;
             }
-            if let Some(entries) = &mut self.entries
-                && let Some(mut change) = entries.pop(self.position)?
-            {
-                change.value.take_if(|_| !self.values);
+            self.earlier = Earlier::Known;
+            if let Some(change) = self.next_entry().await? {
                 return Ok(Some((Update::Change(change), None)));
             }
-            // Nothing is ready to send. Advance the marker, or choose how long to wait before checking it again.
-            let wait = match (self.marker, &mut self.entries) {
-                (Marker::AwaitingFirstSync, _) if self.watch.awaits_sync() => Some(CHECK_PERIOD),
-                (Marker::AwaitingFirstSync, _) => {
+            // Nothing is ready to send. Advance the marker, or wait and check it again.
+            match self.marker {
+                Marker::AwaitingFirstSync if !self.watch.awaits_sync() => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     (self.marker, self.watch.behind) = (Marker::AwaitingEntries, true);
                     continue;
                 }
-                (Marker::AwaitingEntries, Some(entries)) => {
-                    let remaining = self.watch.node.handle.entries().first_sync_remaining();
-                    if remaining.is_zero() {
-                        entries.compare_all();
-                        self.marker = Marker::Due;
-                        continue;
-                    }
-                    Some(remaining)
+                Marker::AwaitingEntries if self.entries.as_mut().is_none_or(EntryWatch::settle) => {
+                    self.marker = Marker::Due;
+                    continue;
                 }
-                (Marker::AwaitingEntries | Marker::Due, _) => {
+                Marker::Due => {
                     self.marker = Marker::Sent;
                     return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
                 }
-                (Marker::Sent, _) => None,
-            };
+                Marker::AwaitingFirstSync | Marker::AwaitingEntries | Marker::Sent => {}
+            }
             let entries = self.entries.as_mut();
             tokio::select! {
                 event = self.watch.next_change() => match event {
@@ -174,50 +224,108 @@ impl Source {
                     None => return Ok(None),
                 },
                 Some(()) = async { entries?.changed().await } => {}
-                () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
+                () = tokio::time::sleep(CHECK_PERIOD), if !matches!(self.marker, Marker::Sent) => {}
             }
         }
     }
 
-    async fn document(&mut self, event: Event) -> Result<(Update, Option<Position>), ServiceError> {
-        if event.change.position.commit > self.position.commit {
-            self.position = event.change.position;
-        }
-        let mut change = Change::from(report::watch_event(&event.change));
-        change.space_name = self.watch.spaces.name(event.change.space);
-        if let Some(entries) = &mut self.entries {
-            entries.document_reported(event.change.space, &change.name);
-        }
-        if self.values && !change.deleted {
-            let name = event.change.document;
-            let read = self.watch.node.inspect(
-                (event.change.space, Some(name.clone())),
-                BTreeMap::new(),
-                move |inspector| {
-                    inspector.read(&name, None, None).map(|(value, heads)| (value.to_text(), heads))
-                },
-            );
-            // The document may have changed again. That change follows with its own event.
-            match read.await {
-                Ok((text, heads)) => {
-                    change.event.heads = report::heads(&heads);
-                    change.value = (text.len() <= VALUE_BYTES_MAX).then(|| parse_value(&text)).transpose()?;
-                }
-                Err(error) if error.code() == Code::UnknownDocument => change.event.deleted = true,
-                // The node has left one of several spaces.
-                Err(error)
-                    if error.code() == Code::UnknownSpace
-                        && !matches!(self.watch.spaces, Followed::One(_)) => {}
-                // Skip the value. If the watch ended instead, its client would resume at this document and fail again.
-                Err(error) if matches!(error.code(), Code::StoreFailed | Code::Internal) => tracing::warn!(
-                    event = "watch_value_unreadable",
-                    document = change.name,
-                    detail = error.0.detail,
-                    "a watch event was sent without its value"
-                ),
-                Err(error) => return Err(error),
+    async fn next_present(&mut self) -> Result<Option<Change>, ServiceError> {
+        while let Some(entries) = &mut self.entries
+            && let Some(change) = entries.pop_present(self.position)?
+        {
+            if let Some(change) = self.select(change, Earlier::Absent).await?.filter(|_| self.sends_present) {
+                return Ok(Some(change));
             }
         }
-        Ok((Update::Change(change), event.completes.then_some(event.change.position)))
+        Ok(None)
+    }
+
+    async fn next_entry(&mut self) -> Result<Option<Change>, ServiceError> {
+        while let Some(entries) = &mut self.entries
+            && let Some(change) = entries.pop(self.position)?
+        {
+            if let Some(change) = self.select(change, Earlier::Known).await? {
+                return Ok(Some(change));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn select(&mut self, change: Change, earlier: Earlier) -> Result<Option<Change>, ServiceError> {
+        match &mut self.selection {
+            Some(selection) => selection.select(&self.watch.node, change, earlier).await,
+            None => Ok(Some(change)),
+        }
+    }
+
+    /// Queues the events that a document's change releases.
+    async fn document(&mut self, Event { change: stored, completes }: Event) -> Result<(), ServiceError> {
+        let position = stored.position;
+        if position.commit > self.position.commit {
+            self.position = position;
+        }
+        let mut change = Change::from(report::watch_event(&stored));
+        change.space_name = self.watch.spaces.name(stored.space);
+        if let Some(entries) = &mut self.entries {
+            entries.document_reported(stored.space, &change.name);
+        }
+        let mut bytes = 0;
+        if (self.values || self.selection.is_some()) && !change.deleted {
+            bytes = self.read_value(stored, &mut change).await?;
+        }
+        let is_state = self.positions.state.is_some_and(|state| position.commit <= state.commit);
+        let earlier = if is_state { Earlier::Absent } else { self.earlier };
+        if let Some(mut change) = self.select(change, earlier).await? {
+            change.value.take_if(|_| !self.values || bytes > VALUE_BYTES_MAX);
+            // Resuming after this commit would skip the rest of it, so its other events carry the commit before.
+            self.release(Position { commit: position.commit.saturating_sub(1), ..position }, None);
+            self.held = Some(change);
+        }
+        if completes {
+            self.release(position, Some(position));
+        }
+        Ok(())
+    }
+
+    fn release(&mut self, position: Position, id: Option<Position>) {
+        if let Some(mut change) = self.held.take() {
+            change.event.position = starling_api::Position(self.positions.text(position));
+            self.ready.push_back((Update::Change(change), id));
+        }
+    }
+
+    /// Adds the document's latest value to its event, and returns the value's size.
+    async fn read_value(
+        &mut self,
+        stored: DocumentChange,
+        change: &mut Change,
+    ) -> Result<usize, ServiceError> {
+        let name = stored.document;
+        let read =
+            self.watch.node.inspect((stored.space, Some(name.clone())), BTreeMap::new(), move |inspector| {
+                inspector.read(&name, None, None).map(|(value, heads)| (value.to_text(), heads))
+            });
+        // The document may have changed again. That change follows with its own event.
+        match read.await {
+            Ok((text, heads)) => {
+                change.event.heads = report::heads(&heads);
+                let is_needed = text.len() <= VALUE_BYTES_MAX || self.selection.is_some();
+                change.value = is_needed.then(|| parse_value(&text)).transpose()?;
+                return Ok(text.len());
+            }
+            Err(error) if error.code() == Code::UnknownDocument => change.event.deleted = true,
+            // The node has left one of several spaces.
+            Err(error)
+                if error.code() == Code::UnknownSpace && !matches!(self.watch.spaces, Followed::One(_)) => {}
+            // Skip the value. If the watch ended instead, its client would resume at this document and fail again.
+            Err(error) if matches!(error.code(), Code::StoreFailed | Code::Internal) => tracing::warn!(
+                event = "watch_value_unreadable",
+                document = change.name,
+                detail = error.0.detail,
+                "a watch event was sent without its value"
+            ),
+            Err(error) => return Err(error),
+        }
+        Ok(0)
     }
 }

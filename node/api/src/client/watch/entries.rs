@@ -1,13 +1,13 @@
-//! Finds the expiring entries that expired while a watch was disconnected.
+//! Hides a reconnect from the watcher of expiring entries.
 //!
-//! A reconnect marks every known entry as unconfirmed, and the node resends the live ones. Those still unconfirmed at
-//! the `synced` event have expired.
+//! A reconnect marks every known entry as unconfirmed, and the node resends the live ones. Those that come back unchanged
+//! are no news, and those still unconfirmed at the `synced` event have expired.
 
 use std::collections::BTreeMap;
 
-use crate::{Position, document::WatchEvent, feed::Change};
+use crate::{Position, feed::Change};
 
-/// For each entry that was reported as live, by space and name, the change that would report its expiry.
+/// The latest change of each live entry, by space and name.
 #[derive(Default)]
 pub(super) struct SeenEntries {
     live: BTreeMap<(String, String), Change>,
@@ -19,24 +19,24 @@ impl SeenEntries {
         self.unconfirmed.append(&mut self.live);
     }
 
-    pub(super) fn note(&mut self, change: &Change) {
+    /// Records a change. Returns false if it only repeats a known entry.
+    pub(super) fn note(&mut self, change: &Change) -> bool {
         let key = (change.space.clone(), change.name.clone());
-        self.unconfirmed.remove(&key);
-        if change.ttl_ms.is_some() && !change.deleted {
-            let event = WatchEvent { deleted: true, ..change.event.clone() };
-            self.live.insert(
-                key,
-                Change { event, value: None, ttl_ms: change.ttl_ms, space_name: change.space_name.clone() },
-            );
-        } else {
+        let known = self.unconfirmed.remove(&key);
+        if change.ttl_ms.is_none() || change.deleted {
             self.live.remove(&key);
+            return true;
         }
+        self.live.insert(key, change.clone());
+        // A 0.2 node sends no value unless asked, which leaves nothing to compare.
+        change.value.is_none()
+            || known.is_none_or(|known| (&known.author, &known.value) != (&change.author, &change.value))
     }
 
     /// Returns the expiry of one entry that was not resent. Call only after the `synced` event.
     pub(super) fn pop_expired(&mut self, position: &Position) -> Option<Change> {
         let (_, mut change) = self.unconfirmed.pop_first()?;
-        change.event.position = position.clone();
+        (change.event.position, change.event.deleted, change.value) = (position.clone(), true, None);
         Some(change)
     }
 }

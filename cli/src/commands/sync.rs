@@ -1,0 +1,208 @@
+//! `starling sync`: keeps files equal to the documents and entries under a prefix.
+
+mod files;
+mod mirror;
+mod template;
+
+use std::path::PathBuf;
+use std::pin::pin;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::feed::FeedQuery;
+use tokio::sync::{mpsc, watch};
+
+use super::watch::follow::{DELIVERIES_MAX, Delivery, Feed, Follower, OtherStore};
+use super::watch::hook::{Ending, Hook, Input, stopped};
+use super::watch::until;
+use crate::across;
+use crate::args::{Global, duration};
+use crate::backoff::{Backoff, random};
+use crate::connect::{Session, remote_environment};
+use crate::failure::{Failure, Outcome};
+use crate::output::note;
+use crate::signals::Signals;
+use files::{Existing, Files};
+use mirror::{Layout, Mirror};
+use template::Template;
+
+/// Changes that never pause are written after this long, or after four times `--settle` if that is longer.
+const DELAY_MAX: Duration = Duration::from_secs(5);
+/// Upper limit of `--settle`.
+const SETTLE_MAX: Duration = Duration::from_secs(60 * 60);
+/// Backoff after a file or the command fails.
+const RETRY: Backoff = Backoff { first: Duration::from_secs(1), most: Duration::from_secs(60) };
+
+/// Keep files equal to the documents and entries under a prefix.
+///
+/// Without --template, PATH is a directory with one JSON file for each name. With it, PATH is one file, made from a
+/// Jinja template in which `docs` maps each name to its value. Names lose the prefix up to its last `/`.
+///
+/// Files are replaced atomically, and only once the node has sent the complete state. Files that this command did not make
+/// are left alone. It keeps running through restarts and restores of the node, and retries what fails.
+#[derive(Debug, Args)]
+pub(crate) struct SyncArgs {
+    /// Only documents and entries whose name starts with this.
+    prefix: String,
+    /// The directory, or with --template the file.
+    #[arg(long, value_name = "PATH")]
+    to: PathBuf,
+    /// Make one file from this template.
+    #[arg(long, value_name = "FILE")]
+    template: Option<PathBuf>,
+    /// Only values that match this RFC 9535 filter, such as '@.port == 80'.
+    #[arg(long = "where", value_name = "FILTER")]
+    filter: Option<String>,
+    /// Run this with `sh -c` after files have changed. It is retried until it succeeds.
+    #[arg(long, value_name = "CMD")]
+    exec: Option<String>,
+    /// Kill the command after this long and count it as failed.
+    #[arg(long, value_name = "TIME", requires = "exec", default_value = "60s", value_parser = duration)]
+    exec_timeout: Duration,
+    /// Write once nothing has changed for this long.
+    #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration)]
+    settle: Duration,
+    /// Exit after the first pass, with 1 if a file or the command failed.
+    #[arg(long)]
+    once: bool,
+    /// Replace existing files that are in the way, and manage them from then on.
+    #[arg(long)]
+    adopt: bool,
+}
+
+pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
+    if args.settle > SETTLE_MAX {
+        return Err(Failure::usage("--settle must be at most 1h"));
+    }
+    let template = args.template.as_deref().map(Template::load).transpose()?;
+    let session = Session::open(global)?;
+    let space = session.await_space("sync").await?;
+    if across::matching(global).await?.is_some() {
+        return Err(
+            Failure::usage("sync follows one space, not a pattern").next("run one sync for each space")
+        );
+    }
+    let mut query = FeedQuery::default();
+    (query.prefix, query.filter) = (Some(args.prefix.clone()), args.filter);
+    (query.initial, query.entries) = (true, true);
+    let other_store = OtherStore::StartOver;
+    let follower =
+        Feed { session: &session, command: "sync", space: space.clone(), query, other_store }.open().await?;
+
+    let existing = if args.adopt { Existing::Adopt } else { Existing::Keep };
+    let (files, layout) = match template {
+        None => (Files::in_directory(&args.to, existing)?, Layout::Directory),
+        Some(template) => {
+            let (files, name) = Files::single(&args.to, existing)?;
+            (files, Layout::File(name, Box::new(template)))
+        }
+    };
+    let hook = args.exec.map(|command| Hook {
+        command,
+        time_max: args.exec_timeout,
+        node: session.address.clone(),
+        remote: remote_environment(global),
+        stdout: Stdio::inherit,
+    });
+    let mirror = Mirror::new(&args.prefix, layout, files);
+    let job = Job { session: &session, space, mirror, hook, settle: args.settle, once: args.once, tries: 0 };
+
+    let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
+    let (stop, stopping) = watch::channel(false);
+    let mut running = pin!(job.run(follower, stopping));
+    tokio::select! {
+        outcome = &mut running => return outcome,
+        () = signals.received() => stop.send_replace(true),
+    };
+    running.await
+}
+
+struct Job<'a> {
+    session: &'a Session,
+    space: String,
+    mirror: Mirror,
+    hook: Option<Hook>,
+    settle: Duration,
+    once: bool,
+    /// Runs of the command since it last succeeded.
+    tries: u32,
+}
+
+impl Job<'_> {
+    async fn run(mut self, follower: Follower<'_>, stop: watch::Receiver<bool>) -> Outcome {
+        let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
+        let mut follow = pin!(follower.run(to));
+        let (mut is_synced, mut failures) = (false, 0_u32);
+        // The time of the next pass, and that of the first change that it covers.
+        let (mut due, mut first_change) = (None, None);
+        while !*stop.borrow() {
+            if due.take_if(|due| *due <= Instant::now()).is_some() {
+                first_change = None;
+                match self.pass(&stop).await {
+                    _ if *stop.borrow() => break,
+                    outcome if self.once => return outcome.map(|()| Exit::Done),
+                    Ok(()) => failures = 0,
+                    Err(failure) if self.mirror.files.is_gone() => return Err(failure),
+                    Err(failure) => {
+                        failures = failures.saturating_add(1);
+                        let pause = RETRY.pause(failures, random());
+                        note(&format!(
+                            "sync: {}; retrying in {:.1} s",
+                            failure.summary(),
+                            pause.as_secs_f64()
+                        ));
+                        due = Some(Instant::now() + pause);
+                    }
+                }
+            }
+            tokio::select! {
+                Some(delivery) = deliveries.recv() => match delivery {
+                    Delivery::Change(change) => {
+                        if self.mirror.take(change) && is_synced {
+                            let now = Instant::now();
+                            let latest = *first_change.get_or_insert(now) + DELAY_MAX.max(self.settle * 4);
+                            due = Some(latest.min(now + self.settle));
+                        }
+                    }
+                    Delivery::Synced(_) => (is_synced, due) = (true, Some(Instant::now())),
+                    Delivery::Reset => {
+                        self.mirror.reset();
+                        (is_synced, due) = (false, None);
+                    }
+                    Delivery::Reached(_) => {}
+                },
+                refused = &mut follow => return refused.map(|()| Exit::Done),
+                () = until(due), if due.is_some() => {}
+                () = stopped(stop.clone()) => {}
+            }
+        }
+        Ok(if self.once { Exit::Interrupted } else { Exit::Done })
+    }
+
+    /// Writes the files, and runs the command if any has changed since it last succeeded.
+    async fn pass(&mut self, stop: &watch::Receiver<bool>) -> Result<(), Failure> {
+        let written = self.mirror.write(&self.session.client, &self.space).await;
+        // One file that cannot be written must not keep the others from taking effect.
+        if !self.mirror.files.is_command_due() {
+            return written;
+        }
+        if let Some(hook) = &self.hook {
+            self.tries = self.tries.saturating_add(1);
+            let variables = vec![
+                ("STARLING_SPACE", Some(self.space.clone())),
+                ("STARLING_TRY", Some(self.tries.to_string())),
+            ];
+            match hook.run(Input { variables, stdin: String::new() }, stop.clone()).await {
+                Ending::Succeeded => self.tries = 0,
+                ending => {
+                    let failure = Failure::new(Exit::Failed, "command-failed", ending.to_string())
+                        .next("fix the command; the next sync runs it again");
+                    return Err(written.err().iter().map(Failure::summary).fold(failure, Failure::because));
+                }
+            }
+        }
+        written.and(self.mirror.files.command_succeeded())
+    }
+}

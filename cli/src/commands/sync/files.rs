@@ -1,0 +1,343 @@
+//! The files that a sync manages, below one directory.
+//!
+//! A record in that directory lists the files and directories that the sync made, and nothing else is ever replaced or
+//! removed. A path is recorded before it is created, so a crash leaves no orphan. Links are never followed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, renameat, statat, unlinkat};
+use serde::{Deserialize, Serialize};
+use starling_api::ExitCode as Exit;
+
+use crate::commands::counted;
+use crate::failure::Failure;
+use crate::output::note;
+
+/// The end of the record's name. No document's file name starts with a dot.
+const RECORD_SUFFIX: &str = ".starling-sync";
+/// Most files that a failure names.
+const FAILURES_SHOWN_MAX: usize = 5;
+
+/// The contents of files by relative path. `None` removes a file.
+pub(super) type Wanted = BTreeMap<String, Option<String>>;
+
+/// The treatment of a file that is in the way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Existing {
+    Keep,
+    Adopt,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Record {
+    files: BTreeSet<String>,
+    directories: BTreeSet<String>,
+    /// False from before a file changes until the command has succeeded.
+    is_announced: bool,
+}
+
+pub(super) struct Files {
+    root: File,
+    path: PathBuf,
+    record_name: String,
+    record: Record,
+    existing: Existing,
+    /// True once a pass has changed a file or had no failure. Before that, the command has nothing to work on.
+    is_usable: bool,
+    // Held for the lifetime of the sync.
+    _lock: File,
+}
+
+impl Files {
+    pub(super) fn in_directory(path: &Path, existing: Existing) -> Result<Self, Failure> {
+        Self::open(path, RECORD_SUFFIX.to_owned(), existing)
+    }
+
+    /// Manages one file, and returns its name too.
+    pub(super) fn single(path: &Path, existing: Existing) -> Result<(Self, String), Failure> {
+        let is_file = !path.is_dir() && !path.as_os_str().as_encoded_bytes().ends_with(b"/");
+        let name = path.file_name().and_then(|name| name.to_str()).filter(|_| is_file).ok_or_else(|| {
+            Failure::usage(format!("{} is not the name of a file", path.display()))
+                .next("with --template, --to names the file to make")
+        })?;
+        let directory =
+            path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let files = Self::open(directory, format!(".{name}{RECORD_SUFFIX}"), existing)?;
+        files.is_outdated(name, Some("")).map_err(|error| unusable(path, &error))?;
+        Ok((files, name.to_owned()))
+    }
+
+    fn open(path: &Path, record_name: String, existing: Existing) -> Result<Self, Failure> {
+        let unusable = |error: io::Error| unusable(path, &error);
+        let root = fs::create_dir_all(path).and_then(|()| File::open(path)).map_err(unusable)?;
+        let lock =
+            open(&root, &format!("{record_name}.lock"), OFlags::WRONLY | OFlags::CREATE).map_err(unusable)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => {
+                Failure::new(Exit::TryLater, "already-watching", "another sync is running")
+                    .because(format!("{}.lock is locked", path.join(&record_name).display()))
+                    .next("stop it first, or choose another path with --to")
+            }
+            TryLockError::Error(error) => unusable(error),
+        })?;
+        let read = open(&root, &record_name, OFlags::RDONLY).and_then(io::read_to_string);
+        let record = match read.and_then(|text| Ok(serde_json::from_str(&text)?)) {
+            Ok(record) => record,
+            Err(error) if error.kind() == ErrorKind::NotFound => Record::default(),
+            Err(error) => {
+                return Err(Failure::failed(format!("cannot read {}", path.join(&record_name).display()))
+                    .caused_by(&error)
+                    .next("remove it and start again with --adopt; files of deleted documents then stay"));
+            }
+        };
+        Ok(Self { root, path: path.to_owned(), record_name, record, existing, is_usable: false, _lock: lock })
+    }
+
+    pub(super) fn made(&self) -> impl Iterator<Item = &String> {
+        self.record.files.iter()
+    }
+
+    /// Returns true if the directory has been removed, after which nothing can be written to it.
+    pub(super) fn is_gone(&self) -> bool {
+        self.root.metadata().is_ok_and(|found| found.nlink() == 0)
+    }
+
+    pub(super) fn is_command_due(&self) -> bool {
+        self.is_usable && !self.record.is_announced
+    }
+
+    pub(super) fn command_succeeded(&mut self) -> Result<(), Failure> {
+        self.save(Record { is_announced: true, ..self.record.clone() })
+    }
+
+    /// Writes and removes the files that differ. A file that fails does not stop the others.
+    pub(super) fn apply(&mut self, mut wanted: Wanted) -> Result<(), Failure> {
+        let mut failures = Vec::new();
+        let mut failed = |path: &str, error: io::Error| failures.push(format!("{path}: {error}"));
+        wanted.retain(|path, text| {
+            self.is_outdated(path, text.as_deref()).map_err(|error| failed(path, error)).unwrap_or(false)
+        });
+        let was_announced = self.record.is_announced;
+        self.claim(&wanted)?;
+        let (mut record, mut changed) = (self.record.clone(), 0);
+        for (path, text) in &wanted {
+            let done = match text {
+                Some(text) => self.write(path, text),
+                None => self.remove(path, &mut record),
+            };
+            changed += u64::from(done.map_err(|error| failed(path, error)).is_ok());
+            if text.is_some() && self.kind(path).is_ok_and(|kind| kind.is_none()) {
+                record.files.remove(path);
+            }
+        }
+        record.is_announced = was_announced && changed == 0;
+        self.is_usable |= changed > 0 || failures.is_empty();
+        if changed > 0 {
+            note(&format!("sync: updated {} in {}", counted(changed, "file"), self.path.display()));
+        }
+        self.save(record)?;
+        if failures.is_empty() {
+            return Ok(());
+        }
+        let what =
+            format!("cannot update {} in {}", counted(failures.len() as u64, "file"), self.path.display());
+        Err(failures.into_iter().take(FAILURES_SHOWN_MAX).fold(Failure::failed(what), Failure::because))
+    }
+
+    /// Returns true if the file must be written or removed. Fails if something else is in its way.
+    fn is_outdated(&self, path: &str, text: Option<&str>) -> io::Result<bool> {
+        let is_made = self.record.files.contains(path);
+        let Some(text) = text else { return Ok(is_made) };
+        match self.kind(path)? {
+            Some(FileType::RegularFile) if is_made => {
+                let ((parent, name), mut found) = (self.parent(path)?, Vec::new());
+                let read = open(&parent, name, OFlags::RDONLY)
+                    .and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
+                Ok(read.is_err() || found != text.as_bytes())
+            }
+            None => Ok(true),
+            Some(FileType::RegularFile | FileType::Symlink)
+                if is_made || self.existing == Existing::Adopt =>
+            {
+                Ok(true)
+            }
+            Some(FileType::RegularFile | FileType::Symlink) => Err(io::Error::other(
+                "this sync did not make it; move it away, or pass --adopt to replace it",
+            )),
+            Some(_) => Err(io::Error::other("it is not a regular file; move it away")),
+        }
+    }
+
+    /// Records the files and directories that are about to be made.
+    fn claim(&mut self, wanted: &Wanted) -> Result<(), Failure> {
+        let mut record = self.record.clone();
+        record.is_announced &= wanted.is_empty();
+        for (path, _) in wanted.iter().filter(|(_, text)| text.is_some()) {
+            record.files.insert(path.clone());
+            let missing = directories(path).filter(|directory| matches!(self.kind(directory), Ok(None)));
+            record.directories.extend(missing.map(str::to_owned));
+        }
+        self.save(record)
+    }
+
+    fn write(&self, path: &str, text: &str) -> io::Result<()> {
+        for directory in directories(path) {
+            let (parent, name) = self.parent(directory)?;
+            match mkdirat(&parent, name, Mode::from_raw_mode(0o777)) {
+                Ok(()) | Err(rustix::io::Errno::EXIST) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let ((parent, name), new) = (self.parent(path)?, format!("{}.new", self.record_name));
+        let replace = || {
+            // A crash may have left one.
+            let _ = unlinkat(&parent, &new, AtFlags::empty());
+            let mut file = open(&parent, &new, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+            if let Ok(old) = open(&parent, name, OFlags::PATH).and_then(|old| old.metadata())
+                && old.is_file()
+            {
+                // Only root can keep another user's ownership.
+                let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+                file.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
+            }
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            renameat(&parent, &new, &parent, name)?;
+            parent.sync_all()
+        };
+        replace().inspect_err(|_| _ = unlinkat(&parent, &new, AtFlags::empty()))
+    }
+
+    /// Removes a file, and the directories that the sync made for it once they are empty.
+    fn remove(&self, path: &str, record: &mut Record) -> io::Result<()> {
+        let unlink = |path, flags| -> io::Result<()> {
+            let (parent, name) = self.parent(path)?;
+            unlinkat(&parent, name, flags)?;
+            parent.sync_all()
+        };
+        match unlink(path, AtFlags::empty()) {
+            Ok(()) => {}
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory
+                ) => {}
+            Err(error) => return Err(error),
+        }
+        record.files.remove(path);
+        for directory in directories(path).rev() {
+            let is_gone = || {
+                unlink(directory, AtFlags::REMOVEDIR)
+                    .err()
+                    .is_none_or(|error| error.kind() == ErrorKind::NotFound)
+            };
+            if record.directories.contains(directory) && is_gone() {
+                record.directories.remove(directory);
+            }
+        }
+        Ok(())
+    }
+
+    fn save(&mut self, record: Record) -> Result<(), Failure> {
+        if record != self.record {
+            let text = serde_json::to_string(&record).map_err(io::Error::from);
+            text.and_then(|text| self.write(&self.record_name, &text))
+                .map_err(|error| unusable(&self.path, &error))?;
+            self.record = record;
+        }
+        Ok(())
+    }
+
+    /// Returns the type of whatever is at a path, or `None` if nothing is.
+    fn kind(&self, path: &str) -> io::Result<Option<FileType>> {
+        match self
+            .parent(path)
+            .and_then(|(parent, name)| Ok(statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)?))
+        {
+            Ok(found) => Ok(Some(FileType::from_raw_mode(found.st_mode))),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Opens the directory of a relative path, and returns it with the last component.
+    fn parent<'a>(&self, path: &'a str) -> io::Result<(File, &'a str)> {
+        // The record is a file like any other, so its paths are checked too.
+        if path.split('/').any(|part| matches!(part, "" | "." | "..")) {
+            return Err(io::Error::other("the path leaves the directory"));
+        }
+        let mut parts = path.split('/');
+        let name = parts.next_back().unwrap_or(path);
+        let descend = |at: File, part| open(&at, part, OFlags::RDONLY | OFlags::DIRECTORY);
+        Ok((parts.try_fold(self.root.try_clone()?, descend)?, name))
+    }
+}
+
+/// The directories that lead to a path, outermost first.
+fn directories(path: &str) -> impl DoubleEndedIterator<Item = &str> {
+    path.match_indices('/').map(|(at, _)| &path[..at])
+}
+
+/// Opens a name in a directory, without following a link or waiting for a pipe.
+fn open(directory: &File, name: &str, flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(openat(directory, name, flags, Mode::from_raw_mode(0o666))?.into())
+}
+
+fn unusable(path: &Path, error: &io::Error) -> Failure {
+    Failure::failed(format!("cannot write to {}", path.display()))
+        .caused_by(error)
+        .next("fix the cause, or choose another path with --to")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    fn apply(files: &mut Files, paths: &[&str], text: Option<&str>) -> bool {
+        files.apply(paths.iter().map(|path| ((*path).to_owned(), text.map(str::to_owned))).collect()).is_ok()
+    }
+
+    #[test]
+    fn only_what_the_sync_made_is_replaced_or_removed() {
+        let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let at = |path| inside.path().join(path);
+        fs::write(at("theirs"), "kept").unwrap();
+        fs::create_dir(at("empty")).unwrap();
+        symlink(outside.path(), at("link")).unwrap();
+        let mut files = Files::in_directory(inside.path(), Existing::Keep).unwrap();
+        assert!(Files::in_directory(inside.path(), Existing::Keep).is_err(), "it is locked");
+        let paths = ["theirs", "link", "link/a", "../a", "empty/a", "new/deep/a"];
+        assert!(!apply(&mut files, &paths, Some("x")));
+        assert_eq!(Vec::from_iter(files.made()), ["empty/a", "new/deep/a"]);
+        assert!(apply(&mut files, &paths, None));
+        assert!(at("empty").exists() && at("link").is_symlink() && !at("new").exists());
+        assert_eq!(fs::read_to_string(at("theirs")).unwrap(), "kept");
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_adopted_file_keeps_its_mode_and_its_command_stays_due_until_it_succeeds() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a");
+        fs::write(&path, "old").unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
+        assert!(Files::single(&path, Existing::Keep).is_err());
+        let pass = |existing| {
+            let (mut files, _) = Files::single(&path, existing).unwrap();
+            assert!(apply(&mut files, &["a"], Some("new")));
+            files
+        };
+        assert!(pass(Existing::Adopt).is_command_due());
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
+        assert!(pass(Existing::Keep).is_command_due());
+        pass(Existing::Keep).command_succeeded().unwrap();
+        assert!(!pass(Existing::Keep).is_command_due());
+    }
+}

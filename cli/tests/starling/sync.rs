@@ -1,0 +1,69 @@
+//! `starling sync` on a real node.
+
+use std::fs;
+use std::path::Path;
+
+use crate::node_with_shop;
+use crate::running::{Running, TIMEOUT};
+use crate::support::{Node, run_with_input, starling, until};
+
+fn sync(node: &Node, directory: &Path, options: &[&str]) -> std::process::Command {
+    let mut command = node.command(&[&["sync", "svc/"], options].concat());
+    command.current_dir(directory);
+    command
+}
+
+#[test]
+fn a_directory_is_repaired_at_the_start_and_follows_a_restore() {
+    let (home, node) = node_with_shop("one");
+    let work = tempfile::tempdir().expect("a directory");
+    let at = |path| work.path().join(path);
+    let backup = at("backup").display().to_string();
+    node.run(&["put", "svc/a", r#"{"n":1}"#]).expect(0);
+    node.run(&["put", "svc/deep/b", "{}"]).expect(0);
+    let options = ["--to", "out", "--settle", "0s", "--exec", "echo $(find out -name '*.json' | sort)"];
+    let once =
+        || run_with_input(sync(&node, work.path(), &[&options[..], &["--once"]].concat()), "").expect(0);
+    assert_eq!([once().line(), once().line()], ["out/a.json out/deep/b.json", ""]);
+    assert_eq!(fs::read_to_string(at("out/a.json")).expect("a file"), "{\n  \"n\": 1\n}\n");
+
+    fs::remove_file(at("out/a.json")).expect("a file");
+    fs::write(at("out/own.json"), "").expect("a file");
+    node.run(&["rm", "svc/deep/b"]).expect(0);
+    node.run(&["backup", "--with-identity", &backup]).expect(0);
+    let running = Running::start(sync(&node, work.path(), &options));
+    assert_eq!(running.line(), "out/a.json out/own.json");
+    node.run(&["put", "svc/late", "{}"]).expect(0);
+    assert_eq!(running.line(), "out/a.json out/late.json out/own.json");
+
+    node.kill();
+    fs::remove_dir_all(home.path()).expect("a directory");
+    run_with_input(starling(["--data-dir", home.path().to_str().expect("UTF-8"), "restore", &backup]), "")
+        .expect(0);
+    let _node = Node::start(home.path(), &[]);
+    assert_eq!(running.line(), "out/a.json out/own.json");
+}
+
+#[test]
+fn a_template_handles_an_empty_prefix_a_bad_value_and_a_failing_command() {
+    let (_home, node) = node_with_shop("one");
+    let work = tempfile::tempdir().expect("a directory");
+    let at = |path| work.path().join(path);
+    fs::write(at("t.j2"), "[{% for name, v in docs|items %}{{ name }}:{{ v.port }}{% endfor %}]\n")
+        .expect("a file");
+    let options =
+        ["--template", "t.j2", "--to", "list", "--exec", "[ -e tried ] && cat list || ! touch tried"];
+    let mut command = sync(&node, work.path(), &options);
+    command.stderr(fs::File::create(at("log")).expect("a file"));
+    let running = Running::start(command);
+    assert_eq!(running.line(), "[]");
+    node.run(&["put", "svc/a", "{}", "--ttl", "1h"]).expect(0);
+    until("the template fails", TIMEOUT, || {
+        fs::read_to_string(at("log")).is_ok_and(|log| log.contains("undefined"))
+    });
+    assert_eq!(fs::read_to_string(at("list")).expect("a file"), "[]\n");
+    node.run(&["put", "svc/a", r#"{"port":80}"#, "--ttl", "1h"]).expect(0);
+    assert_eq!(running.line(), "[a:80]");
+    node.run(&["rm", "svc/a"]).expect(0);
+    assert_eq!(running.line(), "[]");
+}
