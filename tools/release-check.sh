@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|proxies|clients|console|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|proxies|clients|recipes|console|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -104,11 +104,17 @@ run_web_script() { # SCRIPT [ARGUMENT]...
     (cd "$cache/web" && npm install --silent && PATH=$PWD/node_modules/.bin:$PATH node "$1" "$target/debug/starling" "${@:2}")
 }
 
-# Clients generated from the OpenAPI document write, patch and list.
+# Clients generated from the OpenAPI document call every route.
 check_clients() {
     python3 -m venv "$cache/venv"
     "$cache/venv/bin/pip" --quiet install openapi-python-client==0.29.1
     PATH=$cache/venv/bin:$PATH run_web_script clients.mjs
+}
+
+# The configurations in docs/integrations.md work. Needs prometheus, traefik and openssl.
+check_recipes() {
+    cargo build --locked
+    python3 tools/release/recipes.py "$target/debug/starling"
 }
 
 # The web console in a browser, through a partition and a heal.
@@ -171,10 +177,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc install deploy systemd proxies clients console drill torture
+(($#)) || set -- upgrade semver rustdoc install deploy systemd proxies clients recipes console drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, proxies, clients, console, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, proxies, clients, recipes, console, drill or torture" >&2
         exit 2
     fi
     # Playwright refuses an older one. Say so before the other checks have run for an hour.

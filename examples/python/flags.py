@@ -1,14 +1,15 @@
 """Prints the enabled feature flags whenever they change.
 
-python3 flags.py SOCKET SPACE
+python3 flags.py unix:/var/lib/starling/api.sock shop
 starling put flags/checkout '{"enabled": true}'
 """
 
 import json
 import sys
 
-from starling import Space
+from starling_client import Space
 
-socket_path, space = sys.argv[1:]
-for flags in Space(socket_path, space).follow("flags/"):
-    print(json.dumps(sorted(name for name, flag in flags.items() if flag.get("enabled"))), flush=True)
+node, name = sys.argv[1:]
+with Space(node, name).follow("flags/") as follower:
+    for flags in follower:
+        print(json.dumps(sorted(name for name, flag in flags.items() if flag.get("enabled"))), flush=True)

@@ -21,6 +21,7 @@ mod routes;
 mod serve;
 mod spaces;
 mod status;
+mod targets;
 mod tokens;
 mod undo;
 mod watch;

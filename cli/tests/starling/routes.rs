@@ -91,7 +91,8 @@ const TALKING: &[&[&str]] = &[
     &["space", "leave", "routes", "--yes", "--force"],
 ];
 
-fn ask(node: &Node, path: &str) -> String {
+/// The body of the response to a `GET`.
+pub fn ask(node: &Node, path: &str) -> String {
     let mut stream = UnixStream::connect(node.directory.join("api.sock")).expect("a connection");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("sent");
@@ -167,5 +168,18 @@ fn every_command_that_talks_to_a_node_uses_a_described_route() {
             assert!(described.is_object(), "{args:?} asked {method} {route}, which is not described");
             assert_ne!(status, 405, "{args:?} asked {method} {route}, which is not served");
         }
+    }
+}
+
+/// A generated Python client raises an error at the first constant that does not match.
+#[test]
+fn no_described_choice_is_a_constant() {
+    let (_home, node) = crate::node_with_shop("one");
+    let description: Value = serde_json::from_str(&ask(&node, "/openapi.json")).expect("JSON");
+    let schemas = &description["components"]["schemas"];
+    assert_eq!(schemas["Role"]["enum"], serde_json::json!(["reader", "writer", "admin"]));
+    for (name, schema) in schemas.as_object().expect("schemas") {
+        let mut choices = schema["oneOf"].as_array().into_iter().flatten();
+        assert!(choices.all(|choice| choice["const"].is_null()), "{name}");
     }
 }

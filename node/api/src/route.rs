@@ -33,6 +33,8 @@ pub const BLAME: &str = "/v1/spaces/{space}/blame/{*name}";
 pub const DIFF: &str = "/v1/spaces/{space}/diff/{*name}";
 /// Pattern of the diff of a space between two times.
 pub const SPACE_DIFF: &str = "/v1/spaces/{space}/diff";
+/// Pattern of a space's targets for Prometheus's HTTP service discovery.
+pub const TARGETS: &str = "/v1/spaces/{space}/targets";
 /// Pattern of the route that undoes changes.
 pub const UNDO: &str = "/v1/spaces/{space}/undo";
 /// Pattern of the route that reverts many documents.
@@ -116,6 +118,7 @@ pub const ALL: &[&str] = &[
     BLAME,
     DIFF,
     SPACE_DIFF,
+    TARGETS,
     UNDO,
     REVERT,
     BATCH,

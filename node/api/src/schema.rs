@@ -34,7 +34,7 @@ impl JsonSchema for Nodes {
             "description": "How many nodes: a number, or all that are neither away nor left.",
             "oneOf": [
                 { "type": "integer", "minimum": 0, "maximum": u32::MAX },
-                { "const": "all" },
+                { "type": "string", "enum": ["all"] },
             ],
         })
     }

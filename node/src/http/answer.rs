@@ -38,12 +38,22 @@ impl<S: Send + Sync> FromRequestParts<S> for Service {
     }
 }
 
+/// A problem with the members that its released type cannot gain.
+#[derive(Serialize)]
+struct ProblemBody<'a> {
+    #[serde(flatten)]
+    problem: &'a Problem,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    joining: bool,
+}
+
 /// The response carries the problem as an extension, for the log and metrics.
 impl IntoResponse for ServiceError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         // A problem contains only strings and numbers, so serialisation cannot fail.
-        let body = serde_json::to_vec(&*self.0).unwrap_or_default();
+        let body = ProblemBody { problem: &self.0, joining: self.0.is_while_joining() };
+        let body = serde_json::to_vec(&body).unwrap_or_default();
         let mut response = (status, body).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_MEDIA_TYPE));

@@ -29,6 +29,11 @@ pub(super) fn document() -> Value {
     let problem = writer.schema::<Problem>();
     let mut schemas = Value::Object(writer.schemas.take_definitions(true));
     without_null(&mut schemas);
+    schemas.as_object_mut().into_iter().flat_map(Map::values_mut).for_each(constants_as_enum);
+    schemas["Problem"]["properties"]["joining"] = json!({
+        "type": "boolean",
+        "description": "True if the node has not finished joining the space, so that the request may succeed later.",
+    });
     let mut paths = json!(writer.paths);
     without_null(&mut paths);
     json!({
@@ -274,6 +279,20 @@ fn without_null(value: &mut Value) {
         }
         _ => {}
     }
+}
+
+/// Rewrites a `oneOf` of string constants as an `enum`. Some generated parsers accept only the first constant.
+fn constants_as_enum(schema: &mut Value) {
+    let Some(choices) = schema["oneOf"].as_array() else { return };
+    let Some(names) = choices.iter().map(|choice| choice["const"].as_str()).collect::<Option<Vec<_>>>()
+    else {
+        return;
+    };
+    let describe = |schema: &Value| schema["description"].as_str().unwrap_or_default().to_owned();
+    let meanings =
+        names.iter().zip(choices).map(|(name, choice)| format!("- `{name}`: {}", describe(choice)));
+    let description = format!("{}\n\n{}", describe(schema), Vec::from_iter(meanings).join("\n"));
+    *schema = json!({ "type": "string", "enum": names, "description": description });
 }
 
 /// The schema of any JSON value. Some generators reject the equivalent `true`.

@@ -7,7 +7,8 @@ use axum::{
 use starling_api::route;
 
 use super::{
-    batch, charter, documents, maintenance, openapi, past, peers, spaces, status, tokens, undo, watch, writes,
+    batch, charter, documents, maintenance, openapi, past, peers, spaces, status, targets, tokens, undo,
+    watch, writes,
 };
 
 /// Every route of the API. Handlers expect a `Service` among the request's extensions.
@@ -46,6 +47,7 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::FORKS, get(past::forks)),
         (route::BATCH, post(batch::run)),
         (route::WATCH, get(watch::watch)),
+        (route::TARGETS, get(targets::list)),
         (route::MEMBERS, get(spaces::members)),
         (route::INVITES, get(charter::invites).post(spaces::invite)),
         (route::CHARTER, get(charter::log)),

@@ -1,24 +1,39 @@
-"""Writes, patches and lists with the client that openapi-python-client generates."""
+"""Makes the calls in a file with the client that openapi-python-client generates. Usage: client.py URL FILE"""
 
+import json
 import sys
 from importlib import import_module
-from typing import Any
+from pathlib import Path
+from typing import Any, get_args, get_type_hints
 
 # The package exists only while the check runs, so a type checker cannot import it.
-client = import_module("generated").Client(base_url=sys.argv[1])
-models = import_module("generated.models")
+client = import_module("generated").Client(base_url=sys.argv[1], raise_on_unexpected_status=True)
 
 
-def call(operation: str, *path: str, **arguments: Any) -> Any:
-    module = import_module(f"generated.api.default.{operation}")
-    response = module.sync_detailed("shop", *path, client=client, **arguments)
+def model(annotation: Any, body: dict[str, Any]) -> Any:
+    """Builds the first of the annotated models that accepts the body."""
+    for candidate in get_args(annotation) or [annotation]:
+        try:
+            return candidate.from_dict(body)
+        except (KeyError, ValueError):
+            continue
+    raise ValueError(f"{annotation} does not accept {body}")
+
+
+def check(call: dict[str, Any]) -> None:
+    function = import_module(f"generated.api.default.{call['id']}").sync_detailed
+    arguments = {"from_" if name == "from" else name: value for name, value in call.get("query", {}).items()}
+    if "body" in call:
+        arguments["body"] = model(get_type_hints(function)["body"], call["body"])
+    response = function(*call["path"].values(), client=client, **arguments)
+    if "code" in call:
+        assert response.parsed.code == call["code"], response.content
+        return
     assert response.status_code < 300, response.content
-    return response.parsed
+    assert response.parsed is not None or response.status_code == 204, "the client drops the body"
+    assert response.parsed == call.get("returns", response.parsed), response.parsed
 
 
-call("put_document", "py/web", body=models.PutDocumentBody.from_dict({"port": 80}))
-call("patch_document", "py/web", body=models.PatchDocumentJsonBody.from_dict({"tls": True, "port": 81}))
-call("put_document", "py/live", body=models.PutDocumentBody.from_dict({"port": 81}), ttl="1h")
-page = call("list_documents", prefix="py/", where="@.port == 81", values=True, entries=True)
-found = {item.name: item.value for item in page.items}
-assert found == {"py/live": {"port": 81}, "py/web": {"port": 81, "tls": True}}, found
+for planned in json.loads(Path(sys.argv[2]).read_text()):
+    print(planned["id"], flush=True)
+    check(planned)

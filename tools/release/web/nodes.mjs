@@ -3,8 +3,10 @@
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 
 export const binary = process.argv[2];
 const home = mkdtempSync(`${tmpdir()}/starling-`);
@@ -15,10 +17,26 @@ process.on("exit", () => {
   rmSync(home, { recursive: true, maxRetries: 5 });
 });
 
+export async function freePort() {
+  const probe = createServer().listen(0, "127.0.0.1");
+  await once(probe, "listening");
+  const { port } = probe.address();
+  await once(probe.close(), "close");
+  return port;
+}
+
+/** Polls a condition for up to a minute. */
+export async function until(what, holds) {
+  for (const deadline = performance.now() + 60_000; !(await holds()); await sleep(20)) {
+    if (performance.now() > deadline) throw new Error(`timed out: ${what}`);
+  }
+}
+
 export class Node {
   constructor(name) {
     this.name = name;
-    this.env = { PATH: process.env.PATH, STARLING_DATA_DIR: `${home}/${name}` };
+    this.directory = `${home}/${name}`;
+    this.env = { PATH: process.env.PATH, STARLING_DATA_DIR: this.directory };
   }
 
   /** Starts a command and waits for its first line of JSON. */
@@ -33,6 +51,10 @@ export class Node {
     const local = ["--no-mdns", "--profile=lan", "--listen=/ip4/127.0.0.1/tcp/0"];
     ({ child: this.child, key: this.key } = await this.spawn("up", "--name", this.name, ...local, ...flags));
     return this;
+  }
+
+  async kill() {
+    if (this.child.kill("SIGKILL")) await once(this.child, "exit");
   }
 
   pipe(input, ...args) {

@@ -57,9 +57,18 @@ fn gained(old: &Value, new: &Value) -> bool {
     elements(new).iter().any(|element| !elements(old).contains(element))
 }
 
+/// The `enum` that is equivalent to a string constant, or to a `oneOf` of them.
+fn as_enum(schema: &Value) -> Option<Value> {
+    let choices = schema["oneOf"].as_array().map_or(std::slice::from_ref(schema), Vec::as_slice);
+    let constants = choices.iter().map(|choice| choice["const"].as_str());
+    Some(json!({ "type": "string", "enum": constants.collect::<Option<Vec<_>>>()? }))
+}
+
 impl Comparison<'_> {
     fn breaks(self, place: &str, old: &Value, new: &Value) -> Vec<String> {
         let (old, new) = (resolve(self.old, old), resolve(self.new, new));
+        let enums = (as_enum(old), as_enum(new));
+        let (old, new) = (enums.0.as_ref().unwrap_or(old), enums.1.as_ref().unwrap_or(new));
         match (old, new) {
             (Value::Object(members), Value::Object(_)) if place.ends_with("/properties") => members
                 .iter()
@@ -127,5 +136,15 @@ fn a_change_is_judged_by_its_direction() {
         let [old, new] = [old, &old.replace(from, to)].map(|text| serde_json::from_str(text).unwrap());
         let found = ["scenario.json", "status.json"].map(|name| !file_breaks(name, &old, &new).is_empty());
         assert_eq!(found, breaks_input_and_output, "{to}");
+    }
+}
+
+#[test]
+fn constants_and_an_enum_are_compared_by_their_values() {
+    let old = json!({"oneOf": [{"const": "a"}, {"const": "b"}]});
+    for (values, breaks) in [(json!(["a", "b"]), false), (json!(["a"]), true), (json!(["a", "b", "c"]), true)]
+    {
+        let new = json!({"type": "string", "enum": values});
+        assert_eq!(!file_breaks("status.json", &old, &new).is_empty(), breaks, "{new}");
     }
 }

@@ -27,6 +27,7 @@ use starling_api::{
 };
 
 use super::{Media, Operation, Writer, any, json_patch, object};
+use crate::http::targets::{TargetGroup, TargetsQuery};
 
 /// Errors from resolving a space.
 const SPACE: &[Code] = &[Code::BadRequest, Code::UnknownSpace, Code::AmbiguousSpace];
@@ -260,6 +261,12 @@ fn documents(to: &mut Writer) {
         .answers(200, "The winning value comes first.", conflicts)
         .refuses(&[SPACE, READ, INBOX]);
     to.operation(route::CONFLICTS, "get", operation);
+    let (query, groups) = (to.query::<TargetsQuery>(), to.schema::<Vec<TargetGroup>>());
+    let operation = Operation::new("list_targets", "List addresses for Prometheus's HTTP service discovery.")
+        .parameters(query)
+        .answers(200, "One group for each document or entry that has an `address`.", groups)
+        .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy, Code::TooManyWatchers, Code::LimitReached]]);
+    to.operation(route::TARGETS, "get", operation);
 }
 
 fn past(to: &mut Writer) {

@@ -80,7 +80,8 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
 /// Operations that any valid token may call. One that is in none of these lists must need an unlimited admin.
 const OPEN: &str = "health ready openapi list_spaces fleet";
 /// Operations that reveal no document, or only those under the token's prefix.
-const FILTERED: &str = "show_space list_members list_documents list_space_conflicts space_diff watch";
+const FILTERED: &str =
+    "show_space list_members list_documents list_space_conflicts space_diff watch list_targets";
 const READS: &str = "status metrics log_level list_peers read_document list_conflicts document_history \
                      space_history blame diff list_quarantine list_forks wait compare charter list_invites \
                      late_changes retention";

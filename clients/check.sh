@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Builds the Python wheel and the npm tarball, installs them in a scratch directory, and tests them against real nodes.
+#
+#     npm ci && clients/check.sh target/debug/starling
+#
+# Needs python3 with venv, npm and openssl.
+set -euo pipefail
+TEST_BINARY=$(realpath "${1:?usage: clients/check.sh BINARY}")
+cd "$(dirname "$0")/.."
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+export TEST_BINARY TEST_CERTIFICATE=$scratch/api.crt TEST_KEY=$scratch/api.key PIP_DISABLE_PIP_VERSION_CHECK=1
+
+check_python() {
+    python3 -m venv "$scratch/venv"
+    "$scratch/venv/bin/pip" --quiet wheel --wheel-dir "$scratch" clients/python
+    "$scratch/venv/bin/pip" --quiet install --no-index "$scratch"/starling_client-*.whl
+    PYTHONPATH=tools "$scratch/venv/bin/python" -B -m unittest discover --start-directory clients/python/tests
+}
+
+check_javascript() {
+    npm pack --loglevel=error --workspace clients/javascript --pack-destination "$scratch"
+    # Node.js finds a package from the importing file, so the tests run from copies beside the installed one.
+    cp --parents clients/javascript/test/* examples/javascript/* tools/release/web/nodes.mjs "$scratch"
+    npm install --loglevel=error --no-audit --no-fund --prefix "$scratch" "$scratch"/starling-client-*.tgz
+    node "$scratch/clients/javascript/test/client.mjs" "$TEST_BINARY"
+}
+
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=starling \
+    -addext subjectAltName=DNS:localhost,IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
+    -keyout "$TEST_KEY" -out "$TEST_CERTIFICATE"
+check_python
+check_javascript

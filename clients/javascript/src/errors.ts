@@ -1,0 +1,61 @@
+// The client's errors, and which of them are worth a retry.
+
+/** A timed-out request, a busy or stopping node, and a proxy that cannot reach the node. */
+const TRANSIENT_STATUSES = [408, 502, 503, 504];
+/** Failures of the network or of name resolution, and a stopped node's missing socket. */
+const TRANSIENT_CODES = /^(ECONN\w+|E(HOST|NET)\w+|EPIPE|ETIMEDOUT|ENOENT|EAGAIN|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
+
+interface Problem {
+  code?: string;
+  detail: string;
+  hint?: string;
+  joining?: boolean;
+}
+
+/** The base of this package's errors. */
+export class StarlingError extends Error {}
+
+/** An error response. Match on `code`, which is undefined if the response came from a proxy. */
+export class Refused extends StarlingError {
+  override readonly name = "Refused";
+  readonly code?: string;
+  readonly hint?: string;
+  /** True if the node has not finished joining the space. */
+  readonly joining: boolean;
+
+  constructor(readonly status: number, body: string) {
+    const { code, detail, hint, joining = false } = parseProblem(status, body);
+    super(`${code ? `${code}: ` : ""}${detail}${hint ? `; ${hint}` : ""}`);
+    this.code = code;
+    this.hint = hint;
+    this.joining = joining;
+  }
+}
+
+/** The node gave no final answer in time. A write may have been applied: repeat it with this `requestId`. */
+export class Unavailable extends StarlingError {
+  override readonly name = "Unavailable";
+
+  constructor(message: string, cause: unknown, readonly requestId?: string) {
+    super(message, { cause });
+  }
+}
+
+function parseProblem(status: number, body: string): Problem {
+  try {
+    const problem = JSON.parse(body) as Problem;
+    if (problem.code && problem.detail) return problem;
+  } catch {
+    // A proxy's error page is not JSON.
+  }
+  return { detail: `HTTP ${status} from a server that is not a node`, hint: "check the URL and proxy" };
+}
+
+/** An error that counts as a failure of the network. */
+export const connectionLost = (why: string): Error => Object.assign(new Error(why), { code: "ECONNRESET" });
+
+/** Returns true if the same request may succeed later without an operator's help. */
+export function isTransient(error: unknown): boolean {
+  if (error instanceof Refused) return TRANSIENT_STATUSES.includes(error.status) || error.joining;
+  return error instanceof Error && "code" in error && TRANSIENT_CODES.test(String(error.code));
+}

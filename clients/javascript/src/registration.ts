@@ -1,0 +1,57 @@
+// Refreshes an expiring entry in the background.
+
+import { pauseMs, sleep } from "./backoff.js";
+import { Refused } from "./errors.js";
+import type { Request, Transport } from "./transport.js";
+
+/** Refreshes per TTL. The entry survives the loss of one. */
+const REFRESHES = 3;
+const INTERVAL_MAX_MS = 60_000;
+
+export interface Registration {
+  /** Stops refreshing and removes the entry. If the node is unreachable, the entry expires instead. */
+  close(): Promise<void>;
+}
+
+/** Throws the error of the first put. Later errors go to `onRetry`. */
+export async function register(transport: Transport, first: Request, ttlMs: number): Promise<Registration> {
+  if (!(ttlMs >= 1000)) throw new RangeError(`a TTL of ${ttlMs} ms is too short: use at least 1000`);
+  const put = await claim(transport, first);
+  const stop = new AbortController();
+  const refreshing = refresh(transport, put, Math.min(ttlMs / REFRESHES, INTERVAL_MAX_MS), stop.signal);
+  return {
+    async close() {
+      stop.abort();
+      // A refresh that arrived after the removal would bring the entry back.
+      await refreshing;
+      await transport.attempt({ ...put, query: { ...put.query, ttl: "0s" } }).catch(() => undefined);
+    },
+  };
+}
+
+/** Makes the first put, and returns the request to repeat. Its holder keeps the removal from hitting a successor. */
+async function claim(transport: Transport, put: Request): Promise<Request> {
+  const held = { ...put, query: { ...put.query, holder: Date.now() * 1000 } };
+  try {
+    await transport.call(held);
+    return held;
+  } catch (error) {
+    if (!(error instanceof Refused && error.code === "bad-request")) throw error;
+  }
+  // A node of version 0.2.0 takes no holder.
+  await transport.call(put);
+  return put;
+}
+
+async function refresh(transport: Transport, put: Request, intervalMs: number, stop: AbortSignal): Promise<void> {
+  let failures = 0;
+  while (await sleep(failures ? Math.min(pauseMs(failures), intervalMs) : intervalMs, stop)) {
+    try {
+      await transport.attempt(put);
+      failures = 0;
+    } catch (error) {
+      transport.onRetry(error as Error);
+      failures++;
+    }
+  }
+}

@@ -1,0 +1,175 @@
+// Reads, writes, listings and expiring entries of one space.
+
+import { randomUUID } from "node:crypto";
+import { Refused } from "./errors.js";
+import { Follower } from "./follower.js";
+import { encode, type JsonObject } from "./json.js";
+import { register, type Registration } from "./registration.js";
+import { type Options, type Request, Transport } from "./transport.js";
+
+const CONFIRM_DEFAULT_MS = 5000;
+
+export interface Document {
+  value: JsonObject;
+  /** The version that was read, for `base` and `ifHeads`. Empty for an expiring entry. */
+  heads: string[];
+}
+
+export interface Item {
+  name: string;
+  heads: string[];
+  /** The newest change's author (a key) and time (RFC 3339, by the author's clock). */
+  author?: string;
+  modified?: string;
+  /** Present if values were requested. */
+  value?: JsonObject;
+  /** Present for an expiring entry. */
+  ttl_ms?: number;
+}
+
+export interface ListOptions {
+  /** A filter such as `@.port == 80`. */
+  where?: string;
+  values?: boolean;
+  entries?: boolean;
+}
+
+export interface WriteOptions {
+  /** Write only if the document has these heads on this node. */
+  ifHeads?: string[];
+  /** Write only if the document does not exist on this node. */
+  ifAbsent?: boolean;
+  /** Wait up to `confirmMs` until this many other nodes have the write. */
+  confirm?: number | "all";
+  confirmMs?: number;
+  /** A line for the history. */
+  message?: string;
+  /** The idempotency key. Default: a random one, which covers the retries of this call. */
+  requestId?: string;
+}
+
+/** A write that is durable on the node. Its heads may include other writers' changes, so they are no `base`. */
+export interface Written {
+  heads: string[];
+  changed: boolean;
+  created: boolean;
+  /** True if a write from a base clashed with a later change. */
+  conflict: boolean;
+  /** False if `confirm` timed out, and undefined without `confirm`. */
+  confirmed?: boolean;
+}
+
+interface Page {
+  items: Item[];
+  next?: string;
+}
+
+/** One space on one node. An error response throws `Refused`, and a node that stays unreachable `Unavailable`. */
+export class Space {
+  readonly #transport: Transport;
+  readonly #path: string;
+
+  /** `node` is `unix:PATH`, `http://HOST:PORT` or `https://HOST:PORT`. */
+  constructor(node: string, name: string, options: Options = {}) {
+    this.#transport = new Transport(node, options);
+    this.#path = `/v1/spaces/${encodeURIComponent(name)}`;
+  }
+
+  /** Reads a document or an entry. Returns undefined if there is neither. */
+  async get(name: string): Promise<Document | undefined> {
+    try {
+      const { body, headers } = await this.#transport.call<JsonObject>({ method: "GET", path: this.#route("docs", name) });
+      const heads = headers["starling-heads"];
+      if (heads || !headers.etag) return { value: body, heads: heads ? String(heads).split(",") : [] };
+    } catch (error) {
+      if (error instanceof Refused && error.code === "unknown-document") return undefined;
+      throw error;
+    }
+    // The heads did not fit into the header. A listing has them, with the value of the same version.
+    const [item] = (await this.#page({ prefix: name, values: true, limit: 1 })).items;
+    return item?.name === name && item.value ? { value: item.value, heads: item.heads } : undefined;
+  }
+
+  /** Yields the documents under a prefix in order of name, through all pages. */
+  async *list(prefix = "", options: ListOptions = {}): AsyncGenerator<Item, void> {
+    let after: string | undefined;
+    do {
+      const page = await this.#page({ ...options, prefix, after });
+      yield* page.items;
+      after = page.next;
+    } while (after !== undefined);
+  }
+
+  /** Writes a document. With the heads that you read as `base`, changes made since then are kept. */
+  async put(name: string, value: JsonObject, { base, ...options }: WriteOptions & { base?: string[] } = {}): Promise<Written> {
+    return this.#write({ method: "PUT", path: this.#route("docs", name), query: { base: base?.join() }, body: encode(value) }, options);
+  }
+
+  /** Applies a merge patch (RFC 7396), in which null removes a field. */
+  async merge(name: string, patch: JsonObject, options: WriteOptions = {}): Promise<Written> {
+    const headers = { "Content-Type": "application/merge-patch+json" };
+    return this.#write({ method: "PATCH", path: this.#route("docs", name), headers, body: encode(patch) }, options);
+  }
+
+  /** Applies a JSON Patch (RFC 6902) atomically. */
+  async patch(name: string, steps: JsonObject[], options: WriteOptions = {}): Promise<Written> {
+    const headers = { "Content-Type": "application/json-patch+json" };
+    return this.#write({ method: "PATCH", path: this.#route("docs", name), headers, body: encode(steps) }, options);
+  }
+
+  /** Adds to a counter, and creates it if it is absent. */
+  async increment(name: string, pointer: string, by = 1, options: WriteOptions = {}): Promise<Written> {
+    return this.#write({ method: "POST", path: this.#route("ops", name), body: encode({ op: "increment", pointer, by }) }, options);
+  }
+
+  /** Deletes a document. */
+  async delete(name: string, options: WriteOptions = {}): Promise<Written> {
+    return this.#write({ method: "DELETE", path: this.#route("docs", name) }, options);
+  }
+
+  /** Puts an expiring entry once. A TTL of 0 removes it. */
+  async putEntry(name: string, value: JsonObject, ttlMs: number): Promise<void> {
+    await this.#transport.call(this.#entry(name, value, ttlMs));
+  }
+
+  /** Keeps an expiring entry alive until the registration is closed. */
+  async register(name: string, value: JsonObject, ttlMs: number): Promise<Registration> {
+    return register(this.#transport, this.#entry(name, value, ttlMs), ttlMs);
+  }
+
+  /** Loads the documents and entries under a prefix into a local copy that stays current until the follower is closed. */
+  async follow(prefix = "", { where }: Pick<ListOptions, "where"> = {}): Promise<Follower> {
+    return Follower.start(this.#transport, this.#path, { prefix, where });
+  }
+
+  #route(kind: string, name: string): string {
+    return `${this.#path}/${kind}/${encodeURIComponent(name)}`;
+  }
+
+  #entry(name: string, value: JsonObject, ttlMs: number): Request {
+    return { method: "PUT", path: this.#route("docs", name), query: { ttl: duration(ttlMs) }, body: encode(value) };
+  }
+
+  async #page(query: Request["query"]): Promise<Page> {
+    return (await this.#transport.call<Page>({ method: "GET", path: `${this.#path}/docs`, query })).body;
+  }
+
+  async #write(request: Request, options: WriteOptions): Promise<Written> {
+    const { ifHeads, ifAbsent, confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = randomUUID(), ...rest } = options;
+    // A misspelt precondition must not become an unconditional write.
+    const [unknown] = Object.keys(rest);
+    if (unknown) throw new TypeError(`unknown write option "${unknown}": see WriteOptions`);
+    const confirming = confirm !== undefined;
+    type Response = Pick<Written, "heads" | "changed"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
+    const { body } = await this.#transport.call<Response>({
+      ...request,
+      query: { ...request.query, if_heads: ifHeads?.join(), message, confirm, timeout: confirming && duration(confirmMs) },
+      headers: { ...request.headers, "Idempotency-Key": requestId, ...(ifAbsent && { "If-None-Match": "*" }) },
+      waitMs: confirming ? confirmMs : 0,
+    });
+    const { heads, changed, created = false, conflict = false, confirmed } = body;
+    return { heads, changed, created, conflict, confirmed: confirmed?.satisfied };
+  }
+}
+
+const duration = (ms: number): string => `${Math.round(ms)}ms`;

@@ -1,0 +1,184 @@
+// The installed package against real nodes. `clients/check.sh` runs this.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { cpSync, readFileSync, renameSync, rmSync } from "node:fs";
+import http from "node:http";
+import { createInterface } from "node:readline";
+import { describe, it } from "node:test";
+import { fileURLToPath } from "node:url";
+import { Space, Unavailable } from "starling-client";
+import { freePort, Node, until } from "../../../tools/release/web/nodes.mjs";
+
+const { TEST_CERTIFICATE, TEST_KEY } = process.env;
+const QUIET = { onRetry() {} };
+let started = 0;
+
+async function start(test, ...flags) {
+  const node = await new Node(`node-${started++}`).start(...flags);
+  test.after(() => node.kill());
+  return [node, `unix:${node.directory}/api.sock`];
+}
+
+async function shop(test, ...flags) {
+  const [node, address] = await start(test, ...flags);
+  node.run("space", "create", "shop");
+  return { node, address, space: new Space(address, "shop", QUIET) };
+}
+
+async function all(iterable) {
+  const items = [];
+  for await (const item of iterable) items.push(item);
+  return items;
+}
+
+describe("the client", { concurrency: true, timeout: 300_000 }, () => {
+  it("changes a document, and preconditions guard it", async (test) => {
+    const { node, address, space } = await shop(test);
+    const name = "a b/é?#%+";
+    assert.equal(await space.get(name), undefined);
+    assert((await space.put(name, { old: 1, tags: [] }, { ifAbsent: true })).created);
+    const first = await space.get(name);
+    await space.merge(name, { old: null }, { message: "tidy up" });
+    await space.patch(name, [{ op: "add", path: "/tags/-", value: "eu" }]);
+    assert.equal((await space.increment(name, "/n", 2, { confirm: 1, confirmMs: 10 })).confirmed, false);
+    assert.deepEqual((await space.get(name)).value, { tags: ["eu"], n: { $counter: 2 } });
+    assert.match(node.run("history", name), /tidy up/);
+    for (const condition of [{ ifAbsent: true }, { ifHeads: first.heads }]) {
+      await assert.rejects(space.put(name, {}, condition), { name: "Refused", code: "precondition-failed" });
+    }
+    await assert.rejects(space.put(name, {}, { if_heads: first.heads }), TypeError);
+    await space.delete(name, { ifHeads: (await space.get(name)).heads });
+    assert.equal(await space.get(name), undefined);
+    await assert.rejects(new Space(address, "other").get(name), { code: "unknown-space" });
+
+    node.run("put", "large", '{"id": 18446744073709551615}');
+    await assert.rejects(space.put("large", (await space.get("large")).value), RangeError);
+    await assert.rejects(space.put("large", { id: NaN }), RangeError);
+  });
+
+  it("keeps later changes in a write from a base", async (test) => {
+    const { space } = await shop(test);
+    await space.put("d", { a: 0, b: 0 });
+    const base = (await space.get("d")).heads;
+    await space.merge("d", { a: 1 });
+    assert(!(await space.put("d", { a: 0, b: 2 }, { base })).conflict);
+    assert.deepEqual((await space.get("d")).value, { a: 1, b: 2 });
+    assert((await space.put("d", { a: 3, b: 0 }, { base })).conflict);
+  });
+
+  it("lists across pages, and follows a value that is too large for an event", async (test) => {
+    const { space } = await shop(test);
+    for (const field of "abcde") await space.merge("d/1", { [field]: field.repeat(900_000) });
+    await space.put("d/2", { n: 5 });
+    await space.putEntry("d/live", { n: 5 }, 3_600_000);
+    assert.deepEqual((await all(space.list("d/", { values: true }))).map(({ value }) => value.n), [undefined, 5]);
+    const found = await all(space.list("d/", { where: "@.n == 5", entries: true }));
+    assert.deepEqual(found.map((item) => [item.name, item.ttl_ms]), [["d/2", undefined], ["d/live", 3_600_000]]);
+    const follower = await space.follow();
+    follower.close();
+    assert.deepEqual(Object.keys(follower.get("d/1")), [..."abcde"]);
+  });
+
+  it("applies a write once although a proxy loses its responses", async (test) => {
+    const { node, space } = await shop(test);
+    const faults = ["drop", 502, 503, 504];
+    const proxy = http.createServer(async (request, response) => {
+      const path = `/${request.url.split("/starling/")[1]}`;
+      const options = { socketPath: `${node.directory}/api.sock`, method: request.method, path, headers: request.headers };
+      const [answer] = await once(request.pipe(http.request(options)), "response");
+      const fault = faults.shift();
+      if (!fault) return answer.pipe(response);
+      answer.resume();
+      return fault === "drop" ? response.destroy() : response.writeHead(fault).end("<html>");
+    });
+    await once(proxy.listen(0, "127.0.0.1"), "listening");
+    test.after(() => proxy.close());
+    const url = `http://127.0.0.1:${proxy.address().port}/starling/`;
+    await new Space(url, "shop").increment("d", "/n");
+    faults.push(502);
+    const error = await new Space(url, "shop", { retryMs: 0 }).increment("d", "/n").catch((error) => error);
+    assert(error instanceof Unavailable);
+    await space.increment("d", "/n", 1, { requestId: error.requestId });
+    assert.deepEqual((await space.get("d")).value, { n: { $counter: 2 } });
+  });
+
+  it("does not report a document as absent on a joining node", async (test) => {
+    const { node, space } = await shop(test);
+    await space.put("d", { n: 1 });
+    const ticket = node.run("invite");
+    node.child.kill("SIGSTOP");
+    const [joining, address] = await start(test, "--join", ticket);
+    await until("the join is pending", () => joining.run("space", "list").includes("shop"));
+    await assert.rejects(new Space(address, "shop", { retryMs: 0 }).get("d"), (error) => error.cause.joining);
+    await assert.rejects(new Space(address, "shop", { retryMs: 100 }).follow(), Unavailable);
+    node.child.kill("SIGCONT");
+    assert.deepEqual((await new Space(address, "shop").get("d")).value, { n: 1 });
+  });
+
+  it("needs the certificate and a valid token for TLS", async (test) => {
+    const port = await freePort();
+    const { node } = await shop(test, `--http=127.0.0.1:${port}`, `--tls-cert=${TEST_CERTIFICATE}`, `--tls-key=${TEST_KEY}`);
+    const connect = (options) => new Space(`https://127.0.0.1:${port}`, "shop", { ...QUIET, ...options });
+    const [token, ca] = [`${node.run("token", "create", "till", "--role", "writer")}\n`, readFileSync(TEST_CERTIFICATE)];
+    const remote = connect({ token, ca });
+    await remote.put("d", { n: 1 });
+    await assert.rejects(connect({ token }).get("d"), { code: "DEPTH_ZERO_SELF_SIGNED_CERT" });
+    await assert.rejects(connect({ ca }).follow(), { status: 401 });
+    const follower = await remote.follow();
+    test.after(() => follower.close());
+    const snapshots = follower[Symbol.asyncIterator]();
+    assert.deepEqual([...(await snapshots.next()).value], [["d", { n: 1 }]]);
+    await remote.put("d", { n: true });
+    assert.deepEqual([...(await snapshots.next()).value], [["d", { n: true }]]);
+    node.run("token", "revoke", "till");
+    await assert.rejects(snapshots.next(), { status: 401 });
+    assert.throws(() => follower.get("d"), { status: 401 });
+  });
+
+  it("follows through a restart and a rollback", async (test) => {
+    const { node, space } = await shop(test);
+    const copy = `${node.directory}-copy`;
+    await space.put("s/kept", {});
+    await node.kill();
+    cpSync(node.directory, copy, { recursive: true, filter: (path) => !path.endsWith(".sock") });
+    await node.start();
+    await space.put("s/deleted", {});
+    await space.putEntry("s/removed", {}, 3_600_000);
+    const registration = await space.register("s/live", {}, 3000);
+    test.after(() => registration.close());
+    const follower = await space.follow("s/");
+    test.after(() => follower.close());
+    const [seen, names] = [all(follower), () => [...follower.snapshot().keys()].sort().join(" ")];
+    await node.kill();
+    await until("the loss is noticed", () => !follower.isCurrent);
+    assert.equal(names(), "s/deleted s/kept s/live s/removed");
+    await Promise.all([space.put("s/new", {}), node.start()]);
+    await space.delete("s/deleted");
+    await space.putEntry("s/removed", {}, 0);
+    await until("it catches up", () => names() === "s/kept s/live s/new");
+
+    await node.kill();
+    rmSync(node.directory, { recursive: true });
+    renameSync(copy, node.directory);
+    await node.start();
+    await until("it starts anew", () => names() === "s/kept s/live");
+    follower.close();
+    assert((await seen).every((values) => values.has("s/kept")));
+    await registration.close();
+    assert.equal(await space.get("s/live"), undefined);
+  });
+
+  it("runs the examples", async (test) => {
+    const { address, space } = await shop(test);
+    await space.put("flags/größe", { enabled: true });
+    for (const [name, words, expected] of [["flags", [], ["flags/größe"]], ["registry", ["web", "a:80"], ["a:80"]]]) {
+      const script = fileURLToPath(new URL(`../../../examples/javascript/${name}.mjs`, import.meta.url));
+      const example = spawn(process.execPath, [script, address, "shop", ...words], { stdio: ["ignore", "pipe", "ignore"] });
+      test.after(() => example.kill());
+      const [line] = await once(createInterface(example.stdout), "line");
+      assert.deepEqual(JSON.parse(line), expected);
+    }
+  });
+});

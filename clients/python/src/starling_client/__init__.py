@@ -1,0 +1,17 @@
+"""A client for the HTTP API of a Starling node. Start with `Space`."""
+
+from .errors import Refused, StarlingError, Unavailable
+from .follower import Follower
+from .space import Document, Item, Space, WriteOptions, Written
+
+__all__ = [
+    "Document",
+    "Follower",
+    "Item",
+    "Refused",
+    "Space",
+    "StarlingError",
+    "Unavailable",
+    "WriteOptions",
+    "Written",
+]

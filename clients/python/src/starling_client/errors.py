@@ -1,0 +1,51 @@
+"""The client's errors, and which of them are worth a retry."""
+
+import http.client
+import json
+import ssl
+
+# A timed-out request, a busy or stopping node, and a proxy that cannot reach the node.
+TRANSIENT_STATUSES = (408, 502, 503, 504)
+
+
+class StarlingError(Exception):
+    """The base of this package's errors."""
+
+
+class Refused(StarlingError):
+    """An error response. Match on `code`, which is None if the response came from a proxy."""
+
+    def __init__(self, status: int, body: bytes) -> None:
+        super().__init__(status, body)
+        try:
+            problem = json.loads(body)
+        except ValueError:
+            problem = None
+        if not (isinstance(problem, dict) and "code" in problem and "detail" in problem):
+            problem = {"detail": f"HTTP {status} from a server that is not a node", "hint": "check the URL and proxy"}
+        self.status = status
+        self.code: str | None = problem.get("code")
+        self.detail: str = problem["detail"]
+        self.hint: str | None = problem.get("hint")
+        # True if the node has not finished joining the space.
+        self.joining: bool = problem.get("joining", False)
+
+    def __str__(self) -> str:
+        return ": ".join(filter(None, [self.code, self.detail])) + (f"; {self.hint}" if self.hint else "")
+
+
+class Unavailable(StarlingError):
+    """The node gave no final answer in time. A write may have been applied: repeat it with this `request_id`."""
+
+    def __init__(self, message: str, request_id: str | None = None) -> None:
+        super().__init__(message)
+        self.request_id = request_id
+
+
+def is_transient(error: BaseException) -> bool:
+    """Returns true if the same request may succeed later without an operator's help."""
+    if isinstance(error, Refused):
+        return error.status in TRANSIENT_STATUSES or error.joining
+    if isinstance(error, ssl.SSLCertVerificationError | PermissionError):
+        return False
+    return isinstance(error, OSError | http.client.HTTPException)

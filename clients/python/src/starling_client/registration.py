@@ -1,0 +1,64 @@
+"""Refreshes an expiring entry from a thread."""
+
+import logging
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from threading import Event, Thread
+
+from .backoff import pauses
+from .errors import Refused
+from .transport import Request, Transport
+
+# Refreshes per TTL. The entry survives the loss of one.
+REFRESHES = 3
+INTERVAL_MAX_S = 60
+
+log = logging.getLogger(__package__)
+
+
+@contextmanager
+def registered(transport: Transport, put: Request, ttl_s: float) -> Iterator[None]:
+    """Raises the error of the first put. Later errors are logged, and the refresh is tried again."""
+    if ttl_s < 1:
+        raise ValueError(f"a TTL of {ttl_s} s is too short: use at least 1 s")
+    put = _claim(transport, put)
+    stop = Event()
+    thread = Thread(target=_refresh, args=(transport, put, min(ttl_s / REFRESHES, INTERVAL_MAX_S), stop), daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        # A refresh that arrived after the removal would bring the entry back.
+        thread.join()
+        try:
+            transport.attempt(replace(put, query={**put.query, "ttl": "0s"}))
+        except Exception as error:
+            log.warning("cannot remove %s, so it stays until it expires: %s", put.path, error)
+
+
+def _claim(transport: Transport, put: Request) -> Request:
+    """Makes the first put, and returns the request to repeat. Its holder keeps the removal from hitting a successor."""
+    held = replace(put, query={**put.query, "holder": time.time_ns() // 1000})
+    try:
+        transport.call(held)
+        return held
+    except Refused as error:
+        if error.code != "bad-request":
+            raise
+    # A node of version 0.2.0 takes no holder.
+    transport.call(put)
+    return put
+
+
+def _refresh(transport: Transport, put: Request, interval_s: float, stop: Event) -> None:
+    pause, backoff = interval_s, pauses()
+    while not stop.wait(pause):
+        try:
+            transport.attempt(put)
+            pause, backoff = interval_s, pauses()
+        except Exception as error:
+            log.warning("cannot refresh %s, retrying: %s", put.path, error)
+            pause = min(next(backoff), interval_s)

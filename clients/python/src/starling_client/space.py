@@ -1,0 +1,193 @@
+"""Reads, writes, listings and expiring entries of one space."""
+
+import os
+import uuid
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from urllib.parse import quote
+
+from .errors import Refused
+from .follower import Follower
+from .registration import registered
+from .transport import Request, Transport
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+CONFIRM_DEFAULT_S = 5.0
+
+
+@dataclass(frozen=True)
+class Document:
+    value: dict[str, Any]
+    # The version that was read, for `base` and `if_heads`. Empty for an expiring entry.
+    heads: list[str]
+
+
+@dataclass(frozen=True)
+class Item:
+    name: str
+    heads: list[str]
+    # The newest change's author (a key) and time (RFC 3339, by the author's clock).
+    author: str | None
+    modified: str | None
+    # None unless values were requested.
+    value: dict[str, Any] | None
+    # None for a document.
+    ttl_ms: int | None
+
+
+@dataclass(frozen=True)
+class Written:
+    """A write that is durable on the node. Its heads may include other writers' changes, so they are no `base`."""
+
+    heads: list[str]
+    changed: bool
+    created: bool
+    # True if a write from a base clashed with a later change.
+    conflict: bool
+    # False if `confirm` timed out, and None without `confirm`.
+    confirmed: bool | None
+
+
+class WriteOptions(TypedDict, total=False):
+    # Write only if the document has these heads, or does not exist, on this node.
+    if_heads: Sequence[str]
+    if_absent: bool
+    # Wait up to `confirm_s` until this many other nodes have the write.
+    confirm: int | Literal["all"]
+    confirm_s: float
+    # A line for the history.
+    message: str
+    # The idempotency key. Default: a random one, which covers the retries of this call.
+    request_id: str | None
+
+
+class Space:
+    """One space on one node. It is safe to use from several threads.
+
+    `node` is `unix:PATH`, `http://HOST:PORT` or `https://HOST:PORT`. `ca_cert` is a PEM file to trust in place of the
+    system's certificates. A call retries for `retry_s` seconds and then raises `Unavailable`. An error response raises
+    `Refused`.
+    """
+
+    def __init__(
+        self,
+        node: str,
+        name: str,
+        *,
+        token: str | None = None,
+        ca_cert: str | os.PathLike[str] | None = None,
+        retry_s: float = 60,
+    ) -> None:
+        self._transport = Transport(node, token, ca_cert, retry_s)
+        self._path = f"/v1/spaces/{quote(name, safe='')}"
+
+    def get(self, name: str) -> Document | None:
+        """Reads a document or an entry. Returns None if there is neither."""
+        try:
+            value, headers = self._transport.call(Request("GET", self._route("docs", name)))
+        except Refused as error:
+            if error.code == "unknown-document":
+                return None
+            raise
+        if "Starling-Heads" in headers or "ETag" not in headers:
+            return Document(value, [head for head in headers.get("Starling-Heads", "").split(",") if head])
+        # The heads did not fit into the header. A listing has them, with the value of the same version.
+        page, _ = self._transport.call(
+            Request("GET", f"{self._path}/docs", {"prefix": name, "values": True, "limit": 1})
+        )
+        return next((Document(item["value"], item["heads"]) for item in page["items"] if item["name"] == name), None)
+
+    def list(
+        self, prefix: str = "", *, where: str | None = None, values: bool = False, entries: bool = False
+    ) -> Iterator[Item]:
+        """Yields the documents under a prefix in order of name, through all pages."""
+        query = {"prefix": prefix, "where": where, "values": values, "entries": entries}
+        while True:
+            page, _ = self._transport.call(Request("GET", f"{self._path}/docs", query))
+            for item in page["items"]:
+                yield Item(item["name"], item["heads"], *map(item.get, ["author", "modified", "value", "ttl_ms"]))
+            if "next" not in page:
+                return
+            query["after"] = page["next"]
+
+    def put(
+        self,
+        name: str,
+        value: Mapping[str, Any],
+        *,
+        base: Sequence[str] | None = None,
+        **options: "Unpack[WriteOptions]",
+    ) -> Written:
+        """Writes a document. With the heads that you read as `base`, changes made since then are kept."""
+        request = Request("PUT", self._route("docs", name), {"base": _joined(base)}, dict(value))
+        return self._write(request, options)
+
+    def merge(self, name: str, patch: Mapping[str, Any], **options: "Unpack[WriteOptions]") -> Written:
+        """Applies a merge patch (RFC 7396), in which None removes a field."""
+        kind = {"Content-Type": "application/merge-patch+json"}
+        return self._write(Request("PATCH", self._route("docs", name), body=dict(patch), headers=kind), options)
+
+    def patch(self, name: str, steps: Sequence[Mapping[str, Any]], **options: "Unpack[WriteOptions]") -> Written:
+        """Applies a JSON Patch (RFC 6902) atomically."""
+        kind = {"Content-Type": "application/json-patch+json"}
+        return self._write(Request("PATCH", self._route("docs", name), body=steps, headers=kind), options)
+
+    def increment(self, name: str, pointer: str, by: int = 1, **options: "Unpack[WriteOptions]") -> Written:
+        """Adds to a counter, and creates it if it is absent."""
+        operation = {"op": "increment", "pointer": pointer, "by": by}
+        return self._write(Request("POST", self._route("ops", name), body=operation), options)
+
+    def delete(self, name: str, **options: "Unpack[WriteOptions]") -> Written:
+        """Deletes a document."""
+        return self._write(Request("DELETE", self._route("docs", name)), options)
+
+    def put_entry(self, name: str, value: Mapping[str, Any], ttl_s: float) -> None:
+        """Puts an expiring entry once. A TTL of 0 removes it."""
+        self._transport.call(self._entry(name, value, ttl_s))
+
+    def register(self, name: str, value: Mapping[str, Any], ttl_s: float) -> AbstractContextManager[None]:
+        """Keeps an expiring entry alive during a `with` block, and removes it at the end."""
+        return registered(self._transport, self._entry(name, value, ttl_s), ttl_s)
+
+    def follow(self, prefix: str = "", *, where: str | None = None) -> Follower:
+        """Loads the documents and entries under a prefix into a local copy that stays current until it is closed."""
+        return Follower(self._transport, self._path, prefix, where)
+
+    def _route(self, kind: str, name: str) -> str:
+        return f"{self._path}/{kind}/{quote(name, safe='')}"
+
+    def _entry(self, name: str, value: Mapping[str, Any], ttl_s: float) -> Request:
+        return Request("PUT", self._route("docs", name), {"ttl": _duration(ttl_s)}, dict(value))
+
+    def _write(self, request: Request, options: WriteOptions) -> Written:
+        # A misspelt precondition must not become an unconditional write.
+        if unknown := options.keys() - WriteOptions.__optional_keys__:
+            raise TypeError(f"unknown write option {min(unknown)!r}: see WriteOptions")
+        query = {**request.query, "if_heads": _joined(options.get("if_heads")), "message": options.get("message")}
+        if "confirm" in options:
+            request.wait_s = options.get("confirm_s", CONFIRM_DEFAULT_S)
+            query.update(confirm=options["confirm"], timeout=_duration(request.wait_s))
+        headers = {**request.headers, "Idempotency-Key": options.get("request_id") or uuid.uuid4().hex}
+        if options.get("if_absent"):
+            headers["If-None-Match"] = "*"
+        request.query, request.headers = query, headers
+        answer, _ = self._transport.call(request)
+        return Written(
+            answer["heads"],
+            answer["changed"],
+            answer.get("created", False),
+            answer.get("conflict", False),
+            answer.get("confirmed", {}).get("satisfied"),
+        )
+
+
+def _joined(heads: Sequence[str] | None) -> str | None:
+    return None if heads is None else ",".join(heads)
+
+
+def _duration(seconds: float) -> str:
+    return f"{round(seconds * 1000)}ms"

@@ -1,0 +1,103 @@
+"""HTTP requests to a node, over its socket, TCP or TLS. Each has its own connection, so threads can share this."""
+
+import http.client
+import json
+import os
+import socket
+import ssl
+import time
+from collections.abc import Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import urlencode, urlsplit
+
+from .backoff import pauses
+from .errors import Refused, Unavailable, is_transient
+
+# Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s.
+SILENCE_MAX_S = 45.0
+
+
+@dataclass
+class Request:
+    method: str
+    path: str
+    # Parameters that are None or False are left out.
+    query: Mapping[str, object] = field(default_factory=dict)
+    body: Any = None
+    headers: Mapping[str, str] = field(default_factory=dict)
+    # Time for which the request asks the node to wait.
+    wait_s: float = 0
+
+    def target(self) -> str:
+        given = {name: value for name, value in self.query.items() if value is not None and value is not False}
+        return f"{self.path}?{urlencode({name: 'true' if value is True else value for name, value in given.items()})}"
+
+
+class UnixConnection(http.client.HTTPConnection):
+    def __init__(self, path: str, timeout: float) -> None:
+        super().__init__("localhost", timeout=timeout)
+        self.path = path
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(self.path)
+
+
+class Transport:
+    def __init__(self, node: str, token: str | None, ca_cert: str | os.PathLike[str] | None, retry_s: float) -> None:
+        self.node = node
+        self.retry_s = retry_s
+        self._url = urlsplit(node)
+        self._socket = node.removeprefix("unix:") if node.startswith("unix:") else None
+        if not (self._socket or self._url.scheme in ("http", "https") and self._url.hostname):
+            raise ValueError(f"invalid node address {node!r}: use unix:PATH, http://HOST:PORT or https://HOST:PORT")
+        self._tls = ssl.create_default_context(cafile=ca_cert) if self._url.scheme == "https" else None
+        self._headers = {"Authorization": f"Bearer {token.strip()}"} if token else {}
+
+    def connection(self, wait_s: float = 0) -> http.client.HTTPConnection:
+        timeout = SILENCE_MAX_S + wait_s
+        if self._socket:
+            return UnixConnection(self._socket, timeout)
+        if self._tls:
+            return http.client.HTTPSConnection(self._url.netloc, timeout=timeout, context=self._tls)
+        return http.client.HTTPConnection(self._url.netloc, timeout=timeout)
+
+    def send(self, connection: http.client.HTTPConnection, request: Request) -> http.client.HTTPResponse:
+        """Makes one attempt, and returns a successful response before its body is read."""
+        root = "" if self._socket else self._url.path.rstrip("/")
+        headers = {"Content-Type": "application/json", **self._headers, **request.headers}
+        body = None
+        if request.body is not None:
+            body = json.dumps(request.body, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+        connection.request(request.method, root + request.target(), body, headers)
+        response = connection.getresponse()
+        if response.status >= 300:
+            raise Refused(response.status, response.read())
+        return response
+
+    def attempt(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
+        """Makes one attempt, and returns the decoded body and the headers."""
+        with closing(self.connection(request.wait_s)) as connection:
+            response = self.send(connection, request)
+            return json.loads(response.read()), response.headers
+
+    def call(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
+        """Repeats an idempotent request until it gets a final answer or `retry_s` has passed."""
+        deadline, backoff = time.monotonic() + self.retry_s, pauses()
+        while True:
+            try:
+                return self.attempt(request)
+            except Exception as error:
+                if not is_transient(error):
+                    raise
+                remaining = deadline - time.monotonic()
+                if remaining <= 0:
+                    raise self.unavailable(error, request.headers.get("Idempotency-Key")) from error
+                time.sleep(min(next(backoff), remaining))
+
+    def unavailable(self, why: object, request_id: str | None = None) -> Unavailable:
+        message = f"{self.node} is unavailable after {self.retry_s:g} s: {why}; check it with `starling status`"
+        return Unavailable(message, request_id)

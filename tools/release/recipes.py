@@ -1,0 +1,144 @@
+"""Runs the commands and configurations of docs/integrations.md with real Prometheus and Traefik, on loopback.
+
+Usage: recipes.py BINARY, with prometheus, traefik and openssl on PATH.
+"""
+
+import json
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from threading import Thread
+from urllib.request import ProxyHandler, Request, build_opener
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port, until
+
+GUIDE = Path(__file__).resolve().parents[2] / "docs/integrations.md"
+TIMEOUT = 120
+
+
+def fetch(port: int, path: str, host: str = "localhost") -> str:
+    """Returns the body, or nothing after an error."""
+    request = Request(f"http://127.0.0.1:{port}{path}", headers={"Host": host})
+    try:
+        with build_opener(ProxyHandler({})).open(request, timeout=TIMEOUT) as response:
+            return str(response.read().decode())
+    except OSError:
+        return ""
+
+
+class QuietHandler(SimpleHTTPRequestHandler):
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
+class Site:
+    """A node with TLS, two web servers, and the guide with their addresses in place of its examples."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        self.stack = stack
+        self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        openssl = "openssl req -x509 -newkey rsa:2048 -nodes -keyout api.key -out api.crt -subj /CN=starling"
+        extensions = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
+        subprocess.run(f"{openssl} {extensions}".split(), cwd=self.home, check=True, capture_output=True)
+        api = f"127.0.0.1:{free_loopback_port()}"
+        flags = ["--listen", ANY_LOOPBACK_PORT, "--http", api]
+        flags += [f"--tls-cert={self.home}/api.crt", f"--tls-key={self.home}/api.key"]
+        self.node = Node(sys.argv[1], self.home / "hub", flags, timeout=TIMEOUT).start_in(stack)
+        self.node.run("space", "create", "shop")
+        self.first, self.second = self.serve("first"), self.serve("second")
+        self.guide = GUIDE.read_text()
+        for example, real in {
+            r"hub\.example\.org:4711": api,
+            r"10\.0\.0\.5:\d+": self.first,
+            r"10\.0\.0\.6:\d+": self.second,
+            r"/etc/(starling|prometheus)": str(self.home),
+            r"(?<=[iI]nterval: )\d+s": "2s",
+        }.items():
+            self.guide = re.sub(example, real, self.guide)
+
+    def serve(self, name: str) -> str:
+        (self.home / name).mkdir()
+        (self.home / name / "index.html").write_text(name)
+        server = ThreadingHTTPServer(("127.0.0.1", 0), partial(QuietHandler, directory=str(self.home / name)))
+        Thread(target=server.serve_forever, daemon=True).start()
+        return f"127.0.0.1:{server.server_port}"
+
+    def words(self, start: str) -> list[str]:
+        """The arguments of the guide's command that starts so, without a redirection."""
+        found = re.search(rf"^starling ({start}(?:'[^']*'|[^'\n>])*)", self.guide, re.MULTILINE)
+        assert found, start
+        return shlex.split(found[1])
+
+    def configuration(self, name: str) -> str:
+        return self.guide.split(f"# {name}\n")[1].split("```")[0]
+
+    def spawn(self, *command: str) -> "subprocess.Popen[bytes]":
+        process = self.stack.enter_context(subprocess.Popen(command, cwd=self.home))
+        self.stack.callback(process.kill)
+        return process
+
+
+def check_prometheus(site: Site) -> None:
+    (site.home / "starling.token").write_text(site.node.run(*site.words("token create prometheus")) + "\n")
+    (site.home / "prometheus.yml").write_text(site.configuration("prometheus.yml"))
+    port = free_loopback_port()
+    site.spawn(
+        "prometheus",
+        "--config.file=prometheus.yml",
+        "--storage.tsdb.path=data",
+        f"--web.listen-address=127.0.0.1:{port}",
+    )
+
+    def targets() -> dict[str, str | None]:
+        answer = fetch(port, "/api/v1/targets")
+        active = json.loads(answer)["data"]["activeTargets"] if answer else []
+        return {target["labels"]["instance"]: target["labels"].get("site") for target in active}
+
+    register = site.spawn(*site.node.command(*site.words("register")))
+    site.node.run("put", "svc/till/fixed", json.dumps({"address": site.second, "größe-2": 1}))
+    site.node.run("put", "svc/till/note", '{"text": "no address"}')
+    both = {site.first: "oslo", site.second: None}
+    until("Prometheus finds both targets", lambda: targets() == both, TIMEOUT)
+    site.node.stop()
+    failed = re.compile(r"^prometheus_sd_http_failures_total [1-9]", re.MULTILINE)
+    until("a refresh fails", lambda: bool(failed.search(fetch(port, "/metrics"))), TIMEOUT)
+    assert targets() == both
+    site.node.start()
+    register.terminate()
+    until("Prometheus drops the stopped service", lambda: targets() == {site.second: None}, TIMEOUT)
+
+
+def check_traefik(site: Site) -> None:
+    token, port, log = (
+        site.node.run(*site.words("token create traefik")),
+        free_loopback_port(),
+        site.home / "traefik.log",
+    )
+    (site.home / "traefik.yml").write_text(
+        site.configuration("traefik.yml").replace("TOKEN", token)
+        + "global: {checkNewVersion: false, sendAnonymousUsage: false}\n"
+        + f"entryPoints: {{web: {{address: '127.0.0.1:{port}'}}}}\n"
+        + f"log: {{filePath: '{log}'}}\n"
+    )
+    site.node.run(*site.words("put traefik"))
+    site.spawn("traefik", "--configFile=traefik.yml")
+    page = partial(fetch, port, "/", "shop.example.org")
+    until("Traefik routes to the first server", lambda: page() == "first", TIMEOUT)
+    site.node.run(*site.words("set traefik"))
+    until("Traefik routes to the second server", lambda: page() == "second", TIMEOUT)
+    site.node.run("rm", "traefik/edge")
+    until("Traefik gets a 404", lambda: "code: 404" in log.read_text(), TIMEOUT)
+    assert page() == "second"
+
+
+for check in [check_traefik, check_prometheus]:
+    with ExitStack() as processes:
+        check(Site(processes))
+    print(f"{check.__name__} passed", flush=True)
