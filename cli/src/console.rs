@@ -40,6 +40,9 @@ const FILES: &[(&str, &str, &str)] = &[
     ("fleet.js", SCRIPT, include_str!("console/fleet.js")),
     ("members.js", SCRIPT, include_str!("console/members.js")),
     ("documents.js", SCRIPT, include_str!("console/documents.js")),
+    ("folders.js", SCRIPT, include_str!("console/folders.js")),
+    ("changes.js", SCRIPT, include_str!("console/changes.js")),
+    ("command.js", SCRIPT, include_str!("console/command.js")),
     ("conflicts.js", SCRIPT, include_str!("console/conflicts.js")),
 ];
 

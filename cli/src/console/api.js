@@ -1,7 +1,7 @@
 // Reads from the node, through the console's proxy.
 
 /** Query parameters without the empty ones. */
-export const parameters = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
+export const parameters = (values) => String(new URLSearchParams(Object.entries(values).filter(([, value]) => value)));
 
 /** Keeps a number that JavaScript would alter, such as a 64-bit integer or 1.0, as it was written. */
 const exact = (_, value, context) =>
@@ -28,4 +28,25 @@ export async function collect(read, after, enough) {
     after = page.next;
   } while (after && items.length < enough);
   return { items, next: after };
+}
+
+/** Bounds the cache, which holds a few pages' worth. It starts anew when it is full. */
+const REMEMBERED_MAX = 5000;
+const cache = new Map();
+
+/**
+ * Reads an optional detail that never changes for its key, once. It is undefined if the node refuses the read.
+ * @param {string} key
+ * @param {() => Promise<any>} read
+ */
+export async function remembered(key, read) {
+  if (cache.has(key)) return cache.get(key);
+  try {
+    const value = await read();
+    if (cache.size >= REMEMBERED_MAX) cache.clear();
+    cache.set(key, value);
+    return value;
+  } catch (error) {
+    if (error.lost) throw error;
+  }
 }

@@ -1,13 +1,14 @@
 // Routing and refreshing. The route is the URL's fragment, so every view can be linked and Back works.
 
 import { get, parameters } from "./api.js";
+import { changes } from "./changes.js";
 import { conflicts } from "./conflicts.js";
 import { documents } from "./documents.js";
 import { age, card, count, h, link, muted, show } from "./dom.js";
 import { fleet } from "./fleet.js";
 import { charter, members } from "./members.js";
 
-const VIEWS = { fleet, members, documents, conflicts, charter };
+const VIEWS = { fleet, members, documents, changes, conflicts, charter };
 /** With more spaces than this, the console opens on the fleet page. */
 const FLEET_SPACES = 2;
 const SYNCS_SHOWN = 3;
@@ -16,6 +17,7 @@ const STATUS_TIMEOUT_MS = 8000;
 /** After a slow view, rest this many times as long, so that an open tab does not keep the node busy. */
 const REST_FACTOR = 9;
 
+/** @type {(id: string) => any} */
 const byId = (id) => document.getElementById(id);
 const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -23,6 +25,7 @@ const search = byId("search");
 let spaces = null;
 let viewing = new AbortController();
 
+/** @returns {Route} */
 function currentRoute() {
   const route = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
   const space = spaces?.find(({ id }) => id === route.space) ?? spaces?.[0];
@@ -100,12 +103,12 @@ addEventListener("hashchange", () => {
   if (document.activeElement === document.body) document.querySelector("main").focus();
 });
 addEventListener("keydown", (event) => {
-  if (event.key !== "/" || search.hidden || event.target.matches("input")) return;
+  if (event.key !== "/" || search.hidden || event.target instanceof HTMLInputElement) return;
   event.preventDefault();
   search.elements.prefix.focus();
 });
 addEventListener("click", async ({ target }) => {
-  if (!target.dataset?.copy) return;
+  if (!(target instanceof HTMLElement) || !target.dataset.copy) return;
   await navigator.clipboard.writeText(target.dataset.copy);
   target.textContent = "Copied";
 });

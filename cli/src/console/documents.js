@@ -1,41 +1,15 @@
-// The document list, and one document's value, history, diff and blame.
+// One document's value, history, diff and blame.
 
-import { collect } from "./api.js";
-import { age, author, block, card, count, h, inline, link, muted, pager, table, time } from "./dom.js";
+import { edits } from "./changes.js";
+import { author, block, card, count, h, inline, link, muted, pager, table, time } from "./dom.js";
+import { folders, trail } from "./folders.js";
 
 const PAGE_ITEMS = 50;
-const EDITS_SHOWN = 5;
 const DIFFERENCES_SHOWN = 1000;
-
-async function list({ route, space, read }) {
-  const query = { prefix: route.prefix, where: route.where, values: true, entries: true };
-  const page = await collect((after, limit) => read(["docs"], { ...query, after, limit }), route.after, PAGE_ITEMS);
-  const rows = page.items.map((item) => [
-    link(item.name, { space: space.id, view: "documents", doc: item.name, entry: Boolean(item.ttl_ms) }),
-    inline(item.value, 80),
-    item.ttl_ms ? `expires in ${age(item.expires_in_ms)}` : count(item.changes, "change"),
-    time(item.modified),
-  ]);
-  const searching = route.prefix || route.where;
-  const empty = searching ? "Nothing matches." : "No documents yet. Write one with `starling put`.";
-  return [
-    h("h1", {}, searching && "Search in ", count(space.documents, "document")),
-    table(["Name", "Value", "History", "Modified"], rows, empty),
-    pager(route, page.next),
-  ];
-}
 
 async function value({ route, read }) {
   const found = await read(["docs", route.doc], { at: route.at });
   return card(route.at && muted(`As of change ${route.at.slice(0, 12)}`), block(found));
-}
-
-function edits({ deletes, did = [], more = 0 }) {
-  if (deletes) return "deleted the document";
-  const line = ({ op, pointer, value, by, text, characters }) =>
-    h("div", {}, `${op} `, h("code", {}, pointer), " ", inline(by ?? text ?? characters ?? value));
-  const hidden = more + Math.max(0, did.length - EDITS_SHOWN);
-  return [did.slice(0, EDITS_SHOWN).map(line), hidden > 0 && muted(`and ${hidden} more`)];
 }
 
 async function history({ route, read }, base) {
@@ -85,7 +59,7 @@ const TABS = { value, history, diff, blame };
 
 export async function documents(context) {
   const { space, view, doc, entry, tab: asked } = context.route;
-  if (!doc) return list(context);
+  if (!doc) return folders(context);
   const base = { space, view, doc };
   const tab = Object.hasOwn(TABS, asked) ? asked : "value";
   const tabLink = (name) => link(name, { ...base, tab: name.toLowerCase() }, name.toLowerCase() === tab);
@@ -95,5 +69,5 @@ export async function documents(context) {
     return card(muted(error.message));
   });
   const tabs = h("nav", { "aria-label": "Document" }, ["Value", "History", "Blame"].map(tabLink));
-  return [h("h1", {}, doc), entry ? muted("An expiring entry has no history.") : tabs, content];
+  return [h("h1", {}, trail(space, doc)), entry ? muted("An expiring entry has no history.") : tabs, content];
 }

@@ -37,15 +37,19 @@ export const inline = (value, most = 160) => value !== undefined && h("code", {}
 export const block = (value) => h("pre", {}, clip(JSON.stringify(value, null, 2), 200_000));
 
 export function age(ms) {
-  const [size, unit] = [[864e5, "d"], [36e5, "h"], [6e4, "min"]].find(([size]) => ms >= 2 * size) ?? [1e3, "s"];
+  /** @type {[number, string][]} */
+  const units = [[864e5, "d"], [36e5, "h"], [6e4, "min"]];
+  const [size, unit] = units.find(([size]) => ms >= 2 * size) ?? [1e3, "s"];
   return `${Math.round(ms / size)} ${unit}`;
 }
 
-export function table(headings, rows, empty) {
+/** A short row spans the remaining columns. `kind` names the table for the style sheet's layouts on a phone. */
+export function table(headings, rows, empty, kind = "") {
   if (!rows.length) return card(muted(empty));
-  const row = (tag, cells) => h("tr", {}, cells.map((cell) => h(tag, {}, cell)));
+  const span = (cells, index) => cells.length < headings.length && index === cells.length - 1 && headings.length - index;
+  const row = (tag, cells) => h("tr", {}, cells.map((cell, index) => h(tag, { colspan: span(cells, index) }, cell)));
   const body = h("tbody", {}, rows.map((cells) => row("td", cells)));
-  return card(h("table", {}, h("thead", {}, row("th", headings)), body));
+  return card(h("table", { class: kind || false }, h("thead", {}, row("th", headings)), body));
 }
 
 export const pager = (route, next) =>

@@ -2,9 +2,8 @@
 
 import { age, card, clip, count, h, muted, pager, svg, table, time } from "./dom.js";
 
-const WIDTH = 1000;
-const HEIGHT = 290;
-const GAP = 60;
+const WIDTH = 400;
+const HEIGHT = 260;
 /** A larger group is drawn without names; the table has them. */
 const NAMED_MAX = 14;
 /** Members that need attention come first. */
@@ -12,13 +11,13 @@ const STATES = ["away", "suspect", "self", "alive", "unknown", "left"];
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
 
 /** Draws a group around this node, if that is given: a ring if it is small, and an even spiral otherwise. */
-function group({ title, kind, left, width, own, others }) {
-  const [cx, cy] = [left + width / 2, HEIGHT / 2 + 12];
+function group({ title, kind, own = undefined, others }) {
+  const [cx, cy] = [WIDTH / 2, HEIGHT / 2 + 12];
   const named = others.length <= NAMED_MAX;
   const placed = others.map((member, index) => {
     const angle = named ? (2 * Math.PI * (index + 0.25)) / others.length : index * GOLDEN_ANGLE;
-    const reach = named ? Number(Boolean(own) || others.length > 1) : Math.sqrt(0.12 + (0.95 * index) / others.length);
-    const [x, y] = [Math.cos(angle) * Math.min(width / 2 - 55, 300), Math.sin(angle) * (HEIGHT / 2 - 55)];
+    const reach = named ? Number(Boolean(own) || others.length > 1) : Math.sqrt(0.24 + (1.1 * index) / others.length);
+    const [x, y] = [Math.cos(angle) * (WIDTH / 2 - 60), Math.sin(angle) * (HEIGHT / 2 - 55)];
     return { member, x: cx + reach * x, y: cy + reach * y, large: named };
   });
   const dot = ({ member, x, y, large }) =>
@@ -27,24 +26,17 @@ function group({ title, kind, left, width, own, others }) {
       svg("circle", { cx: x, cy: y, r: large ? 9 : 4 }),
       large && svg("text", { x, y: y < cy ? y - 15 : y + 25 }, clip(member.name, 14)));
   const links = own ? placed.filter(({ member }) => member.connected) : [];
-  return svg("g", { class: kind },
-    svg("rect", { x: left, width, height: HEIGHT, rx: 8 }),
+  return svg("svg", { class: kind, viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": title },
     svg("text", { x: cx, y: 20, "font-weight": "bold" }, title),
     links.map(({ x, y }) => svg("line", { class: "link", x1: cx, y1: cy, x2: x, y2: y })),
     placed.map(dot),
     own && dot({ member: own, x: cx, y: cy, large: true }));
 }
 
-function picture(own, alive, lost, summary) {
-  const width = lost.length ? (WIDTH - GAP) / 2 : WIDTH;
-  const zigzag = Array.from({ length: 11 }, (_, step) => [WIDTH / 2 + (step % 2 ? 9 : -9), (step * HEIGHT) / 10]);
-  return svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": summary },
-    group({ title: `Reachable: ${alive.length + Boolean(own)}`, kind: "alive", left: 0, width, own, others: alive }),
-    lost.length > 0 && [
-      svg("polyline", { class: "cut", points: zigzag.join(" ") }),
-      group({ title: `Cut off or down: ${lost.length}`, kind: "away", left: width + GAP, width, others: lost }),
-    ]);
-}
+const pictures = (own, alive, lost) => [
+  group({ title: `Reachable: ${alive.length + Boolean(own)}`, kind: "alive", own, others: alive }),
+  lost.length > 0 && group({ title: `Cut off or down: ${lost.length}`, kind: "away", others: lost }),
+];
 
 function lag(member) {
   if (member.state === "self") return "";
@@ -79,8 +71,10 @@ export async function members({ space, read }) {
   const totals = `${count(space.documents, "document")}, ${count(space.changes, "change")}`;
   return [
     h("h1", { class: lost.length > 0 && "away" }, summary),
-    card(picture(having("self")[0], alive, lost, summary), muted(`${totals}. Lines are this node's connections.`)),
-    table(["Name", "State", "Lag", "Heard", "Link", "Role", "Version", "Key"], rows, "No members are known yet."),
+    table(["Name", "State", "Lag", "Heard", "Link", "Role", "Version", "Key"], rows, "No members are known yet.", "members"),
+    card(
+      h("div", { class: "pictures" }, pictures(having("self")[0], alive, lost)),
+      muted(`${totals}. Lines are this node's connections.`)),
   ];
 }
 

@@ -3,7 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use starling_api::changes::ChangesPage;
+
 use crate::node_with_shop;
+use crate::routes::ask;
 use crate::running::Running;
 use crate::schema::fits;
 
@@ -38,4 +41,23 @@ fn the_console_needs_its_secret_and_only_reads() {
     }
     node.kill();
     assert_eq!(status("GET /SECRET/api?/v1/status"), "502");
+}
+
+#[test]
+fn a_limit_per_document_keeps_a_busy_one_from_filling_the_recent_changes() {
+    let (_home, node) = node_with_shop("one");
+    for (n, name) in ["a", "b", "b", "b", "c", "c", "c", "c"].into_iter().enumerate() {
+        node.run(&["put", name, &format!(r#"{{"n": {n}}}"#)]).expect(0);
+    }
+    for limit in [2, 3, 100] {
+        let (mut listed, mut after) = (Vec::new(), Some(String::new()));
+        while let Some(cursor) = after {
+            let path = format!("/v1/spaces/shop/history?per_document=2&limit={limit}{cursor}");
+            let page: ChangesPage = serde_json::from_str(&ask(&node, &path)).expect("a page");
+            assert!(page.items.len() <= limit);
+            listed.extend(page.items.iter().map(|change| format!("{}{}", change.item.doc, change.item.seq)));
+            after = page.next.map(|next| format!("&after={next}"));
+        }
+        assert_eq!(listed, ["c4", "c3", "b3", "b2", "a1"], "pages of {limit}");
+    }
 }

@@ -37,6 +37,8 @@ pub struct ChangesQuery {
     pub after: Option<String>,
     /// Maximum number of items. The node caps it.
     pub limit: Option<u32>,
+    /// In the history of a space: only this many of the newest changes to each document.
+    pub per_document: Option<u32>,
 }
 
 impl From<HistoryQuery> for ChangesQuery {

@@ -80,6 +80,9 @@ impl Inspector<'_> {
         if query.prefix.is_some() {
             return Err(problem(Code::BadRequest, "prefix applies only to the history of a space"));
         }
+        if query.per_document.is_some() {
+            return Err(problem(Code::BadRequest, "per_document applies only to the history of a space"));
+        }
         let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
         let (part, mut page) =
             (self.part(name, &history_filter, after, PAGE_BYTES_MAX)?, ChangesPage::default());
@@ -100,6 +103,9 @@ impl Inspector<'_> {
     ) -> Inspected<ChangesPage> {
         let mut cursor = query.after.as_deref().map(parse_space_cursor).transpose()?.unwrap_or_default();
         let (mut page, mut bytes, began) = (ChangesPage::default(), 0, Instant::now());
+        let mut room = history_filter.limit;
+        // A cursor does not count a document's changes, so with this limit a page ends only between documents.
+        let per_document = query.per_document.map(|count| page_items(Some(count)).min(room));
         for _ in 0..PAGE_DOCUMENTS_MAX {
             let here = match cursor.inside.take() {
                 Some(after) => Some((after.0, after.1, Some(after.2))),
@@ -113,20 +119,25 @@ impl Inspector<'_> {
                 page.next = None;
                 return Ok(page);
             };
+            history_filter.limit = per_document.unwrap_or(room);
+            let bytes_max = if per_document.is_some() { PAGE_BYTES_MAX } else { PAGE_BYTES_MAX - bytes };
             let part = match name.as_str().starts_with(query.prefix.as_deref().unwrap_or_default()) {
-                true => self.part(&name, &history_filter, after, PAGE_BYTES_MAX - bytes)?,
+                true => self.part(&name, &history_filter, after, bytes_max)?,
                 false => PagePart::default(),
             };
-            history_filter.limit -= part.items.len();
+            room -= part.items.len();
             bytes += part.bytes;
             page.items.extend(part.items);
-            if let Some(last) = part.resume_after {
+            if let (Some(last), None) = (part.resume_after, per_document) {
                 page.next = Some(format_cursor(commit, &name, Some(last)));
                 return Ok(page);
             }
             page.next = Some(format_cursor(commit, &name, None));
             cursor.before = Some((commit, name));
-            if history_filter.limit == 0 || bytes >= PAGE_BYTES_MAX || began.elapsed() >= self.page_time_max {
+            if room < per_document.unwrap_or(1)
+                || bytes >= PAGE_BYTES_MAX
+                || began.elapsed() >= self.page_time_max
+            {
                 return Ok(page);
             }
         }

@@ -10,13 +10,15 @@ import { binary, Node } from "./nodes.mjs";
 const [screenshots, documents = 5000] = process.argv.slice(3);
 const MARKUP = `<img src=x onerror=alert(1)> it's $(echo a) "b"`;
 const LARGE = "18446744073709551615";
+const DESKTOP = { width: 1200, height: 740 };
+const PHONE = { width: 375, height: 740 };
 
 const nodes = await Promise.all(["hub", "oslo", "lima", "delhi", "perth"].map((name) => new Node(name).start()));
 const [hub, , , delhi] = nodes;
 const { url } = await hub.spawn("ui");
 const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
 const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
-const page = await browser.newPage({ viewport: { width: 1200, height: 740 } });
+const page = await browser.newPage({ viewport: DESKTOP });
 page.setDefaultTimeout(90_000);
 
 const faults = [];
@@ -31,6 +33,19 @@ async function see(text, screenshot) {
   if (screenshot) await page.screenshot({ path: `${screenshots}/${screenshot}.png` });
   console.log(`saw ${text}`);
 }
+
+/** Checks that the current view needs no sideways scrolling on a phone. */
+async function fitsPhone(screenshot) {
+  await page.setViewportSize(PHONE);
+  await page.screenshot({ path: `${screenshots}/${screenshot}-phone.png` });
+  const overflows = (elements) => elements.filter((element) => element.scrollWidth > element.clientWidth).length;
+  assert.equal(await page.locator("html, .card").evaluateAll(overflows), 0, screenshot);
+  await page.setViewportSize(DESKTOP);
+}
+
+/** Runs a command that the page shows, as a user would after copying it. */
+const paste = (command) => execFileSync("bash", ["--norc", "-c", command.replace("starling", '"$0"'), binary], { env: hub.env });
+const firstCells = () => page.locator("main tbody td:first-child").allTextContents();
 
 /** Follows a link with the keyboard alone. */
 async function follow(name) {
@@ -69,25 +84,51 @@ for (const [replicas, node] of [["4", hub], ["8", delhi]]) {
 await see("in sync");
 await see("changes behind");
 await see("2 of 5 members unreachable", "partition");
+await fitsPhone("partition");
 acrossTheCut("unblock");
 await see("5 of 5 members reachable");
+
+await follow("Documents");
+await see("1 conflict");
+assert.deepEqual(await firstCells(), [`${MARKUP} 1 conflict`, "config/"]);
+await follow("config/");
+await see("replicas", "folder");
+assert.match(await page.locator("main tbody tr").innerText(), /^web 1 conflict\s.*\s(hub|delhi)\s/);
+await follow("1 conflict");
+await see("1 conflict under config/web");
 
 await follow("Conflicts");
 await page.getByRole("heading", { name: "2 conflicts" }).waitFor();
 await see(LARGE, "conflicts");
+assert.equal(await page.locator(".columns time").count(), 4);
+await fitsPhone("conflicts");
 const commands = await page.locator(".command code").allTextContents();
 const hidden = await page.locator("pre").nth(1).textContent();
-for (const command of [commands[1], commands[2]]) {
-  execFileSync("bash", ["--norc", "-c", command.replace("starling", '"$0"'), binary], { env: hub.env });
-}
+paste(commands[1]);
+paste(commands[2]);
 assert.equal(hub.run("get", MARKUP, "/a\n'b"), hidden);
 await see("No conflicts");
+
+const prices = ["tea", "milk", "rice", "salt"].map((name) => JSON.stringify({ op: "put", doc: `prices/${name}`, value: { cents: 9 } }));
+hub.pipe(prices.join("\n"), "batch", "--message", "Winter prices");
+hub.run("set", "--message", MARKUP, "--", MARKUP, "/typo", "1");
+for (let visit = 0; visit < 60; visit++) hub.run("inc", "visits", "/count", "1");
+await follow("Changes");
+await see("Bulk write of 4 documents", "changes");
+assert.equal(await page.getByRole("row", { name: "visits" }).count(), 5);
+await fitsPhone("changes");
+for (const name of ["Winter prices", "/typo"]) paste(await page.getByRole("row", { name }).first().locator(".command code").textContent());
+assert.equal(hub.run("ls", "prices/"), "");
+assert(!hub.run("get", MARKUP).includes("typo"));
 
 await page.emulateMedia({ colorScheme: "dark" });
 await follow("Documents");
 delhi.run("put", "svc/web/delhi", '{"port":80}', "--ttl", "1h");
+delhi.run("put", "heartbeat", '{"till":2}', "--ttl", "1h");
 await see("expires in", "documents");
-await follow("config/web");
+await fitsPhone("documents");
+await follow("config/");
+await follow("web");
 await see('"colour": "blue"');
 await follow("Blame");
 await see("/colour", "blame");
@@ -108,8 +149,11 @@ await see("no-peers");
 const lines = Array.from({ length: documents }, (_, n) => JSON.stringify({ op: "put", doc: `item/${1e6 + n}`, value: { n } }));
 hub.pipe(lines.join("\n"), "batch");
 await follow("Documents");
+await see("item/");
+assert.deepEqual((await firstCells()).filter((name) => name.endsWith("/")), ["config/", "item/"]);
+await follow("item/");
 await follow("Next page");
-await see("item/1000060");
+await see("1000060");
 await search("@.n = 1");
 await see("position 5");
 await search(`@.n == ${documents - 1}`);
@@ -122,6 +166,7 @@ const items = [members.find(({ state }) => state === "self"), ...Array.from({ le
 await page.route(/\/members/, (route) => route.fulfill({ json: { items } }));
 await follow("Members");
 await see("67 of 200 members unreachable", "many-members");
+await page.locator(".pictures").screenshot({ path: `${screenshots}/many-members-picture.png` });
 
 for (const name of ["shop-1", MARKUP.slice(0, 28)]) hub.run("space", "create", name);
 await follow("Fleet");

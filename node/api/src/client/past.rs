@@ -36,6 +36,7 @@ impl Client {
         query: &ChangesQuery,
     ) -> Result<ChangesPage, ClientError> {
         let limit = query.limit.map(|limit| limit.to_string());
+        let per_document = query.per_document.map(|count| count.to_string());
         let path = match name {
             Some(name) => route::history(space, name),
             None => route::space_history(space),
@@ -46,6 +47,7 @@ impl Client {
             ("prefix", query.prefix.as_deref()),
             ("unit", query.unit.as_deref()),
             ("changes", query.changes.as_deref()),
+            ("per_document", per_document.as_deref()),
             ("after", query.after.as_deref()),
             ("limit", limit.as_deref()),
         ];
