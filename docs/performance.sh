@@ -56,6 +56,7 @@ for section in "$@"; do
             # shellcheck disable=SC2086
             run tools/bench/metered.py "$new" $fleet
         done
+        run tools/bench/first_sync.py "$new" --old "$old"
         ;;
     sites) run tools/bench/sites.py "$new" --old "$old" ;;
     writes)

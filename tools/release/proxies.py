@@ -31,6 +31,7 @@ table ip shop {{
     chain out {{
         type filter hook forward priority 0
         ip saddr {SHOP} ip daddr {PROXY} tcp dport 3128 accept
+        ip daddr {SHOP} ct state new drop
         ip saddr {SHOP} counter name blocked drop
     }}
 }}"""
