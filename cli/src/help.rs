@@ -97,7 +97,7 @@ const EXAMPLES: &[&str] = &[
     "splice notes /body 0 0 Hello",
     "status --all",
     "sync config/ --to /etc/app/conf.d --exec 'systemctl reload app'",
-    "sync svc/web/ --template upstream.j2 --to /etc/nginx/conf.d/web.conf --exec 'nginx -s reload'",
+    "sync svc/web/ --template web.j2 --to /etc/nginx/web.conf --exec 'nginx -s reload'",
     "token create till --role writer --prefix sales/ --expires 30d",
     "token revoke till",
     "ui --port 4780",

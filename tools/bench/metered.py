@@ -80,7 +80,7 @@ def main() -> int:
     parser.add_argument("--hubs", type=int, default=1)
     parser.add_argument("--leaves", type=int, default=30)
     parser.add_argument("--dead", type=int, default=0, help="further members that are killed after joining")
-    parser.add_argument("--settle", type=float, default=60, help="seconds before idle traffic is measured")
+    parser.add_argument("--settle", type=float, default=180, help="seconds before idle traffic is measured")
     parser.add_argument("--window", type=float, default=120, help="seconds for which each traffic figure is measured")
     parser.add_argument("--keep", type=Path, help="a new directory in which to keep data and logs")
     options = parser.parse_args()

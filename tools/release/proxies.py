@@ -117,14 +117,14 @@ def proxy_url(credentials: str = f"till:{PASSWORD.replace('@', '%40')}@", port: 
     return f"http://{credentials}{PROXY}:{port}"
 
 
-def replicates(office: Office, shop: Node, transport: str) -> None:
+def replicates(office: Office, shop: Node, path: str) -> None:
     with (office.root / f"{shop.name}.log").open("wb") as log:
         shop.start(log=log)
     shop.run("join", "--wait", office.hub.run("invite", "--role", "writer"))
     shop.run("put", f"sales/{shop.name}", "{}", "--confirm", "all")
     office.hub.run("put", "prices", "-", "--confirm", "all", stdin=f'{{"{shop.name}": "{"x" * 500_000}"}}')
-    transports = {peer["transport"] for peer in shop.query("peers")["items"] if peer["name"] == "hub"}
-    expect(f"{shop.name} replicates over {transport}", transports == {transport}, str(transports))
+    [address] = [peer["address"] for peer in shop.query("peers")["items"] if peer["name"] == "hub"]
+    expect(f"{shop.name} replicates over {path}", path in address, address)
 
 
 def names_each_hop(office: Office, shop: Node) -> None:
@@ -159,8 +159,8 @@ def main() -> None:
         proxy = f'proxy = "{proxy_url()}"\n'
         till = office.shop("till", f'{proxy}profile = "metered"')
         desk = office.shop("desk", f'{proxy}profile = "wan"\njoin = ["{NAME}"]\ndial_transports = "tcp"')
-        replicates(office, till, "websocket")
-        replicates(office, desk, "tcp")
+        replicates(office, till, "/tcp/443")
+        replicates(office, desk, "/tcp/4710")
         till.run("compare", "desk")
 
         time.sleep(IDLE_SECONDS)

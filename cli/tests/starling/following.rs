@@ -138,7 +138,7 @@ fn watch_and_register_wait_for_a_node_behind_a_proxy() {
 #[test]
 fn a_batch_through_a_proxy_keeps_its_line_numbers() {
     let (_home, node) = node_with_shop("one");
-    let line = json!({"op": "inc", "doc": "a", "pointer": "/n", "by": 1}).to_string() + "\n";
+    let line = json!({"op": "increment", "doc": "a", "pointer": "/n", "by": 1}).to_string() + "\n";
     let lines = [line.repeat(700), "bad\n".to_owned(), line].concat();
     let proxied = starling(["--node", &proxy(&node, 0), "batch", "--request-id", "r"]);
     for command in [proxied, node.command(&["batch", "--request-id", "r"])] {

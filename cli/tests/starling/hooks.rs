@@ -129,27 +129,23 @@ fn a_command_learns_of_each_change_from_its_environment_and_its_input() {
 }
 
 #[test]
-fn the_command_of_the_guide_bears_a_deletion_and_leaves_the_file_whole() {
+fn the_command_of_the_guide_bears_a_deletion() {
     let guide = include_str!("../../../docs/operating.md");
     let command =
         guide.split("--exec '").nth(1).and_then(|rest| rest.split('\'').next()).expect("an example");
     let command = command
-        .replace("/run/", "")
-        .replace("systemctl reload web", "echo reloaded >> reloads")
+        .replace("| lp", "| tr -d ' \\n' >> printed")
         .replace("starling get", &format!("{} get", env!("CARGO_BIN_EXE_starling")));
     let place = Place::new();
     let state = place.path("state").display().to_string();
-    let args = ["watch", "config/web/", "--resume", "t", "--state-dir", &state, "--exec", &command];
+    let args = ["watch", "orders/", "--resume", "t", "--state-dir", &state, "--exec", &command];
     let mut watch = place.watch(&args);
     until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
-    let written = || serde_json::from_str::<Value>(&place.text("web.json")).expect("a whole file");
-    place.put("config/web/a", 1);
-    until("the first is handled", TIMEOUT, || place.text("reloads").lines().count() == 1);
-    assert_eq!(written(), json!({ "n": 1 }));
-    place.node.run(&["rm", "config/web/a"]).expect(0);
-    place.put("config/web/b", 2);
-    until("the second is handled", TIMEOUT, || place.text("reloads").lines().count() == 2);
-    assert_eq!(written(), json!({ "n": 2 }));
+    place.put("orders/a", 1);
+    until("the first is handled", TIMEOUT, || place.text("printed") == r#"{"n":1}"#);
+    place.node.run(&["rm", "orders/a"]).expect(0);
+    place.put("orders/b", 2);
+    until("the second is handled", TIMEOUT, || place.text("printed") == r#"{"n":1}{"n":2}"#);
     let log = place.text("watch.log");
     assert!(!log.contains("retrying in"), "no command failed: {log}");
     watch.signal("-INT");

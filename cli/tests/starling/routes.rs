@@ -53,6 +53,7 @@ const TALKING: &[&[&str]] = &[
     &["quarantine"],
     &["forks"],
     &["watch"],
+    &["sync", "a", "--to", "synced", "--once"],
     &["id"],
     &["status"],
     &["log-level"],

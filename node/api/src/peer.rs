@@ -49,7 +49,7 @@ pub struct Peer {
     /// The direction of the connection.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub direction: Option<Direction>,
-    /// `tcp`, `quic` or `websocket`.
+    /// `tcp` or `quic`. A WebSocket counts as `tcp`, and shows in the address.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub transport: Option<String>,
     /// Milliseconds since it opened.

@@ -50,7 +50,11 @@ fn hub(home: &Path, listen: &[&str]) -> Node {
 }
 
 fn transports(node: &Node) -> Vec<String> {
-    items(node, &["peers"]).iter().filter_map(|peer| Some(peer["transport"].as_str()?.to_owned())).collect()
+    let transport = |peer: &serde_json::Value| {
+        let is_websocket = peer["address"].as_str()?.contains("/ws");
+        Some(if is_websocket { "websocket" } else { peer["transport"].as_str()? }.to_owned())
+    };
+    items(node, &["peers"]).iter().filter_map(transport).collect()
 }
 
 #[test]
