@@ -27,8 +27,8 @@ const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
 const RESUME_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RESUME_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Shortest time between connections, in case each is accepted and then ends at once.
-const RECONNECT_INTERVAL_MIN: Duration = Duration::from_millis(250);
+/// A connection that ends sooner counts as a failed attempt.
+const STABLE_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// Maximum event size. Nodes send much smaller events.
 const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -44,6 +44,8 @@ pub struct Watch<'client> {
     position: Option<Position>,
     open: Option<Open>,
     reconnect_timeout: Duration,
+    /// The pause after the next connection that ends at once. It grows while they do.
+    unstable_pause: Duration,
     entries: SeenEntries,
     /// The position of a `synced` event that has arrived but is not delivered yet. The expiry of entries that the node
     /// did not resend is reported first.
@@ -71,6 +73,7 @@ impl<'client> Watch<'client> {
             position: None,
             open: None,
             reconnect_timeout: RESUME_TIME_MAX,
+            unstable_pause: Duration::ZERO,
             entries: SeenEntries::default(),
             synced: None,
         };
@@ -151,9 +154,11 @@ impl<'client> Watch<'client> {
                     }
                 }
                 Ok(Some(Err(_)) | None) | Err(_) => {
-                    let earliest = open.opened_at + RECONNECT_INTERVAL_MIN;
+                    let was_stable = open.opened_at.elapsed() >= STABLE_TIME_MIN;
+                    let pause = if was_stable { Duration::ZERO } else { self.unstable_pause };
+                    self.unstable_pause = (pause * 2).clamp(RESUME_PAUSE_MIN, RESUME_PAUSE_MAX);
                     self.open = None;
-                    tokio::time::sleep_until(earliest).await;
+                    tokio::time::sleep(pause).await;
                 }
             }
         }
