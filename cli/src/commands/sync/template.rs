@@ -25,10 +25,10 @@ impl Template {
         let name = path.display().to_string();
         let source = std::fs::read_to_string(path)
             .map_err(|error| Failure::usage(format!("cannot read the template {name}")).caused_by(&error))?;
-        Self::parse(name, source).map_err(|error| Failure::usage("invalid template").caused_by(&error))
+        Self::parse(name, &source).map_err(|error| Failure::usage("invalid template").caused_by(&error))
     }
 
-    fn parse(name: String, source: String) -> Result<Self, Error> {
+    fn parse(name: String, source: &str) -> Result<Self, Error> {
         let mut environment = Environment::new();
         environment.set_syntax(SyntaxConfig::builder().keep_trailing_newline(true).build()?);
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
@@ -40,7 +40,8 @@ impl Template {
             ValueKind::None => escape_formatter(out, state, &"null".into()),
             _ => escape_formatter(out, state, value),
         });
-        environment.add_template_owned(name.clone(), source)?;
+        // A byte order mark from the editor would break most configuration formats.
+        environment.add_template_owned(name.clone(), source.trim_start_matches('\u{feff}').to_owned())?;
         Ok(Self { environment, name })
     }
 
@@ -88,10 +89,11 @@ mod tests {
             ("{{ docs.a.s }} {{ docs.a.b }} {{ docs.a.z }}", Some("<{{ 1 }}> true null")),
             ("{{ docs.a.l|tojson|replace(' ', '') }}", Some("[1.5,2]")),
             ("{% if docs.a.x %}x{% endif %}{{ docs.a.x|default(1) }}", Some("1")),
+            ("\u{feff}a", Some("a")),
             ("{{ docs.a.x }}", None),
             ("{% include 'other' %}", None),
         ] {
-            let template = Template::parse("t.html".to_owned(), source.to_owned()).expect(source);
+            let template = Template::parse("t.html".to_owned(), source).expect(source);
             assert_eq!(template.render([("a", &value)].into_iter()).ok().as_deref(), expected, "{source}");
         }
     }
