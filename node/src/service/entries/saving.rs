@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     entries::{Contents, FIRST_SYNC_MAX},
-    service::{Service, ServiceError, access::Target, backend::Backend},
+    service::{Service, access::Target, backend::Backend},
     sync_record::Reason,
 };
 
@@ -114,10 +114,13 @@ async fn save(node: &Backend) -> usize {
 async fn collect(node: &Backend) {
     let file = node.handle.entries().file();
     for space in file.dirty() {
-        match node.command(space, Command::SaveEntries).await.as_ref().map_err(ServiceError::code) {
-            Err(Code::UnknownSpace) => file.set(space, Vec::new()),
-            // After another failure the space stays dirty.
-            Ok(_) | Err(_) => {}
+        // After any other failure the space stays dirty.
+        if node
+            .command(space, Command::SaveEntries)
+            .await
+            .is_err_and(|error| error.code() == Code::UnknownSpace)
+        {
+            file.set(space, Vec::new());
         }
     }
 }
