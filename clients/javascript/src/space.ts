@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { Refused } from "./errors.js";
 import { Follower } from "./follower.js";
-import { encode, type JsonObject } from "./json.js";
+import { encode, encodeRevision, type JsonObject } from "./json.js";
 import { register, type Registration } from "./registration.js";
 import { type Options, type Request, Transport } from "./transport.js";
 
@@ -102,7 +102,8 @@ export class Space {
 
   /** Writes a document. With the heads that you read as `base`, changes made since then are kept. */
   async put(name: string, value: JsonObject, { base, ...options }: WriteOptions & { base?: string[] } = {}): Promise<Written> {
-    return this.#write({ method: "PUT", path: this.#route("docs", name), query: { base: base?.join() }, body: encode(value) }, options);
+    const body = base?.length ? encodeRevision(value, await this.#textAt(name, base)) : encode(value);
+    return this.#write({ method: "PUT", path: this.#route("docs", name), query: { base: base?.join() }, body }, options);
   }
 
   /** Applies a merge patch (RFC 7396), in which null removes a field. */
@@ -140,6 +141,16 @@ export class Space {
   /** Loads the documents and entries under a prefix into a local copy that stays current until the follower is closed. */
   async follow(prefix = "", { where }: Pick<ListOptions, "where"> = {}): Promise<Follower> {
     return Follower.start(this.#transport, this.#path, { prefix, where });
+  }
+
+  /** The text of a version, or an empty object if the node refuses to show it. The write then reports any fault in the heads. */
+  async #textAt(name: string, heads: string[]): Promise<string> {
+    try {
+      return (await this.#transport.call({ method: "GET", path: this.#route("docs", name), query: { at: heads.join() } })).text;
+    } catch (error) {
+      if (error instanceof Refused) return "{}";
+      throw error;
+    }
   }
 
   #route(kind: string, name: string): string {

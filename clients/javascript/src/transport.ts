@@ -36,6 +36,11 @@ export interface Answer<Body> {
   headers: Record<string, string | string[] | undefined>;
 }
 
+export interface Decoded<Body> extends Answer<Body> {
+  /** The body as it was received. */
+  text: string;
+}
+
 export class Transport {
   readonly retryMs: number;
   readonly onRetry: (error: Error) => void;
@@ -77,13 +82,14 @@ export class Transport {
   }
 
   /** Makes one attempt, and decodes the response. */
-  async attempt<Body>(request: Request): Promise<Answer<Body>> {
+  async attempt<Body>(request: Request): Promise<Decoded<Body>> {
     const { body, headers } = await this.send(request);
-    return { body: JSON.parse(await text(body)) as Body, headers };
+    const received = await text(body);
+    return { body: JSON.parse(received) as Body, headers, text: received };
   }
 
   /** Repeats an idempotent request until it gets a final answer or `retryMs` has passed. */
-  async call<Body>(request: Request): Promise<Answer<Body>> {
+  async call<Body>(request: Request): Promise<Decoded<Body>> {
     const deadline = performance.now() + this.retryMs;
     for (let failures = 0; ; failures++) {
       try {

@@ -56,6 +56,7 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     node.run("put", "large", '{"id": 18446744073709551615}');
     await assert.rejects(space.put("large", (await space.get("large")).value), RangeError);
     await assert.rejects(space.put("large", { id: NaN }), RangeError);
+    await assert.rejects(space.put("large", { ids: new Set([1]) }), TypeError);
   });
 
   it("keeps later changes in a write from a base", async (test) => {
@@ -66,6 +67,17 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     assert(!(await space.put("d", { a: 0, b: 2 }, { base })).conflict);
     assert.deepEqual((await space.get("d")).value, { a: 1, b: 2 });
     assert((await space.put("d", { a: 3, b: 0 }, { base })).conflict);
+  });
+
+  it("does not edit a float without a fraction by writing it back", async (test) => {
+    const { node, space } = await shop(test);
+    node.run("put", "d", '{"price": 10.0, "n": 10, "lines": [{"p": 3.0}, {"p": 3}, {"p": -0.0}], "tags": [1.0], "s": "\\"2.0"}');
+    const { value, heads: base } = await space.get("d");
+    assert(!(await space.put("d", value, { base })).changed);
+    await space.merge("d", { price: 12.5 });
+    assert(!(await space.put("d", { ...value, n: 11, tags: [2, 1] }, { base })).conflict);
+    assert.equal((await space.get("d")).value.price, 12.5);
+    assert.match(node.run("get", "d", "/tags"), /\[\s*2,\s*1\.0\s*\]/);
   });
 
   it("lists across pages, and follows a value that is too large for an event", async (test) => {
