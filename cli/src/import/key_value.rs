@@ -26,6 +26,9 @@ struct Entry {
     flags: u64,
     #[serde(default)]
     lease: i64,
+    /// Consul Enterprise can export several namespaces at once.
+    #[serde(default)]
+    namespace: String,
 }
 
 /// The keys of a Consul export, without its folders.
@@ -91,8 +94,8 @@ fn entries(list: Part) -> impl Iterator<Item = Result<(Entry, Origin), Fault>> {
 
 /// Converts the entries of one dump.
 struct Documents {
-    /// The key that has taken each name. The size of the dump bounds it.
-    keys: HashMap<String, Vec<u8>>,
+    /// The key that has taken each name, with its namespace. The size of the dump bounds it.
+    keys: HashMap<String, (Vec<u8>, String)>,
     /// The length that the prefix leaves for a name.
     name_bytes_max: usize,
 }
@@ -103,7 +106,7 @@ impl Documents {
     }
 
     fn convert(&mut self, key: &[u8], entry: &Entry, origin: Origin) -> Result<Part, Fault> {
-        let (name, shown) = (self.name(key).map_err(|why| origin.fault(why))?, shown(key));
+        let (name, shown) = (self.name(key, &entry.namespace).map_err(|why| origin.fault(why))?, shown(key));
         let value = STANDARD.decode(entry.value.as_deref().unwrap_or_default());
         let value =
             value.map_err(|_| origin.fault(format!("the value of {shown} is not base64; dump it again")))?;
@@ -119,7 +122,7 @@ impl Documents {
         Ok(Part { name: Some(name), warnings, ..Part::new(text, origin) })
     }
 
-    fn name(&mut self, key: &[u8]) -> Result<String, String> {
+    fn name(&mut self, key: &[u8], namespace: &str) -> Result<String, String> {
         let name = name::of(key);
         if name.len() > self.name_bytes_max {
             return Err(format!(
@@ -128,7 +131,14 @@ impl Documents {
                 shown(key)
             ));
         }
-        let owner = self.keys.entry(name.clone()).or_insert_with(|| key.to_owned());
+        let (owner, first) =
+            self.keys.entry(name.clone()).or_insert_with(|| (key.to_owned(), namespace.to_owned()));
+        if first != namespace {
+            return Err(format!(
+                "the key {} is in the namespaces {first:?} and {namespace:?}; import each namespace with its own --prefix",
+                shown(key)
+            ));
+        }
         if owner != key {
             return Err(format!(
                 "the key {} would replace {}, because both are named {name:?}; copy the value to another key, or \

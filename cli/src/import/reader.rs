@@ -154,6 +154,13 @@ impl Reader {
     fn record(&self, source: &Source, part: Part, warnings: &mut Vec<Fault>) -> Result<Record, Fault> {
         let Part { text, name, spellings, origin, warnings: earlier } = part;
         warnings.extend(earlier);
+        if let Some(name) =
+            name.as_ref().filter(|_| self.naming == Naming::Split && !text.trim_start().starts_with('{'))
+        {
+            return Err(origin.fault(format!(
+                "a document must be an object, and the member {name:?} is not; put it inside one, or import the file without --split"
+            )));
+        }
         if text.trim_start().starts_with('[') {
             let advice = if source.format == FileFormat::Ndjson { " and --format json" } else { "" };
             return Err(origin.fault(format!("{NOT_AN_OBJECT}{advice}")));

@@ -115,7 +115,7 @@ fn splitting_gives_one_document_per_member() {
     assert_eq!(
         faults,
         [format!(
-            "{}:3: a document must be an object; to import the items of a list, use --key-field",
+            "{}:3: a document must be an object, and the member \"odd\" is not; put it inside one, or import the file without --split",
             path.display()
         )]
     );
@@ -375,6 +375,16 @@ fn an_etcd_key_that_is_no_name_is_escaped_or_reported() {
     assert_eq!(pairs(&records), [("a", r#"{"value":"1"}"#)]);
     assert_faults(&faults, &[r#"the key "a/" would replace "/a""#, "kkk\" is too long"]);
     assert_faults(&read_etcd(&[(b"a", b""), (b"b", b"")]).1, &["--keys-only"]);
+}
+
+#[test]
+fn a_consul_key_does_not_replace_that_of_another_namespace() {
+    let dump = json!([{"key": "a", "value": "MQ==", "namespace": "x"}, {"key": "a", "value": "Mg==", "namespace": "y"}]);
+    let reader = Reader { naming: Naming::PerFile, prefix: String::new(), header_line: None };
+    let (records, faults) =
+        read_with(&reader, Some(FileFormat::Consul), &[Directory::new().file("f.json", &dump.to_string())]);
+    assert_eq!(pairs(&records), [("a", r#"{"value":"1"}"#)]);
+    assert_faults(&faults, &[r#"the namespaces "x" and "y""#]);
 }
 
 #[test]
