@@ -84,6 +84,26 @@ fn a_command_can_run_for_the_marker_of_an_empty_prefix() {
     fits("synced", &handled);
 }
 
+#[test]
+fn the_marker_also_ends_the_replay_after_a_restore() {
+    let (home, node) = node_with_shop("one");
+    let work = tempfile::tempdir().expect("a directory");
+    let [state, backup] = ["state", "backup"].map(|name| work.path().join(name).display().to_string());
+    node.run(&["put", "a", "{}"]).expect(0);
+    node.run(&["backup", "--with-identity", &backup]).expect(0);
+    let options =
+        ["watch", "--initial", "--resume", "r", "--state-dir", &state, "--exec-on-synced", "--exec"];
+    let running =
+        Running::start(node.command(&[&options[..], &["echo ${STARLING_DOCUMENT-synced}"]].concat()));
+    assert_eq!([running.line(), running.line()], ["a", "synced"]);
+    node.kill();
+    std::fs::remove_dir_all(home.path()).expect("a directory");
+    run_with_input(starling(["--data-dir", home.path().to_str().expect("UTF-8"), "restore", &backup]), "")
+        .expect(0);
+    let _node = Node::start(home.path(), &[]);
+    assert_eq!([running.line(), running.line()], ["a", "synced"]);
+}
+
 /// Serves a node below `/base`, one request on each connection, after some gateway errors. Returns the URL.
 fn proxy(node: &Node, errors: usize) -> String {
     let (listener, socket) =

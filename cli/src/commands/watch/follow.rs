@@ -21,7 +21,7 @@ pub(crate) const DELIVERIES_MAX: usize = 64;
 pub(crate) enum Delivery {
     /// A document changed, or is being resent.
     Change(Change),
-    /// The initial state is complete. Sent once for each initial state.
+    /// The initial state is complete. Sent once for each initial state, and again after every document has been resent.
     Synced(Position),
     /// All changes up to this position have been sent.
     Reached(Position),
@@ -93,7 +93,8 @@ impl<'session> Feed<'session> {
         }
         self.note("cannot resume from that position; reporting every document again, including deleted ones");
         self.note(
-            "deletions that were pruned or erased are not reported, so drop the documents that are missing",
+            "documents that a restore lost and deletions that were pruned or erased are not reported, so drop the documents \
+             that are missing",
         );
     }
 
@@ -128,16 +129,19 @@ impl Follower<'_> {
                 Ok(Update::Synced(position)) => deliveries.push(Delivery::Reached(position)),
                 Ok(_) => {}
                 Err(error) => {
-                    let reset = self.reconnect_with_backoff(error).await?;
-                    marker_due |= reset.is_some();
-                    deliveries.extend(reset);
+                    if self.reconnect_with_backoff(error).await? {
+                        marker_due = self.feed.query.initial;
+                        deliveries.extend(
+                            (self.feed.other_store == OtherStore::StartOver).then_some(Delivery::Reset),
+                        );
+                    }
                 }
             }
         }
     }
 
-    /// Reconnects with backoff until it succeeds or the error is permanent. Returns the reset, if there was one.
-    async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<Option<Delivery>, Failure> {
+    /// Reconnects with backoff until it succeeds or the error is permanent. Returns true if it had to begin again.
+    async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<bool, Failure> {
         let (mut failures, mut is_other_store) = (0_u32, false);
         loop {
             if self.feed.other_store != OtherStore::End && is_of_another_store(&error) {
@@ -151,28 +155,25 @@ impl Follower<'_> {
             }
             failures = failures.saturating_add(1);
             tokio::time::sleep(RECONNECT.pause(failures, random())).await;
-            let attempt = if is_other_store {
-                self.begin_again().await
-            } else {
-                self.watch.reconnect().await.map(|()| None)
-            };
+            let attempt =
+                if is_other_store { self.begin_again().await } else { self.watch.reconnect().await };
             match attempt {
-                Ok(reset) => {
+                Ok(()) => {
                     self.feed.note(&format!("reconnected to {}", self.feed.session.address));
-                    return Ok(reset);
+                    return Ok(is_other_store);
                 }
                 Err(refused) => error = refused,
             }
         }
     }
 
-    async fn begin_again(&mut self) -> Result<Option<Delivery>, ClientError> {
+    async fn begin_again(&mut self) -> Result<(), ClientError> {
         if self.feed.other_store == OtherStore::StartOver {
             self.watch = self.feed.watch(self.feed.query.clone()).await?;
-            return Ok(Some(Delivery::Reset));
+            return Ok(());
         }
         self.watch.seek(self.feed.first_position().await?);
-        self.watch.reconnect().await.map(|()| None)
+        self.watch.reconnect().await
     }
 }
 
