@@ -19,7 +19,7 @@ use super::watch::hook::{Ending, Hook, Input, stopped};
 use super::watch::until;
 use crate::across;
 use crate::args::{Global, duration};
-use crate::backoff::{Backoff, random};
+use crate::backoff::{Backoff, past_proxy, random};
 use crate::connect::{Session, remote_environment};
 use crate::failure::{Failure, Outcome};
 use crate::output::note;
@@ -32,6 +32,8 @@ use template::Template;
 const DELAY_MAX: Duration = Duration::from_secs(5);
 /// Upper limit of `--settle`.
 const SETTLE_MAX: Duration = Duration::from_secs(60 * 60);
+/// A wait for the complete state is reported after this long.
+const WAIT_SILENT_MAX: Duration = Duration::from_secs(3);
 /// Backoff after a file or the command fails.
 const RETRY: Backoff = Backoff { first: Duration::from_secs(1), most: Duration::from_secs(60) };
 
@@ -67,7 +69,7 @@ pub(crate) struct SyncArgs {
     /// Exit after the first pass, with 1 if a file or the command failed.
     #[arg(long)]
     once: bool,
-    /// Replace existing files that are in the way, and manage them from then on.
+    /// Replace files that are in the way or were synced from another prefix, and manage them from then on.
     #[arg(long)]
     adopt: bool,
 }
@@ -75,6 +77,10 @@ pub(crate) struct SyncArgs {
 pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     if args.settle > SETTLE_MAX {
         return Err(Failure::usage("--settle must be at most 1h"));
+    }
+    let real = |path| std::fs::canonicalize(path).ok();
+    if args.template.as_ref().and_then(real).is_some_and(|template| Some(template) == real(&args.to)) {
+        return Err(Failure::usage("--to names the template itself").next("choose another path with --to"));
     }
     let template = args.template.as_deref().map(Template::load).transpose()?;
     let session = Session::open(global)?;
@@ -93,7 +99,11 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
 
     let existing = if args.adopt { Existing::Adopt } else { Existing::Keep };
     let (files, layout) = match template {
-        None => (Files::in_directory(&args.to, existing)?, Layout::Directory),
+        None => {
+            let name = past_proxy("sync", async || session.client.space(&space).await).await?.name;
+            let source = format!("the prefix {:?} of the space {name:?}", args.prefix);
+            (Files::in_directory(&args.to, source, existing)?, Layout::Directory)
+        }
         Some(template) => {
             let (files, name) = Files::single(&args.to, existing)?;
             (files, Layout::File(name, Box::new(template)))
@@ -137,6 +147,7 @@ impl Job<'_> {
         let (mut is_synced, mut failures) = (false, 0_u32);
         // The time of the next pass, and that of the first change that it covers.
         let (mut due, mut first_change) = (None, None);
+        let mut report_at = Some(Instant::now() + WAIT_SILENT_MAX);
         while !*stop.borrow() {
             if due.take_if(|due| *due <= Instant::now()).is_some() {
                 first_change = None;
@@ -144,7 +155,6 @@ impl Job<'_> {
                     _ if *stop.borrow() => break,
                     outcome if self.once => return outcome.map(|()| Exit::Done),
                     Ok(()) => failures = 0,
-                    Err(failure) if self.mirror.files.is_gone() => return Err(failure),
                     Err(failure) => {
                         failures = failures.saturating_add(1);
                         let pause = RETRY.pause(failures, random());
@@ -166,15 +176,19 @@ impl Job<'_> {
                             due = Some(latest.min(now + self.settle));
                         }
                     }
-                    Delivery::Synced(_) => (is_synced, due) = (true, Some(Instant::now())),
+                    Delivery::Synced(_) => (is_synced, due, report_at) = (true, Some(Instant::now()), None),
                     Delivery::Reset => {
                         self.mirror.reset();
-                        (is_synced, due) = (false, None);
+                        (is_synced, due, report_at) = (false, None, Some(Instant::now() + WAIT_SILENT_MAX));
                     }
                     Delivery::Reached(_) => {}
                 },
                 refused = &mut follow => return refused.map(|()| Exit::Done),
                 () = until(due), if due.is_some() => {}
+                () = until(report_at), if report_at.is_some() => {
+                    note("sync: waiting for the complete state; if this lasts, check `starling status`");
+                    report_at = None;
+                }
                 () = stopped(stop.clone()) => {}
             }
         }

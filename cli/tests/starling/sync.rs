@@ -27,6 +27,9 @@ fn a_directory_is_repaired_at_the_start_and_follows_a_restore() {
     assert_eq!([once().line(), once().line()], ["out/a.json out/deep/b.json", ""]);
     assert_eq!(fs::read_to_string(at("out/a.json")).expect("a file"), "{\n  \"n\": 1\n}\n");
 
+    node.run(&["sync", "typo/", "--to", &at("out").display().to_string(), "--once"]).expect(2);
+    assert!(at("out/deep/b.json").exists());
+
     fs::remove_file(at("out/a.json")).expect("a file");
     fs::write(at("out/own.json"), "").expect("a file");
     node.run(&["rm", "svc/deep/b"]).expect(0);
@@ -40,8 +43,12 @@ fn a_directory_is_repaired_at_the_start_and_follows_a_restore() {
     fs::remove_dir_all(home.path()).expect("a directory");
     run_with_input(starling(["--data-dir", home.path().to_str().expect("UTF-8"), "restore", &backup]), "")
         .expect(0);
-    let _node = Node::start(home.path(), &[]);
+    let node = Node::start(home.path(), &[]);
     assert_eq!(running.line(), "out/a.json out/own.json");
+
+    fs::rename(at("out"), at("moved")).expect("a directory");
+    node.run(&["put", "svc/c", "{}"]).expect(0);
+    assert_eq!(running.line(), "out/a.json out/c.json");
 }
 
 #[test]
@@ -51,6 +58,8 @@ fn a_template_handles_an_empty_prefix_a_bad_value_and_a_failing_command() {
     let at = |path| work.path().join(path);
     fs::write(at("t.j2"), "[{% for name, v in docs|items %}{{ name }}:{{ v.port }}{% endfor %}]\n")
         .expect("a file");
+    run_with_input(sync(&node, work.path(), &["--template", "t.j2", "--to", "./t.j2", "--adopt"]), "")
+        .expect(2);
     let options =
         ["--template", "t.j2", "--to", "list", "--exec", "[ -e tried ] && cat list || ! touch tried"];
     let mut command = sync(&node, work.path(), &options);

@@ -34,6 +34,9 @@ pub(super) enum Existing {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
+    /// The prefix and space that the files come from, in words.
+    #[serde(default)]
+    source: Option<String>,
     files: BTreeSet<String>,
     directories: BTreeSet<String>,
     /// False from before a file changes until the command has succeeded.
@@ -53,8 +56,19 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn in_directory(path: &Path, existing: Existing) -> Result<Self, Failure> {
-        Self::open(path, RECORD_SUFFIX.to_owned(), existing)
+    /// Manages a directory. Fails if its files come from another source, because they would all be removed.
+    pub(super) fn in_directory(path: &Path, source: String, existing: Existing) -> Result<Self, Failure> {
+        let mut files = Self::open(path, RECORD_SUFFIX.to_owned(), existing)?;
+        if let Some(other) = files.record.source.as_ref().filter(|other| **other != source)
+            && !files.record.files.is_empty()
+            && existing == Existing::Keep
+        {
+            return Err(Failure::usage(format!("{} holds the files of another sync", path.display()))
+                .because(format!("they come from {other}"))
+                .next("choose another path with --to, or pass --adopt to replace them"));
+        }
+        files.save(Record { source: Some(source), ..files.record.clone() })?;
+        Ok(files)
     }
 
     /// Manages one file, and returns its name too.
@@ -101,9 +115,18 @@ impl Files {
         self.record.files.iter()
     }
 
-    /// Returns true if the directory has been removed, after which nothing can be written to it.
-    pub(super) fn is_gone(&self) -> bool {
-        self.root.metadata().is_ok_and(|found| found.nlink() == 0)
+    /// Opens the path again if its directory has been removed or replaced. Returns true if it did.
+    pub(super) fn reopen_if_gone(&mut self) -> Result<bool, Failure> {
+        let identity = |found: fs::Metadata| (found.dev(), found.ino());
+        if fs::metadata(&self.path).map(identity).ok() == self.root.metadata().map(identity).ok() {
+            return Ok(false);
+        }
+        let source = self.record.source.clone();
+        *self = match source {
+            Some(source) => Self::in_directory(&self.path, source, self.existing)?,
+            None => Self::open(&self.path, self.record_name.clone(), self.existing)?,
+        };
+        Ok(true)
     }
 
     pub(super) fn is_command_due(&self) -> bool {
@@ -123,21 +146,25 @@ impl Files {
         });
         let was_announced = self.record.is_announced;
         self.claim(&wanted)?;
-        let (mut record, mut changed) = (self.record.clone(), 0);
+        let (mut record, mut changed, mut removed) = (self.record.clone(), 0, 0);
         for (path, text) in &wanted {
             let done = match text {
                 Some(text) => self.write(path, text),
                 None => self.remove(path, &mut record),
             };
-            changed += u64::from(done.map_err(|error| failed(path, error)).is_ok());
+            let is_done = done.map_err(|error| failed(path, error)).is_ok();
+            changed += u64::from(is_done);
+            removed += u64::from(is_done && text.is_none());
             if text.is_some() && self.kind(path).is_ok_and(|kind| kind.is_none()) {
                 record.files.remove(path);
             }
         }
         record.is_announced = was_announced && changed == 0;
         self.is_usable |= changed > 0 || failures.is_empty();
-        if changed > 0 {
-            note(&format!("sync: updated {} in {}", counted(changed, "file"), self.path.display()));
+        for (verb, count) in [("wrote", changed - removed), ("removed", removed)] {
+            if count > 0 {
+                note(&format!("sync: {verb} {} in {}", counted(count, "file"), self.path.display()));
+            }
         }
         self.save(record)?;
         if failures.is_empty() {
@@ -152,7 +179,13 @@ impl Files {
     fn is_outdated(&self, path: &str, text: Option<&str>) -> io::Result<bool> {
         let is_made = self.record.files.contains(path);
         let Some(text) = text else { return Ok(is_made) };
-        match self.kind(path)? {
+        let blocked = |error: io::Error| match error.kind() {
+            ErrorKind::NotADirectory => {
+                io::Error::other("a file or link is in the place of its directory; move it away")
+            }
+            _ => error,
+        };
+        match self.kind(path).map_err(blocked)? {
             Some(FileType::RegularFile) if is_made => {
                 let ((parent, name), mut found) = (self.parent(path)?, Vec::new());
                 let read = open(&parent, name, OFlags::RDONLY)
@@ -311,8 +344,9 @@ mod tests {
         fs::write(at("theirs"), "kept").unwrap();
         fs::create_dir(at("empty")).unwrap();
         symlink(outside.path(), at("link")).unwrap();
-        let mut files = Files::in_directory(inside.path(), Existing::Keep).unwrap();
-        assert!(Files::in_directory(inside.path(), Existing::Keep).is_err(), "it is locked");
+        let open = || Files::in_directory(inside.path(), "a".to_owned(), Existing::Keep);
+        let mut files = open().unwrap();
+        assert!(open().is_err(), "it is locked");
         let paths = ["theirs", "link", "link/a", "../a", "empty/a", "new/deep/a"];
         assert!(!apply(&mut files, &paths, Some("x")));
         assert_eq!(Vec::from_iter(files.made()), ["empty/a", "new/deep/a"]);

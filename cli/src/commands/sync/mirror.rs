@@ -58,6 +58,10 @@ impl Mirror {
 
     /// Brings the files up to date. After a failure, the next call tries the same files again.
     pub(super) async fn write(&mut self, client: &Client, space: &str) -> Result<(), Failure> {
+        if self.files.reopen_if_gone()? {
+            self.dirty.extend(self.values.keys().cloned());
+            self.has_leftovers = true;
+        }
         let fetched = self.fetch_large(client, space).await;
         match &self.layout {
             Layout::File(name, template) => {

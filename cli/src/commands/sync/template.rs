@@ -6,14 +6,19 @@
 use std::path::Path;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::ValueKind;
-use minijinja::{AutoEscape, Environment, Error, UndefinedBehavior, Value, context, escape_formatter};
+use minijinja::value::{Kwargs, ValueKind};
+use minijinja::{
+    AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context, escape_formatter, filters,
+};
 use serde_json::Value as Json;
+use starling_crdt::limits::DOCUMENT_DEPTH_MAX;
 
 use crate::failure::Failure;
 
 /// The JSON forms that a template sees as plain numbers and strings, as a filter does.
 const FORMS: [&str; 4] = ["$counter", "$text", "$time", "$bytes"];
+/// Most instructions of one rendering: several seconds' worth. Loops can depend on values that other members write.
+const INSTRUCTIONS_MAX: u64 = 100_000_000;
 
 pub(super) struct Template {
     environment: Environment<'static>,
@@ -34,12 +39,15 @@ impl Template {
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         environment.set_auto_escape_callback(|_| AutoEscape::None);
         environment.set_debug(true);
-        // Jinja prints Python's `True` and `None`, which few configuration formats accept.
+        environment.set_fuel(Some(INSTRUCTIONS_MAX));
         environment.set_formatter(|out, state, value| match value.kind() {
-            ValueKind::Bool => escape_formatter(out, state, &value.is_true().to_string().into()),
-            ValueKind::None => escape_formatter(out, state, &"null".into()),
-            _ => escape_formatter(out, state, value),
+            // An inline `if` without `else` may print nothing.
+            ValueKind::Undefined => escape_formatter(out, state, value),
+            _ => escape_formatter(out, state, &text(value)?.into()),
         });
+        environment.add_filter("string", text);
+        environment.add_filter("join", join);
+        environment.add_filter("tojson", tojson);
         // A byte order mark from the editor would break most configuration formats.
         environment.add_template_owned(name.clone(), source.trim_start_matches('\u{feff}').to_owned())?;
         Ok(Self { environment, name })
@@ -57,6 +65,44 @@ impl Template {
                 .caused_by(&error)
                 .next("correct the value, or let the template test for it with `if` or `default`")
         })
+    }
+}
+
+/// Prints a value. Jinja would print Python's `True` and `None`, which few configuration formats accept.
+fn text(value: &Value) -> Result<String, Error> {
+    match value.kind() {
+        ValueKind::String | ValueKind::Number => Ok(value.to_string()),
+        _ => Ok(tojson(value, None, Kwargs::from_iter::<[(&str, Value); 0]>([]))?.to_string()),
+    }
+}
+
+fn join(items: &Value, separator: Option<&str>, options: Kwargs) -> Result<String, Error> {
+    let attribute: Option<&str> = options.get("attribute")?;
+    options.assert_all_used()?;
+    check_defined(items, 0)?;
+    let texts = items.try_iter()?.map(|item| {
+        let mut steps = attribute.iter().flat_map(|path| path.split('.'));
+        text(&steps.try_fold(item, |item, step| item.get_attr(step))?)
+    });
+    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(separator.unwrap_or_default()))
+}
+
+fn tojson(value: &Value, indent: Option<Value>, options: Kwargs) -> Result<Value, Error> {
+    check_defined(value, DOCUMENT_DEPTH_MAX)?;
+    filters::tojson(value, indent, options)
+}
+
+/// Fails if a value is missing, or has a missing part at most `depth` levels down.
+fn check_defined(value: &Value, depth: usize) -> Result<(), Error> {
+    match value.kind() {
+        ValueKind::Undefined => Err(ErrorKind::UndefinedError.into()),
+        ValueKind::Seq | ValueKind::Iterable if depth > 0 => {
+            value.try_iter()?.try_for_each(|item| check_defined(&item, depth - 1))
+        }
+        ValueKind::Map if depth > 0 => {
+            value.try_iter()?.try_for_each(|key| check_defined(&value.get_item(&key)?, depth - 1))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -90,11 +136,33 @@ mod tests {
             ("{{ docs.a.l|tojson|replace(' ', '') }}", Some("[1.5,2]")),
             ("{% if docs.a.x %}x{% endif %}{{ docs.a.x|default(1) }}", Some("1")),
             ("\u{feff}a", Some("a")),
+            (
+                "{{ [docs.a.b, docs.a.z, 'x']|join(',') }} {{ '=' ~ docs.a.b|string }}",
+                Some("true,null,x =true"),
+            ),
+            (
+                "{{ [docs.a.b]|list }}{{ 1 if false }} {{ [docs.a, docs.a]|join('+', attribute='n') }}",
+                Some("[true] 3+3"),
+            ),
+            ("{{ 'a b'|urlencode }}", Some("a%20b")),
             ("{{ docs.a.x }}", None),
+            ("{{ docs.a.x|tojson }}", None),
+            ("{{ docs.a.x|join }}", None),
+            ("{{ {'k': [docs.a.x]}|tojson }}", None),
+            ("{{ [docs.a]|map(attribute='x')|join }}", None),
+            ("{{ [docs.a]|join(attribute='x') }}", None),
             ("{% include 'other' %}", None),
         ] {
             let template = Template::parse("t.html".to_owned(), source).expect(source);
             assert_eq!(template.render([("a", &value)].into_iter()).ok().as_deref(), expected, "{source}");
         }
+    }
+
+    #[test]
+    fn an_endless_template_fails() {
+        let source = "{% for a in range(100000) %}{% for b in range(100000) %}{% endfor %}{% endfor %}";
+        let failure =
+            Template::parse("t".to_owned(), source).unwrap().render(std::iter::empty()).unwrap_err();
+        assert!(failure.summary().contains("fuel"), "{}", failure.summary());
     }
 }
