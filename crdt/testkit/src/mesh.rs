@@ -53,6 +53,8 @@ pub struct Mesh {
     gossip_seen: BTreeMap<(usize, Vec<u8>), ()>,
     links: BTreeSet<(usize, usize)>,
     pub cut: BTreeSet<(usize, usize)>,
+    /// Nodes that receive nothing, although their links stay up.
+    pub deaf: BTreeSet<usize>,
     sequence: u64,
     tickets: u64,
     /// Percent of gossip lost.
@@ -82,6 +84,7 @@ impl Mesh {
             gossip_seen: BTreeMap::new(),
             links: BTreeSet::new(),
             cut: BTreeSet::new(),
+            deaf: BTreeSet::new(),
             sequence: 0,
             tickets: 0,
             gossip_loss: 0,
@@ -101,6 +104,9 @@ impl Mesh {
 
     /// Sends an input after an extra delay of `wait` microseconds.
     fn send_after(&mut self, wait: u64, to: usize, input: impl Into<Event>) {
+        if self.deaf.contains(&to) {
+            return;
+        }
         let input = input.into();
         // Connection events arrive in order, and before any message on the connection.
         let ordered = matches!(input, Event::Input(Input::PeerUp { .. } | Input::PeerDown { .. }));

@@ -109,6 +109,29 @@ fn confirmations_of_all_follow_the_hub_s_view_of_who_is_up() {
 }
 
 #[test]
+fn a_confirmation_by_the_hub_calls_no_other_member_away() {
+    let (mut mesh, space) = star(4);
+    confirm(&mut mesh, LEAF, space, Nodes::All);
+    mesh.run(300 * SECOND);
+    assert_eq!(confirm(&mut mesh, LEAF, space, Nodes::Count(1)).not_waited_for, []);
+}
+
+#[test]
+fn either_hub_may_fall_silent_while_a_leaf_waits_for_other_leaves() {
+    for silent in [HUB, 2] {
+        let mut mesh = Mesh::new(4, 1);
+        mesh.cut.insert((LEAF, 3));
+        mesh.nodes[LEAF].replica.set_metered();
+        let space = mesh.shared_space();
+        mesh.connect_all();
+        confirm(&mut mesh, LEAF, space, Nodes::All);
+        mesh.run(300 * SECOND);
+        mesh.deaf.insert(silent);
+        assert!(confirm(&mut mesh, LEAF, space, Nodes::Count(2)).holders.contains(&mesh.nodes[3].key));
+    }
+}
+
+#[test]
 fn a_leaf_still_exchanges_writes_after_another_member_is_revoked() {
     let (mut mesh, space) = star(4);
     for member in 0..4 {

@@ -113,16 +113,15 @@ impl Membership<'_> {
         }
     }
 
-    /// Asks a hub which members are up. Returns false if every connected member is on 0.1, and so forwards all
-    /// heartbeats.
-    pub(crate) fn request_liveness(&mut self, space: SpaceId) -> bool {
+    /// Asks a hub which members are up. The hubs take turns, because one may be silent. Returns false if every connected
+    /// member is on 0.1, and so forwards all heartbeats.
+    pub(crate) fn request_liveness(&mut self, space: SpaceId, turn: usize) -> bool {
         let Some(held) = self.spaces.get(&space) else { return true };
         let members = held.presence.members().map(|(key, _)| key);
         let hubs = members.filter(|key| held.presence.is_connected(*key) && !held.metered.contains(*key));
         let hubs = Vec::from_iter(hubs);
-        let Some(hub) = hubs.iter().find(|hub| self.notices.queued(**hub).is_some()) else {
-            return hubs.is_empty();
-        };
+        let able = Vec::from_iter(hubs.iter().filter(|hub| self.notices.queued(**hub).is_some()));
+        let Some(hub) = turn.checked_rem(able.len()).map(|at| able[at]) else { return hubs.is_empty() };
         self.notices.push(*hub, Notice::View { space, view: held.presence.request_liveness() });
         true
     }

@@ -107,8 +107,8 @@ impl Core {
 
     /// Finishes completed or expired waits, and sends confirmation requests to neighbours for the rest.
     pub(crate) fn wait_tick(&mut self, step: &mut Step<'_>) {
-        for space in self.waits.take_liveness_requests(step.now.monotonic) {
-            if !self.membership().request_liveness(space) {
+        for (space, turn) in self.waits.take_liveness_requests(step.now.monotonic) {
+            if !self.membership().request_liveness(space, turn) {
                 self.waits.on_liveness(space);
             }
         }

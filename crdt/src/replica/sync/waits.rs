@@ -219,6 +219,9 @@ impl Waits {
         let reply = match waiter.on_confirmed {
             OnConfirmed::Reply => {
                 let missing = waiter.missing.iter().copied().collect();
+                // A metered node that did not need to ask does not know who is away.
+                let not_waited_for =
+                    if satisfied && waiter.awaits_liveness { Vec::new() } else { not_waited_for };
                 Ok(Reply::Waited(Waited { satisfied, holders, missing, not_waited_for }))
             }
             OnConfirmed::Leave if satisfied => return Status::MayLeave,

@@ -1,6 +1,6 @@
 //! A metered node does not follow which members are up, so it asks a hub for as long as it waits for confirmations.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Waits;
@@ -29,12 +29,13 @@ impl Waits {
         self.waiters.iter().filter_map(|waiter| waiter.liveness_at).min()
     }
 
-    /// Returns the spaces in which a request is due.
-    pub(crate) fn take_liveness_requests(&mut self, now: Moment) -> BTreeSet<SpaceId> {
+    /// Returns the spaces in which a request is due, each with the number of its wait's earlier requests.
+    pub(crate) fn take_liveness_requests(&mut self, now: Moment) -> BTreeMap<SpaceId, usize> {
         let due = self.waiters.iter_mut().filter(|waiter| waiter.liveness_at.is_some_and(|at| at <= now));
         due.map(|waiter| {
             waiter.liveness_at = Some(now + now.since(waiter.began).clamp(REPEAT.0, REPEAT.1));
-            waiter.space
+            waiter.liveness_requests += 1;
+            (waiter.space, waiter.liveness_requests - 1)
         })
         .collect()
     }

@@ -34,7 +34,9 @@ pub(super) struct Waiter {
     pub(super) acknowledged: BTreeSet<AuthorKey>,
     /// On a metered node, the time of the next request for the members' liveness.
     pub(super) liveness_at: Option<Moment>,
-    /// Set until the first such request is answered.
+    /// The number of such requests so far.
+    pub(super) liveness_requests: usize,
+    /// Set until the first of them is answered.
     pub(super) awaits_liveness: bool,
 }
 
@@ -70,6 +72,7 @@ impl Waiter {
             poll_at: None,
             acknowledged: BTreeSet::new(),
             liveness_at: None,
+            liveness_requests: 0,
             awaits_liveness: false,
         }
     }
