@@ -43,6 +43,8 @@ fn a_first_sync_is_shown_until_it_has_finished() {
     let second = Node::start(directory.path(), &[]);
     let pid = rustix::process::Pid::from_child(first.process());
     rustix::process::kill_process(pid, rustix::process::Signal::STOP).expect("a running node");
+    // The other threads keep running until the one that got the signal is scheduled.
+    rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::UNTRACED).expect("a child");
     let space = second.run(&["join", &ticket]).expect(0).line().to_owned();
     let waiting = status(&second);
     crate::schema::fits("status", &waiting);
