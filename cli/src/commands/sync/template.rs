@@ -11,7 +11,6 @@ use minijinja::{
     AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context, escape_formatter, filters,
 };
 use serde_json::Value as Json;
-use starling_crdt::limits::DOCUMENT_DEPTH_MAX;
 
 use crate::failure::Failure;
 
@@ -19,6 +18,8 @@ use crate::failure::Failure;
 const FORMS: [&str; 4] = ["$counter", "$text", "$time", "$bytes"];
 /// Most instructions of one rendering: several seconds' worth. Loops can depend on values that other members write.
 const INSTRUCTIONS_MAX: u64 = 100_000_000;
+/// Levels of nesting that are searched for a missing value. Only a template can put one there.
+const CHECKED_DEPTH_MAX: usize = 16;
 
 pub(super) struct Template {
     environment: Environment<'static>,
@@ -88,7 +89,7 @@ fn join(items: &Value, separator: Option<&str>, options: Kwargs) -> Result<Strin
 }
 
 fn tojson(value: &Value, indent: Option<Value>, options: Kwargs) -> Result<Value, Error> {
-    check_defined(value, DOCUMENT_DEPTH_MAX)?;
+    check_defined(value, CHECKED_DEPTH_MAX)?;
     filters::tojson(value, indent, options)
 }
 
