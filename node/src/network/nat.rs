@@ -9,9 +9,11 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use libp2p::swarm::NetworkBehaviour;
+use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{Multiaddr, PeerId, autonat, dcutr, relay};
 use starling_crdt::limits::COMPARISONS_MAX;
 
+use super::Egress;
 use super::NetworkConfig;
 use super::members::Members;
 use super::probes::Probes;
@@ -37,7 +39,7 @@ pub(super) struct Nat {
     pub(super) server: relay::Behaviour,
     pub(super) client: relay::client::Behaviour,
     pub(super) autonat: Probes,
-    pub(super) dcutr: dcutr::Behaviour,
+    pub(super) dcutr: Toggle<dcutr::Behaviour>,
 }
 
 impl Nat {
@@ -46,6 +48,7 @@ impl Nat {
         local: PeerId,
         config: &NetworkConfig,
         members: &Members,
+        egress: &Egress,
     ) -> (Self, relay::client::Transport) {
         let limits = relay::Config {
             max_reservations: config.connections.total as usize,
@@ -80,7 +83,9 @@ impl Nat {
         };
         let (transport, client) = relay::client::new(local);
         let autonat = Probes::new(autonat::Behaviour::new(local, probes));
-        (Self { server, client, autonat, dcutr: dcutr::Behaviour::new(local) }, transport)
+        // No hole can be punched through a proxy, and the attempts would look like a port scan to it.
+        let dcutr = egress.proxy().is_none().then(|| dcutr::Behaviour::new(local)).into();
+        (Self { server, client, autonat, dcutr }, transport)
     }
 }
 

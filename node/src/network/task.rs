@@ -124,7 +124,7 @@ impl SwarmTask {
         let subscribed = SubscribedTopics::default();
         let counters = register_counters(registry);
         let (handle, queue) = NetworkHandle::new(author, counters.clone());
-        let (nat, circuits) = Nat::new(local, config, &queue.members);
+        let (nat, circuits) = Nat::new(local, config, &queue.members, &link.egress);
         let protocols =
             Protocols::new(&keypair, config, &link, subscribed.clone(), queue.members.clone(), nat)?;
         let settings = Config::with_tokio_executor()

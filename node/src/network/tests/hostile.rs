@@ -118,7 +118,7 @@ fn steered(seed: u8, topic: Topic) -> Swarm<Protocols> {
     let followed = SubscribedTopics::default();
     followed.insert(topic_hash(&topic));
     let members = Members::default();
-    let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members);
+    let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members, &Default::default());
     let mut protocols =
         Protocols::new(&keypair, &settings, &Default::default(), followed, members, nat).expect("sets up");
     let subscribed = protocols.gossip.inner.subscribe(&IdentTopic::new(topic.to_string()));
