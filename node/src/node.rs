@@ -144,7 +144,8 @@ fn seeds(join: &[String]) -> Result<(Vec<Ticket>, Vec<Address>), StartError> {
             tickets.push(Ticket::parse(text)?);
             continue;
         }
-        let wrong = |reason: String| StartError::Seed { text: text.clone(), reason };
+        let shown = if network::address::has_credentials(text) { "(hidden)" } else { text };
+        let wrong = |reason: String| StartError::Seed { text: shown.to_owned(), reason };
         network::address::parse(text).map_err(|error| wrong(error.to_string()))?;
         addresses.push(Address::new(text.clone()).map_err(|error| wrong(error.to_string()))?);
     }

@@ -159,7 +159,13 @@ impl NodeSnapshot {
             } else {
                 String::new()
             };
-            warnings.extend(space.recovery.warnings(&space.report, &flag));
+            warnings.extend(space.recovery.warnings(&space.report, &flag).into_iter().map(|warning| {
+                if warning.code == warning::NOT_SYNCED.code {
+                    self.with_dial_failure(warning)
+                } else {
+                    warning
+                }
+            }));
             warnings.extend(filling(&space.report));
             warnings.extend(quarantine(space));
             warnings.extend(self.unsafe_names(space));

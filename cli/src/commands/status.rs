@@ -134,10 +134,17 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     Ok(())
 }
 
+/// Below this, the traffic of connecting and catching up inflates the daily figure.
+const TRAFFIC_WINDOW_MS_MIN: u64 = 60 * 60 * 1_000;
+
 fn traffic(network: &Network) -> String {
     let [daily, sent, received] =
         [network.bytes_per_day, network.sent_bytes, network.received_bytes].map(|count| bytes(count as f64));
-    format!("about {daily} a day; {sent} sent and {received} received in the last {}", age(network.window_ms))
+    let caveat = if network.window_ms < TRAFFIC_WINDOW_MS_MIN { ", which includes the start" } else { "" };
+    format!(
+        "about {daily} a day; {sent} sent and {received} received in the last {}{caveat}",
+        age(network.window_ms)
+    )
 }
 
 /// Prints the status of a stopped node.
@@ -215,12 +222,18 @@ pub(super) fn describe_progress(progress: &SyncProgress) -> String {
 
 /// Prints the number of live hosts, and a line for each of the others.
 fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
-    let absent = Vec::from_iter(full.hosts.iter().filter(|host| host.state != MemberState::Alive));
-    let summary = format!(
+    let is_metered = full.network.as_ref().is_some_and(|network| network.metered);
+    let (ignored, followed): (Vec<_>, Vec<_>) =
+        full.hosts.iter().partition(|host| is_metered && host.state == MemberState::Unknown);
+    let absent = Vec::from_iter(followed.iter().filter(|host| host.state != MemberState::Alive));
+    let mut summary = format!(
         "{} of {} alive",
-        full.hosts.len() - absent.len(),
-        counted(full.hosts.len() as u64, "other host")
+        followed.len() - absent.len(),
+        counted(followed.len() as u64, "other host")
     );
+    if !ignored.is_empty() {
+        summary += &format!("; this metered node does not follow {} more", ignored.len());
+    }
     out.fields([("hosts", (!full.hosts.is_empty()).then_some(summary))])?;
     for host in absent.iter().take(HOSTS_LISTED_MAX) {
         let since = host.since_ms.map(|since| format!(" for {}", age(since))).unwrap_or_default();

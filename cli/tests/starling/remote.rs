@@ -65,9 +65,12 @@ fn a_bad_setting_stops_the_start_and_writes_nothing() {
     let home = tempfile::tempdir().expect("a directory");
     write_certificate(home.path(), "a");
     write_certificate(home.path(), "b");
+    let whole = std::fs::read_to_string(home.path().join("a.crt")).expect("a file");
+    std::fs::write(home.path().join("cut.crt"), format!("{whole}{}", &whole[..100])).expect("a file");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let taken = taken.local_addr().expect("an address");
     for (flags, exit, message) in [
+        ("--tls-cert cut.crt --tls-key a.key", 2, "certificate 2 in cut.crt is cut off"),
         ("--tls-cert a.crt", 2, "tls_key must also be set"),
         ("--tls-cert none.crt --tls-key a.key", 2, "cannot read none.crt"),
         ("--tls-cert a.key --tls-key a.key", 2, "a.key contains no valid certificate"),

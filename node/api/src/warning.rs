@@ -197,7 +197,7 @@ warnings! {
         "Connections to a member open, but syncs over them fail.",
         "The two nodes do not exchange changes. The path may drop large packets or be too slow. The node that dials \
          tries its other transports and smaller TCP segments.",
-        "starling doctor";
+        "ping -M do -s 1472 HOST";
     NOT_LISTENING "not-listening"
         "A listen address cannot be bound.",
         "Peers cannot connect there. The node retries every few seconds, so an address that appears later is used.",

@@ -214,6 +214,9 @@ impl Explained {
 }
 
 fn shown(text: &str) -> String {
+    if crate::network::address::has_credentials(text) {
+        return "(hidden: it has a user or password)".to_owned();
+    }
     if text.contains("starling-ticket") { HIDDEN_TICKET.to_owned() } else { text.to_owned() }
 }
 

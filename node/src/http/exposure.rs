@@ -131,7 +131,15 @@ fn load(chain: &Path, key: &Path) -> Result<Loaded, Fault> {
 // The two readers omit a parse error's own text, because it quotes the file, which may hold a key.
 
 fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read_pem(path)?).collect();
+    let pem = read_pem(path)?;
+    if let Some(intact @ 1..) = CertificateDer::pem_slice_iter(&pem).position(|item| item.is_err()) {
+        return Err(format!(
+            "certificate {} in {} is cut off or damaged; copy the chain again",
+            intact + 1,
+            path.display()
+        ));
+    }
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| {
         format!(
             "{} contains no valid certificate in PEM format; convert DER with `openssl x509`, PKCS #7 with \

@@ -177,12 +177,24 @@ pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
     if text.starts_with('/') {
         return dialable_multiaddr(text).map(|target| vec![target]);
     }
+    let unsupported = |what: String| AddressError::Unsupported { address: what };
+    if has_credentials(text) {
+        return Err(unsupported("a user or password in an address".to_owned()));
+    }
     if let Some(address) = websocket_url(text) {
         return dialable_multiaddr(&address?.to_string()).map(|target| vec![target]);
+    }
+    if let Some((scheme, _)) = text.split_once("://") {
+        return Err(unsupported(format!("{scheme}:// in place of wss:// or ws://")));
     }
     let (host, port) = split_host_or(text, DEFAULT_PORT)?;
     let addresses = both_transports(&host, port);
     addresses.into_iter().map(|address| named(&address).map(|()| Target { peer: None, address })).collect()
+}
+
+/// Returns true for a URL or host with a user or password. Messages must not repeat it.
+pub(crate) fn has_credentials(text: &str) -> bool {
+    !text.trim_start().starts_with('/') && text.contains('@')
 }
 
 /// Parses a listen address. Port 0 picks a free port.
@@ -408,7 +420,10 @@ mod tests {
             ("host:+80", |e| matches!(e, E::BadPort { .. })),
             ("host:80:90", |e| matches!(e, E::BadPort { .. })),
             (":80", |e| matches!(e, E::BadHost { .. })),
-            ("http://host", |e| matches!(e, E::BadPort { .. })),
+            ("http://host", |e| e.to_string().starts_with("http:// in place of wss://")),
+            ("wss://u:se/cret@host/x", |e| {
+                e.to_string().starts_with("a user or password in an address is not")
+            }),
             ("host/path", |e| matches!(e, E::BadHost { .. })),
             ("300.1.1.1", |e| matches!(e, E::BadHost { .. })),
             ("1.2.3", |e| matches!(e, E::BadHost { .. })),

@@ -13,6 +13,8 @@ use super::{EVENT_WARNING_TIME, NodeSnapshot, join_names};
 /// Failures, and time since the first of them, from which a member counts as unable to sync. A restart or a change of
 /// network causes one.
 const CANNOT_SYNC_AFTER: (u32, Duration) = (2, Duration::from_secs(10));
+/// Most dial failures in a warning. Seeds can fail for different reasons, and the last need not be the one to fix.
+const DIALS_SHOWN_MAX: usize = 3;
 
 impl NodeSnapshot {
     pub(super) fn not_listening(&self) -> Option<Warning> {
@@ -33,7 +35,10 @@ impl NodeSnapshot {
             let since = duration::told(failing.first.elapsed());
             format!("{} ({} failures in {since})", self.display_name(*peer), failing.count)
         }))?;
-        Some(CANNOT_SYNC.warn(format!("connections open, but syncs fail: {names}")))
+        Some(
+            CANNOT_SYNC
+                .warn(format!("connections open, but syncs fail: {names}; the path may drop large packets")),
+        )
     }
 
     pub(super) fn no_peers(&self) -> Option<Warning> {
@@ -42,10 +47,13 @@ impl NodeSnapshot {
             .then(|| self.with_dial_failure(NO_PEERS.warn("no other node is connected")))
     }
 
-    /// Adds the most telling of the recent dial failures to a warning, if no peer is connected.
+    /// Adds the most telling of the recent dial failures to a warning, newest first, if no peer is connected.
     pub(super) fn with_dial_failure(&self, mut warning: Warning) -> Warning {
         let dials = self.network.dials.iter().filter(|_| self.status.peers == 0);
-        if let Some(dial) = dials.max_by_key(|dial| (dial.is_allowed, dial.is_seed, dial.at)) {
+        let best = dials.clone().map(|dial| (dial.is_allowed, dial.is_seed)).max();
+        for dial in
+            dials.rev().filter(|dial| Some((dial.is_allowed, dial.is_seed)) == best).take(DIALS_SHOWN_MAX)
+        {
             warning.message += &format!("; a dial failed: {}", dial.reason);
         }
         warning

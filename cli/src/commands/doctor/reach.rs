@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _};
 use rustix::io::Errno;
-use starling_api::peer::{Direction, PeerList};
+use starling_api::peer::{Direction, Peer, PeerList};
 use starling_api::status::Network;
 use starling_node::network::Egress;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -166,12 +166,19 @@ impl Prober {
             return SEED.warning(format!("{shown}: {reason}"));
         }
         let Some(spot) = Endpoint::read(&target.address).filter(|spot| spot.tcp) else {
+            let sockets = self.resolve(&target.address).await;
+            if dialled_at(&sockets, peers).is_some() {
+                return answers(target, &sockets, peers);
+            }
             return SEED.warning(format!("{shown}: not connected; QUIC addresses cannot be probed"));
         };
         if spot.websocket || self.egress.proxy().is_some() {
             let through = self.egress.proxy().map(|proxy| format!(" through {proxy}")).unwrap_or_default();
             return match self.egress.probe(&target.address, self.time_max).await {
                 Ok(()) => SEED.ok(format!("{shown}: a node answers{through}")),
+                Err(why) if self.egress.proxy().is_some() => SEED
+                    .found(silent, format!("{shown}: {why}"))
+                    .with_fix("starling config show, and the proxy's log"),
                 Err(why) => SEED.found(silent, format!("{shown}: {why}")),
             };
         }
@@ -222,6 +229,13 @@ impl Prober {
             }
         }
         PORTS.ok(format!("{} of {} TCP addresses accept local connections", tcp.len(), tcp.len()))
+    }
+
+    /// The socket addresses of a multiaddr, or none if its name does not resolve in time.
+    async fn resolve(&self, address: &str) -> Vec<SocketAddr> {
+        let Some(spot) = Endpoint::read(address) else { return Vec::new() };
+        let found = timeout(self.time_max, lookup_host((spot.host.as_str(), spot.port))).await;
+        found.into_iter().flatten().flatten().collect()
     }
 
     async fn reach(&self, spot: &Endpoint) -> Answer {
@@ -283,15 +297,19 @@ fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
     peer.connected.then(|| SEED.ok(format!("{shown}: connected")))
 }
 
-/// Evaluates an address at which a node responded. The peer list shows whether it is the expected node.
-fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
-    let shown = target.shown();
-    let there = peers.items.iter().find(|peer| {
+/// The peer that the node has connected to at one of these addresses.
+fn dialled_at<'a>(sockets: &[SocketAddr], peers: &'a PeerList) -> Option<&'a Peer> {
+    peers.items.iter().find(|peer| {
         let spot = peer.address.as_deref().and_then(Endpoint::read).and_then(|spot| spot.ip());
         let dialled = peer.connected && peer.direction == Some(Direction::Outbound);
         dialled && spot.is_some_and(|spot| sockets.contains(&spot))
-    });
-    match (there, &target.peer_id) {
+    })
+}
+
+/// Evaluates an address at which a node responded. The peer list shows whether it is the expected node.
+fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
+    let shown = target.shown();
+    match (dialled_at(sockets, peers), &target.peer_id) {
         (Some(peer), Some(wanted)) if peer.peer_id != *wanted => SEED
             .failed(format!("{shown}: wrong key: {} answers there, not {wanted}", peer.peer_id))
             .with_fix("correct the address, or create a new ticket with starling invite"),
@@ -395,7 +413,6 @@ fn own_address(there: Ipv4Addr) -> Option<Ipv4Addr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use starling_api::peer::Peer;
     use tokio::runtime::Builder;
 
     fn target(address: &str, peer_id: Option<&str>) -> Target {
@@ -463,6 +480,8 @@ mod tests {
 
     #[test]
     fn what_the_node_knows_needs_no_try() {
+        let quic = "/ip4/127.0.0.1/udp/4710/quic-v1";
+        assert_eq!(one(target(quic, None), &peers("X", quic), State::Failed).state, State::Ok);
         let address = "/ip4/192.0.2.1/tcp/4710";
         assert_eq!(
             one(target(address, Some("X")), &peers("X", "/ip4/10.0.0.1/tcp/1"), State::Failed).state,
