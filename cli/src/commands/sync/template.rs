@@ -16,8 +16,8 @@ use crate::failure::Failure;
 
 /// The JSON forms that a template sees as plain numbers and strings, as a filter does.
 const FORMS: [&str; 4] = ["$counter", "$text", "$time", "$bytes"];
-/// Most instructions of one rendering: several seconds' worth. Loops can depend on values that other members write.
-const INSTRUCTIONS_MAX: u64 = 100_000_000;
+/// Most instructions of one rendering: 200 for each of 100,000 documents. Loops can depend on values that other members write.
+const INSTRUCTIONS_MAX: u64 = 20_000_000;
 /// Levels of nesting that are searched for a missing value. Only a template can put one there.
 const CHECKED_DEPTH_MAX: usize = 16;
 
