@@ -150,7 +150,7 @@ const lines = Array.from({ length: documents }, (_, n) => JSON.stringify({ op: "
 hub.pipe(lines.join("\n"), "batch");
 await follow("Documents");
 await see("item/");
-assert.deepEqual((await firstCells()).filter((name) => name.endsWith("/")), ["config/", "item/"]);
+assert.deepEqual((await firstCells()).filter((name) => name.endsWith("/")), ["config/", "item/", "svc/"]);
 await follow("item/");
 await follow("Next page");
 await see("1000060");
