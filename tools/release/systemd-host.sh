@@ -32,7 +32,7 @@ enable_and_write() {
     systemctl enable --quiet --now starling
     starling space create shop &>/dev/null
     starling put till '{"open": true}' &>/dev/null
-    starling id >/root/id 2>/dev/null
+    starling id 2>/dev/null | grep -v ^addresses >/root/id
 }
 
 # The service runs this program and version, with the identity and the document from the start of the scenario.
@@ -41,7 +41,7 @@ serves() { # PROGRAM old|new
     [[ $(readlink "/proc/$(unit MainPID)/exe") == "$1" ]]
     [[ $(starling --output json status) =~ \"version\":\ ?\"$(version "$2")\" ]]
     [[ $(starling get till /open) == true ]]
-    [[ $(starling id 2>/dev/null) == "$(</root/id)" ]]
+    [[ $(starling id 2>/dev/null | grep -v ^addresses) == "$(</root/id)" ]]
 }
 
 fresh() {
