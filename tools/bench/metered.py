@@ -5,6 +5,7 @@ Exits with 1 if a required figure is missed.
 """
 
 import argparse
+import math
 import signal
 import statistics
 import sys
@@ -17,6 +18,7 @@ from fleet import SPACE, Site, arrival, seconds_until
 
 IDLE_BYTES_PER_SECOND_MAX = 150
 OUTAGE_BYTES_PER_SECOND_MAX = 300
+WRITES = 20
 
 
 class Benchmark:
@@ -50,6 +52,17 @@ class Benchmark:
         rates = [(leaf.wire_bytes() - then) / self.window for leaf, then in zip(self.leaves, before, strict=True)]
         self.report(f"{what}, median leaf (B/s)", statistics.median(rates), limit)
         self.report(f"{what}, busiest leaf (B/s)", max(rates), limit)
+
+    def activity(self) -> None:
+        writer, reader = self.leaves[0], self.leaves[-1]
+        for what, query in ("a write", ""), ("an entry's refresh", "?ttl=30s"):
+            before = [writer.wire_bytes(), reader.wire_bytes()]
+            for number in range(WRITES):
+                name = "entry" if query else f"sales/{number}"
+                writer.call("PUT", f"{SPACE}/docs/{name}{query}", {"sku": "tea", "cents": 250})
+                time.sleep(1)
+            for who, leaf, then in zip(("its leaf", "another leaf"), (writer, reader), before, strict=True):
+                self.report(f"{what} costs {who} (kB)", (leaf.wire_bytes() - then) / WRITES / 1000, math.inf)
 
     def replication(self) -> None:
         members = [leaf.call("GET", f"{SPACE}/members")["items"] for leaf in self.leaves]
@@ -93,6 +106,7 @@ def main() -> int:
         benchmark = Benchmark(options.binary, options.keep or Path(scratch), options)
         time.sleep(options.settle)
         benchmark.traffic("idle", IDLE_BYTES_PER_SECOND_MAX)
+        benchmark.activity()
         benchmark.replication()
         benchmark.outage()
         for node in benchmark.hubs + benchmark.leaves:

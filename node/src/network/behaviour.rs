@@ -21,6 +21,8 @@ use super::{Link, NetworkConfig, NetworkError};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
 pub(super) const PROTOCOL: &str = "/starling/0";
+/// Interval at which a metered node asks a peer to identify again, which costs 2 kB. Peers push new addresses anyway.
+const METERED_IDENTIFY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(6 * 60 * 60);
 
 /// The swarm's behaviours. The two gates come first, so that no other behaviour sees a denied connection.
 #[derive(NetworkBehaviour)]
@@ -46,10 +48,13 @@ impl Protocols {
         members: Members,
         nat: Nat,
     ) -> Result<Self, NetworkError> {
-        let identify = identify::Config::new(PROTOCOL.to_owned(), keypair.public())
+        let mut identify = identify::Config::new(PROTOCOL.to_owned(), keypair.public())
             .with_agent_version(super::instances::with_instance(&config.agent))
             .with_hide_listen_addrs(true)
             .with_cache_size(0);
+        if link.is_metered {
+            identify = identify.with_interval(METERED_IDENTIFY_INTERVAL);
+        }
         let announced = [DEFLATE_PROTOCOL].into_iter().chain(link.is_metered.then_some(METERED_PROTOCOL));
         let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
         let exchange = request_response::Config::default()
