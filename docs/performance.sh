@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes every figure of docs/performance.md, with one build. It takes about 40 minutes.
+# Takes every figure of docs/performance.md, with one build. It takes about two hours.
 #
 #     docs/performance.sh OLD [SECTION...]
 #
