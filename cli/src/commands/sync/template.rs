@@ -6,9 +6,10 @@
 use std::path::Path;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Kwargs, ValueKind};
+use minijinja::value::{Kwargs, StringInput, ValueKind};
 use minijinja::{
-    AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context, escape_formatter, filters,
+    AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, context, escape_formatter,
+    filters,
 };
 use serde_json::Value as Json;
 
@@ -73,11 +74,17 @@ impl Template {
 fn text(value: &Value) -> Result<String, Error> {
     match value.kind() {
         ValueKind::String | ValueKind::Number => Ok(value.to_string()),
-        _ => Ok(tojson(value, None, Kwargs::from_iter::<[(&str, Value); 0]>([]))?.to_string()),
+        _ => Ok(tojson(value, None, no_options())?.to_string()),
     }
 }
 
-fn join(items: &Value, separator: Option<&str>, options: Kwargs) -> Result<String, Error> {
+/// Prints the items with [`text`]. The library joins them, so that the work counts towards [`INSTRUCTIONS_MAX`].
+fn join(
+    state: &mut State,
+    items: &Value,
+    separator: Option<StringInput<'_>>,
+    options: Kwargs,
+) -> Result<Value, Error> {
     let attribute: Option<&str> = options.get("attribute")?;
     options.assert_all_used()?;
     check_defined(items, 0)?;
@@ -85,7 +92,11 @@ fn join(items: &Value, separator: Option<&str>, options: Kwargs) -> Result<Strin
         let mut steps = attribute.iter().flat_map(|path| path.split('.'));
         text(&steps.try_fold(item, |item, step| item.get_attr(step))?)
     });
-    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(separator.unwrap_or_default()))
+    filters::join(state, &texts.collect::<Result<Value, _>>()?, separator, None, no_options())
+}
+
+fn no_options() -> Kwargs {
+    Kwargs::from_iter::<[(&str, Value); 0]>([])
 }
 
 fn tojson(value: &Value, indent: Option<Value>, options: Kwargs) -> Result<Value, Error> {
@@ -157,6 +168,13 @@ mod tests {
             let template = Template::parse("t.html".to_owned(), source).expect(source);
             assert_eq!(template.render([("a", &value)].into_iter()).ok().as_deref(), expected, "{source}");
         }
+    }
+
+    #[test]
+    fn a_join_counts_towards_the_step_limit() {
+        let mut template = Template::parse("t".to_owned(), "{{ range(5000)|join(',') }}").unwrap();
+        template.environment.set_fuel(Some(100));
+        assert!(template.render(std::iter::empty()).unwrap_err().summary().contains("fuel"));
     }
 
     #[test]
