@@ -137,26 +137,27 @@ watchdog_rebooted() {
 }
 
 upgrade() {
-    local pid
+    local pid old_watchdog
     package install /srv/old/*.deb
     enable_and_write
+    old_watchdog=$(unit WatchdogUSec)
     serves /usr/bin/starling old
     package install /srv/new/*.deb
     serves /usr/bin/starling new
     ok "an upgrade restarts the node"
     package install /srv/old/*.deb
     serves /usr/bin/starling old
-    is WatchdogUSec 0
+    is WatchdogUSec "$old_watchdog"
     ok "a downgrade restores the old program and unit"
 
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin /usr/sbin/policy-rc.d
     pid=$(unit MainPID)
     package install /srv/new/*.deb
     is MainPID "$pid"
-    # The old program sends no keep-alives.
-    is WatchdogUSec 0
+    # A release before 0.3.0 sends no keep-alives.
+    is WatchdogUSec "$old_watchdog"
     rm /usr/sbin/policy-rc.d
-    ok "policy-rc.d prevents the restart, and the old process gets no watchdog"
+    ok "policy-rc.d prevents the restart, and the old process keeps its watchdog setting"
 
     echo 'no_such_key = 1' >$data/starling.toml
     package reinstall /srv/new/*.deb

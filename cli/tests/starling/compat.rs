@@ -4,6 +4,8 @@
 
 mod administered;
 mod contents;
+mod nodes;
+mod pruned;
 mod record;
 mod schemas;
 mod surface;
@@ -18,15 +20,15 @@ use tempfile::TempDir;
 use crate::support::{Node, run, run_with_input};
 
 /// The recorded releases, oldest first.
-const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
 
 /// A private copy of each release's recording.
 fn releases() -> impl Iterator<Item = TempDir> {
     RELEASES.into_iter().map(unpack)
 }
 
-fn releases_after_0_1_0() -> impl Iterator<Item = TempDir> {
-    RELEASES.into_iter().filter(|version| *version != "0.1.0").map(unpack)
+fn releases_since(first: &'static str) -> impl Iterator<Item = TempDir> {
+    RELEASES.into_iter().skip_while(move |version| *version != first).map(unpack)
 }
 
 fn unpack(version: &str) -> TempDir {
@@ -120,8 +122,10 @@ fn a_config_file_means_the_same() {
 fn scenarios_and_a_saved_run_open() {
     for release in releases() {
         run(["sim", "lint", &file(&release, "every-fault.toml")]).expect(0);
-        if release.path().join("spaces.toml").exists() {
-            run(["sim", "lint", &file(&release, "spaces.toml")]).expect(0);
+        for name in ["spaces.toml", "retention.toml", "drill.toml"] {
+            if release.path().join(name).exists() {
+                run(["sim", "lint", &file(&release, name)]).expect(0);
+            }
         }
         assert_simulation_opens(release.path(), "scenario.toml", "run.json");
     }
@@ -129,7 +133,7 @@ fn scenarios_and_a_saved_run_open() {
 
 #[test]
 fn scenarios_with_a_revocation_or_a_fork_and_their_saved_runs_open() {
-    for release in releases_after_0_1_0() {
+    for release in releases_since("0.2.0") {
         assert_simulation_opens(release.path(), "revocation.toml", "revocation-run.json");
         assert_simulation_opens(release.path(), "fork.toml", "fork-run.json");
     }
@@ -164,6 +168,7 @@ fn a_new_recording_opens_whole() {
     }
     assert_opens_whole(recording.path(), "killed", "killed.json");
     administered::assert_all(recording.path(), "stopped");
+    pruned::assert_all(recording.path());
     if let Some(destination) = destination {
         fs::write(destination, fs::read(archive).unwrap()).unwrap();
     }

@@ -7,16 +7,12 @@ mod scenario;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-use serde_json::Value;
 
 pub use self::record::record;
-use super::{contents, file, json, releases_after_0_1_0};
+use super::nodes::{TIMEOUT, address, ask};
+use super::{contents, file, json, releases_since};
 use crate::restoring::on;
 use crate::support::{Node, run, until};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The space's files within a recording.
 fn files(recording: impl AsRef<Path>) -> PathBuf {
@@ -26,18 +22,6 @@ fn files(recording: impl AsRef<Path>) -> PathBuf {
 /// Starts the recorded node, with a listener that requires tokens.
 fn start_hub(files: &Path, store: &str) -> Node {
     Node::start(&files.join(store), &["--name", "hub", "--http", "127.0.0.1:0", "--behind-proxy"])
-}
-
-fn ask(node: &Node, command: &str) -> Value {
-    contents::ask(&node.directory, command)
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("not a string: {value}"))
-}
-
-fn address(node: &Node) -> String {
-    text(&ask(node, "status")["listen"][0]).to_owned()
 }
 
 /// Runs every check of this module on one store.
@@ -102,18 +86,20 @@ fn assert_admin_key_signs(hub: &Node, files: &Path) {
 
 #[test]
 fn a_stopped_store_opens_whole_and_its_credentials_work() {
-    for release in releases_after_0_1_0() {
+    for release in releases_since("0.2.0") {
         assert_all(release.path(), "stopped");
     }
 }
 
 #[test]
 fn a_backup_restores_whole_and_its_credentials_work() {
-    for release in releases_after_0_1_0() {
+    for release in releases_since("0.2.0") {
         let files = files(&release);
         on(&files.join("restored"), &["restore", &file(&files, "backup")]).expect(0);
         // Backups before 0.3.0 leave tokens out.
-        fs::copy(files.join("stopped/tokens.json"), files.join("restored/tokens.json")).unwrap();
+        if !files.join("restored/tokens.json").exists() {
+            fs::copy(files.join("stopped/tokens.json"), files.join("restored/tokens.json")).unwrap();
+        }
         assert_all(release.path(), "restored");
     }
 }

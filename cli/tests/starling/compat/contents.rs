@@ -20,11 +20,13 @@ pub fn ask(directory: &Path, command: &str) -> Value {
 
 /// The answer to each inspecting command, and to `more`, by its command line.
 pub fn answers(directory: &Path, more: &[&str]) -> Value {
-    let mut commands: Vec<String> = ["export", "ls", "conflicts", "quarantine", "forks"]
-        .iter()
-        .chain(more)
-        .map(|it| it.to_string())
-        .collect();
+    offline_answers(directory, &[&["conflicts"], more].concat())
+}
+
+/// Like [`answers`], without the commands that need a running node.
+pub fn offline_answers(directory: &Path, more: &[&str]) -> Value {
+    let mut commands: Vec<String> =
+        ["export", "ls", "quarantine", "forks"].iter().chain(more).map(|it| it.to_string()).collect();
     for name in ask(directory, "export").as_object().unwrap().keys() {
         commands.extend([format!("get {name}"), format!("history {name}")]);
     }

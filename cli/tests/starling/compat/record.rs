@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::{administered, contents, file, json, published_schemas, surface};
+use super::{administered, contents, file, json, pruned, published_schemas, surface};
 use crate::inspecting::fleet::Fleet;
 use crate::restoring::stop;
 use crate::support::{Node, run};
@@ -45,8 +45,12 @@ dial_transports = ["tcp", "websocket"]
 
 pub fn record(out: &Path) {
     let scratch = tempfile::tempdir().unwrap();
-    stores(scratch.path(), out);
-    administered::record(out);
+    std::thread::scope(|scope| {
+        // This one mostly waits for a retention period to pass.
+        scope.spawn(|| pruned::record(out));
+        stores(scratch.path(), out);
+        administered::record(out);
+    });
     simulations(out);
     assert_scenario_keys(out);
     fs::write(out.join("starling.toml"), CONFIG).unwrap();

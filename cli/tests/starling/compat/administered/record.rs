@@ -8,7 +8,8 @@ use starling_crdt::backup::{BackupReader, Part};
 use starling_crdt::store::{KeyRange, Row, StoreRead, Table};
 use starling_store::{RedbStore, StoreOptions};
 
-use super::{ask, files, scenario, text};
+use super::{files, scenario};
+use crate::compat::nodes::{ask, assert_only_loopback, column, text};
 use crate::compat::record::{copy_store, save};
 use crate::compat::{contents, file};
 use crate::restoring::stop;
@@ -58,12 +59,6 @@ fn answers(hub: &Node) -> Value {
     answers
 }
 
-/// One field of each item of an answer.
-fn column(answer: &Value, field: &str) -> Vec<Value> {
-    let items = answer.get("items").unwrap_or(answer).as_array().unwrap();
-    items.iter().map(|item| item[field].clone()).collect()
-}
-
 fn assert_membership(answers: &Value) {
     let kinds = column(&answers["charter"], "kind");
     for kind in ["grant", "join", "close", "revoke", "rotate"] {
@@ -95,14 +90,6 @@ fn assert_documents(answers: &Value) {
     for code in ["revoked", "forked", "reissued"] {
         assert!(codes.contains(&code.into()), "no {code} in {codes:?}");
     }
-}
-
-/// A node that opens the recording dials the addresses in it.
-fn assert_only_loopback(hub: &Node) {
-    let lists = ["members", "peers"].map(|command| column(&ask(hub, command), "addresses")).concat();
-    let addresses: Vec<&str> = lists.iter().filter_map(Value::as_array).flatten().map(text).collect();
-    let is_loopback = |address: &&str| address.starts_with("/ip4/127.0.0.1/");
-    assert!(!addresses.is_empty() && addresses.iter().all(is_loopback), "{addresses:?}");
 }
 
 /// No command shows snapshots or the tags of changes, so this reads the rows.

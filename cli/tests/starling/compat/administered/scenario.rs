@@ -11,8 +11,8 @@ use starling_api::space::Role;
 use starling_api::{Client, NodeAddress};
 use starling_testkit::mesh::rogue::put;
 
-use super::{TIMEOUT, address, ask, text};
 use crate::compat::file;
+use crate::compat::nodes::{TIMEOUT, address, all, ask, key};
 use crate::member::Member;
 use crate::restoring::{on, stop};
 use crate::support::{Node, run, run_with_input, until};
@@ -42,17 +42,6 @@ pub fn play(scratch: &Path, secrets: &Path) -> Node {
     let lines: String = (1..=REWRITES).map(rewrite).collect();
     run_with_input(hub.command(&["batch", "-"]), &lines).expect(0);
     rotate(hub)
-}
-
-fn key(node: &Node) -> String {
-    text(&ask(node, "id")["key"]).to_owned()
-}
-
-/// Runs command lines whose arguments are separated by single spaces.
-fn all(node: &Node, commands: &[&str]) {
-    for command in commands {
-        node.run(&Vec::from_iter(command.split(' '))).expect(0);
-    }
 }
 
 #[track_caller]
