@@ -36,6 +36,7 @@ mod command;
 mod compat;
 mod core;
 mod dispatch;
+mod document_writer;
 mod documents;
 mod effect;
 mod event;

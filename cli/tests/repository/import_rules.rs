@@ -393,3 +393,43 @@ fn a_planted_upward_import_is_found() {
         assert_eq!(upward_imports(&[Source::planted(path, text)]), Vec::<String>::new(), "{path}: {text}");
     }
 }
+
+// The replica's components
+
+/// The modules that reach documents only through `DocumentWriter`.
+const WITHOUT_CORE: &[&str] = &[
+    "crdt/src/replica/retention",
+    "crdt/src/replica/authority/forks",
+    "crdt/src/replica/authority/readmit",
+    "crdt/src/replica/authority/review",
+];
+
+fn uses_of_core(sources: &[Source]) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for Source { path, text } in sources.iter().filter(|source| lies_in(&source.path, WITHOUT_CORE)) {
+        let code = text::without_tests(&text::code(text));
+        for (line, word, _) in text::words(&code) {
+            if word == "Core" {
+                complaints.push(format!("{path}:{line}: borrow a DocumentWriter instead of Core"));
+            }
+        }
+    }
+    complaints
+}
+
+#[test]
+fn retention_and_recovery_do_not_name_core() {
+    let sources = files("rs");
+    for place in WITHOUT_CORE {
+        assert!(sources.iter().any(|source| source.path.starts_with(place)), "{place} has moved");
+    }
+    assert_eq!(uses_of_core(&sources), Vec::<String>::new());
+    for (path, text, count) in [
+        ("crdt/src/replica/retention.rs", "use super::core::Core;", 1),
+        ("crdt/src/replica/authority/forks/evict.rs", "impl Core {}", 1),
+        ("crdt/src/replica/authority/review.rs", "// Core", 0),
+        ("crdt/src/replica/tick.rs", "impl Core {}", 0),
+    ] {
+        assert_eq!(uses_of_core(&[Source::planted(path, text)]).len(), count, "{path}: {text}");
+    }
+}

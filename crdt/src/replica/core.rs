@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
+use super::document_writer::DocumentWriter;
 use super::documents::cache::Documents;
 use super::documents::entries::Entries;
 use super::documents::loads::queue::Loads;
@@ -40,14 +41,6 @@ pub type NonceSource = Box<dyn FnMut() -> [u8; 16] + Send>;
 pub(super) fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreError> {
     let meta = store.value(Table::Meta, META_KEY)?;
     Ok(meta.map(|value| record(&value, "meta record")).transpose()?.unwrap_or_default())
-}
-
-/// Converts the failure of background work, which has no client to refuse.
-pub(super) fn store_error(refusal: Refusal) -> StoreError {
-    match refusal {
-        Refusal::Store(error) => error,
-        refusal => StoreError::Corrupt(refusal.to_string()),
-    }
 }
 
 /// The state machine without its store: the spaces, and the components that work on them.
@@ -181,6 +174,10 @@ impl Core {
         self.compaction.reload(store)?;
         self.peers.members_changed();
         Ok(())
+    }
+
+    pub(super) fn document_writer(&mut self, space: SpaceId) -> Result<DocumentWriter<'_>, Refusal> {
+        DocumentWriter::new(self, space)
     }
 
     pub(super) fn sessions(&mut self) -> Sessions<'_> {

@@ -1,5 +1,6 @@
 //! Routes each input to its handler.
 
+use super::authority::readmit::{readmit, readmit_all};
 use super::command::Command;
 use super::core::Core;
 use super::documents::increments::Work;
@@ -193,9 +194,11 @@ impl Core {
                     drafts.into_iter().map(|draft| draft.sign(&self.identity)).collect();
                 self.submit(step, space, signed.map_err(IssueError::from)?)?;
             }
-            Command::Readmit { document, change } => self.readmit(step, space, &document, change)?,
+            Command::Readmit { document, change } => {
+                readmit(&mut self.document_writer(space)?, step, &document, change)?
+            }
             Command::ReadmitAll { document, changes } => {
-                self.readmit_all(step, space, &document, &changes)?
+                readmit_all(&mut self.document_writer(space)?, step, &document, &changes)?
             }
             Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.begin_wait(awaited),
             Command::AssumeSynced => self.spaces.require_mut(space)?.first_sync.finish(),

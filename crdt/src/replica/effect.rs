@@ -404,3 +404,11 @@ pub enum Refusal {
     #[error("internal error while loading or editing the document; nothing was written")]
     Internal,
 }
+
+/// Converts the failure of background work, which has no client to refuse.
+pub(super) fn store_error(refusal: Refusal) -> StoreError {
+    match refusal {
+        Refusal::Store(error) => error,
+        refusal => StoreError::Corrupt(refusal.to_string()),
+    }
+}

@@ -5,6 +5,9 @@
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
 //! - `erase` applies erasures, and `overdue` lists and readmits the edits that no longer apply.
+//!
+//! Documents are loaded and written through a [`DocumentWriter`](super::document_writer::DocumentWriter). Requests for
+//! sync sessions are returned to the caller.
 
 mod admission;
 mod apply;
@@ -24,10 +27,13 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
+pub(super) use self::admission::{prepare_write, without_pruned};
 use self::keeper::Keeper;
 use self::links::Link;
 use self::overdue::OverdueIndex;
+pub(super) use self::overdue::readmit_overdue;
 use self::receipts::Receipts;
+pub(super) use self::tick::tick;
 use self::work::{Candidate, Work};
 use super::step::Step;
 use crate::charter::{Charter, RetentionPolicy};

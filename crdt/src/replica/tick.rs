@@ -2,9 +2,13 @@
 //!
 //! An idle node sleeps: a component requests a wake-up only while it has work pending.
 
+use super::authority::{forks, review};
 use super::core::{Core, SyncParts};
+use super::retention;
+use super::space::Space;
 use super::step::Step;
 use super::sync::first_sync;
+use crate::store::StoreError;
 use crate::time::Moment;
 
 impl Core {
@@ -56,6 +60,72 @@ impl Core {
         }
     }
 
+    /// Continues the sweep of one space.
+    fn sweep_tick(&mut self, step: &mut Step<'_>) {
+        let now = step.now.monotonic;
+        if self.sweep_wakeup().is_none_or(|due| due > now) {
+            return;
+        }
+        let is_due = |space: &&Space| space.review.wakeup(now).is_some_and(|due| due <= now);
+        let due = self.spaces.awake().find(is_due).map(|space| space.id);
+        if let Some(mut writer) = due.and_then(|id| self.document_writer(id).ok()) {
+            review::sweep_page(&mut writer, step);
+        }
+    }
+
+    /// Sends pending fork proofs, and recovers at most one document per space.
+    fn forks_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        let now = self.now;
+        let forked = self.spaces.awake().filter(|space| !space.forks.is_empty());
+        for id in Vec::from_iter(forked.map(|space| space.id)) {
+            let Some(space) = self.spaces.get_mut(&id) else { continue };
+            space.send_proofs(step, &mut self.notices)?;
+            for document in space.forks.take_newly_forked() {
+                self.sessions().resync_document(now, id, &document);
+            }
+            if self.anti_entropy.after_backoff(now) <= now
+                && let Ok(mut writer) = self.document_writer(id)
+                && let Some(document) = forks::recover_next(&mut writer, step)?
+            {
+                self.sessions().resync_document(now, id, &document);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the retention work that is due, and schedules the sessions that it requests.
+    fn retention_tick(&mut self, step: &mut Step<'_>) {
+        let now = step.now.monotonic;
+        if self.retention_wakeup().is_none_or(|due| due > now) {
+            return;
+        }
+        let is_due = |space: &&Space| space.retention.wakeup(now).is_some_and(|due| due <= now);
+        for id in Vec::from_iter(self.spaces.awake().filter(is_due).map(|space| space.id)) {
+            if let Ok(mut writer) = self.document_writer(id)
+                && let Some(peer) = retention::tick(&mut writer, step)
+            {
+                self.sessions().sync_now(now, peer);
+            }
+            let Some(space) = self.spaces.get_mut(&id) else { continue };
+            for peer in space.announce_retention(now, self.anti_entropy.peers().keys().copied()) {
+                self.sessions().sync_soon(now, peer);
+            }
+        }
+    }
+
+    fn sweep_wakeup(&self) -> Option<Moment> {
+        self.store_work_wakeup(|space| space.review.wakeup(self.now))
+    }
+
+    fn retention_wakeup(&self) -> Option<Moment> {
+        self.store_work_wakeup(|space| space.retention.wakeup(self.now))
+    }
+
+    /// Returns the earliest `wakeup` of any space that is awake, delayed while the store is failing.
+    fn store_work_wakeup(&self, wakeup: impl Fn(&Space) -> Option<Moment>) -> Option<Moment> {
+        self.spaces.awake().filter_map(wakeup).min().map(|due| self.anti_entropy.after_backoff(due))
+    }
+
     /// Returns the earliest time at which a component has work due.
     pub(super) fn next_wakeup(&self) -> Moment {
         let presence = self.spaces.awake().filter_map(|space| space.presence.next_wakeup());
@@ -73,7 +143,7 @@ impl Core {
             .chain(self.documents.wakeup())
             .chain(self.purge.wakeup(&self.anti_entropy))
             .chain(self.sweep_wakeup())
-            .chain(self.forks_wakeup())
+            .chain(self.store_work_wakeup(|space| space.forks.wakeup()))
             .chain(self.retention_wakeup())
             .chain(self.server.has_fetches().then_some(self.now))
             .chain(self.request_ids.wakeup())

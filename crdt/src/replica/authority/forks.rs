@@ -22,206 +22,78 @@ pub(crate) mod state;
 
 use std::collections::BTreeSet;
 
+use self::evict::evict;
+use self::reissue::reissue;
+pub(super) use self::reissue::reissue_readmitted;
 use self::state::StoredProof;
 use crate::codec;
 use crate::delta::VerifiedDelta;
 use crate::document::Fit;
 use crate::exchange::notice::Notice;
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
-use crate::proof::{ForkProof, ProvenFork, VerifiedFork};
-use crate::replica::core::{Core, store_error};
-use crate::replica::effect::{Counted, Note, Refusal};
+use crate::proof::ForkProof;
+use crate::replica::document_writer::DocumentWriter;
+use crate::replica::effect::{Counted, Note, Refusal, store_error};
+use crate::replica::space::Space;
 use crate::replica::step::Step;
+use crate::replica::sync::notices::Outbox;
 use crate::store::tables::{ForkRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
-impl Core {
+impl Space {
     /// Stores a proof, unless the actor is already cut at or before `seq` or the quota is exceeded. Returns true if it
-    /// was stored.
+    /// was stored. It is then queued for the `connected` peers.
     pub(crate) fn store_proof(
         &mut self,
         step: &mut Step<'_>,
-        id: SpaceId,
         author: AuthorKey,
         (document, actor, seq): (&DocumentName, Actor, u64),
         proof: &ForkRecord,
+        quota: Option<u64>,
+        connected: impl Iterator<Item = AuthorKey>,
     ) -> Result<bool, StoreError> {
-        let Some(space) = self.spaces.get_mut(&id) else { return Ok(false) };
-        let cut = space.forks.cut(document, actor);
+        let cut = self.forks.cut(document, actor);
         if cut.is_some_and(|cut| cut <= seq) {
             return Ok(false);
         }
         let (mut replaced, mut replaced_bytes) = (Vec::new(), 0);
-        walk_prefix(
-            &step.transaction,
-            Table::Forks,
-            &space.index.actor_rows(document, actor),
-            |key, row| {
-                replaced.push(key.to_vec());
-                replaced_bytes += row.len() as u64;
-                Ok(())
-            },
-        )?;
+        walk_prefix(&step.transaction, Table::Forks, &self.index.actor_rows(document, actor), |key, row| {
+            replaced.push(key.to_vec());
+            replaced_bytes += row.len() as u64;
+            Ok(())
+        })?;
         let proof = codec::encode(&StoredProof {
             first: &proof.first,
             second: &proof.second,
             since: proof.since,
             cuts: Some(true),
         });
-        let bytes = (space.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
+        let bytes = (self.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
         // A proof can be much larger than the change it contradicts, so proofs are limited to the unused quota.
-        let bytes_left = self.options.space_bytes_max.map(|limit| limit.saturating_sub(space.quota_bytes()));
+        let bytes_left = quota.map(|limit| limit.saturating_sub(self.quota_bytes()));
         if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && bytes_left.is_some_and(|bytes_left| bytes > bytes_left) {
             step.count(Counted::Refused("proofs_full"), 1);
             return Ok(false);
         }
         replaced.into_iter().for_each(|key| step.transaction.remove(Table::Forks, key));
-        step.transaction.put_bytes(Table::Forks, space.index.delta(document, actor, seq), proof);
-        space.proof_bytes = bytes;
-        space.forks.set_cut(document.clone(), actor, seq);
-        space.forks.newly_forked.insert(document.clone());
-        self.anti_entropy.peers().keys().for_each(|peer| space.forks.queue_proof(*peer, document, actor));
+        step.transaction.put_bytes(Table::Forks, self.index.delta(document, actor, seq), proof);
+        self.proof_bytes = bytes;
+        self.forks.set_cut(document.clone(), actor, seq);
+        self.forks.newly_forked.insert(document.clone());
+        connected.for_each(|peer| self.forks.queue_proof(peer, document, actor));
         step.count(Counted::Forks, 1);
-        step.note(Note::Fork { space: id, document: document.clone(), author, seq });
-        self.mark_for_review(step, id, document);
+        step.note(Note::Fork { space: self.id, document: document.clone(), author, seq });
+        self.mark_for_review(step, document);
         Ok(true)
     }
 
-    /// Handles a proof received from a member.
-    pub(crate) fn receive_proof(
-        &mut self,
-        step: &mut Step<'_>,
-        verified: VerifiedFork,
-    ) -> Result<(), StoreError> {
-        let VerifiedFork { fork, incarnation, deltas: [first, second] } = verified;
-        let ProvenFork { space: id, document, author, actor, seq, .. } = fork;
-        if !self.writer(step, id, actor, Some(&incarnation))?.is_ok_and(|writer| writer.may_write(&document))
-        {
-            return Ok(());
-        }
-        if let Some(space) = self.spaces.get(&id)
-            && (space.predates_erasure(&document, &incarnation)
-                || seq <= space.last_pruned(&step.transaction, &document, actor)?)
-        {
-            return Ok(());
-        }
-        self.load_history(step, id, &document)?;
-        let proof = ForkRecord { first, second, since: Some(step.now.wall) };
-        if self.store_proof(step, id, author, (&document, actor, seq), &proof)?
-            && let Some(space) = self.spaces.get(&id)
-        {
-            step.transaction.put(
-                Table::Incarnations,
-                space.index.incarnation(actor),
-                incarnation.certificate(),
-            );
-        }
-        Ok(())
-    }
-
-    /// Post-processes an admitted delta if its document has a proven fork: queues proofs for the sender, and schedules
-    /// recovery and review as needed.
-    pub(crate) fn note_forked_delta(&mut self, step: &mut Step<'_>, from: AuthorKey, delta: &VerifiedDelta) {
-        let (id, document, actor) = (delta.delta().space, &delta.delta().document, delta.delta().actor);
-        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(document)) else {
-            return;
-        };
-        let Some(history) = self.documents.history(&(space.index, document.clone())) else { return };
-        let is_cut = space.forks.cut(document, actor).is_some_and(|cut| cut <= delta.last_seq());
-        if is_cut || !history.shows(&delta.last_hash()) {
-            space
-                .forks
-                .cuts(document)
-                .into_iter()
-                .for_each(|(actor, _)| space.forks.queue_proof(from, document, actor));
-        }
-        // Until the pinned change arrives, a longer rival branch is more likely to be the pinned one.
-        let tip = history.tip(actor).map_or(0, |(seq, _)| seq);
-        let is_rival =
-            delta.chunks().iter().any(|chunk| history.check(chunk).is_err_and(|misfit| misfit.is_fork()));
-        if is_rival && tip < delta.last_seq() && space.pin(document, actor).is_some_and(|pin| tip < pin.seq) {
-            space.forks.schedule_recovery(self.now, document, [actor]);
-        }
-        let has_reissue = delta.chunks().iter().any(|chunk| history.reissues().contains_key(&chunk.hash));
-        if has_reissue && delta.author() != self.identity.key() {
-            // One of this node's edits may be waiting for it.
-            space.forks.schedule_recovery(self.now, document, []);
-        }
-        if is_cut || has_reissue {
-            self.mark_for_review(step, id, document);
-        }
-    }
-
-    pub(crate) fn forks_wakeup(&self) -> Option<Moment> {
-        self.spaces
-            .awake()
-            .filter_map(|space| space.forks.wakeup())
-            .min()
-            .map(|due| self.anti_entropy.after_backoff(due))
-    }
-
-    /// Sends pending proofs, and recovers at most one document per space.
-    pub(crate) fn forks_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        let now = self.now;
-        let forked: Vec<_> =
-            self.spaces.awake().filter(|space| !space.forks.is_empty()).map(|space| space.id).collect();
-        for id in forked {
-            self.send_proofs(step, id)?;
-            let Some(space) = self.spaces.get_mut(&id) else { continue };
-            let due =
-                if self.anti_entropy.after_backoff(now) <= now { space.forks.take_due(now) } else { None };
-            for document in std::mem::take(&mut space.forks.newly_forked) {
-                self.sessions().resync_document(now, id, &document);
-            }
-            let Some((document, losers)) = due else { continue };
-            if self.quota_refusal(id).is_some() {
-                // The space is full. The next sweep finds the document again.
-                self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
-                continue;
-            }
-            let recovered = self.recover(step, id, &document, losers);
-            if let Err(refusal) = recovered {
-                self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
-                return Err(store_error(refusal));
-            }
-        }
-        Ok(())
-    }
-
-    fn recover(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-        losers: BTreeSet<Actor>,
-    ) -> Result<(), Refusal> {
-        let now = self.now;
-        let space = self.spaces.require_mut(id)?;
-        if space.first_sync.is_awaited() {
-            // This node may have re-issued the edits after its backup was made.
-            space.forks.schedule_recovery(now, document, losers);
-            return Ok(());
-        }
-        let keeps_order = space.forks.waits_for_order(now, document);
-        if self.reissue(step, id, document, if keeps_order { Fit::Same } else { Fit::Shifted })?.has_more {
-            self.spaces.require_mut(id)?.forks.schedule_recovery(now, document, losers);
-            return Ok(());
-        }
-        self.spaces.require_mut(id)?.forks.stop_waiting(document);
-        self.evict(step, id, document, &losers)?;
-        self.sessions().resync_document(now, id, document);
-        Ok(())
-    }
-
     /// Queues at most one proof per peer, because a proof can be 2 MiB.
-    fn send_proofs(&mut self, step: &Step<'_>, id: SpaceId) -> Result<(), StoreError> {
-        let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
+    pub(crate) fn send_proofs(&mut self, step: &Step<'_>, notices: &mut Outbox) -> Result<(), StoreError> {
         let mut due = Vec::new();
-        space.forks.unsent.retain(|peer, unsent| {
-            let may_send = space.charter.is_member(*peer) && !space.first_sync.withholds();
-            let Some(queued) = self.notices.queued(*peer).filter(|_| may_send) else {
+        self.forks.unsent.retain(|peer, unsent| {
+            let may_send = self.charter.is_member(*peer) && !self.first_sync.withholds();
+            let Some(queued) = notices.queued(*peer).filter(|_| may_send) else {
                 return false;
             };
             if queued == 0 {
@@ -230,16 +102,100 @@ impl Core {
             !unsent.is_empty()
         });
         for (peer, (document, actor)) in due {
-            if let Some(cut) = space.forks.cut(&document, actor)
+            if let Some(cut) = self.forks.cut(&document, actor)
                 && let Some(row) =
-                    step.transaction.value(Table::Forks, &space.index.delta(&document, actor, cut))?
-                && let Some(incarnation) = space.incarnation(&step.transaction, actor)?
+                    step.transaction.value(Table::Forks, &self.index.delta(&document, actor, cut))?
+                && let Some(incarnation) = self.incarnation(&step.transaction, actor)?
             {
                 let ForkRecord { first, second, .. } = record(&row, "fork record")?;
                 let proof = Box::new(ForkProof::new(incarnation.certificate().clone(), first, second));
-                self.notices.push(peer, Notice::Fork { space: id, proof });
+                notices.push(peer, Notice::Fork { space: self.id, proof });
             }
         }
         Ok(())
     }
+}
+
+/// Post-processes an admitted delta if its document has a proven fork: queues proofs for the sender, and schedules
+/// recovery and review as needed.
+pub(crate) fn note_forked_delta(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    from: AuthorKey,
+    delta: &VerifiedDelta,
+) {
+    let (own, document, actor) = (writer.own_key(), &delta.delta().document, delta.delta().actor);
+    if !writer.space().forks.affects(document) {
+        return;
+    }
+    let Ok((space, history)) = writer.space_and_history(document) else { return };
+    let is_cut = space.forks.cut(document, actor).is_some_and(|cut| cut <= delta.last_seq());
+    if is_cut || !history.shows(&delta.last_hash()) {
+        space
+            .forks
+            .cuts(document)
+            .into_iter()
+            .for_each(|(actor, _)| space.forks.queue_proof(from, document, actor));
+    }
+    // Until the pinned change arrives, a longer rival branch is more likely to be the pinned one.
+    let tip = history.tip(actor).map_or(0, |(seq, _)| seq);
+    let is_rival =
+        delta.chunks().iter().any(|chunk| history.check(chunk).is_err_and(|misfit| misfit.is_fork()));
+    if is_rival && tip < delta.last_seq() && space.pin(document, actor).is_some_and(|pin| tip < pin.seq) {
+        space.forks.schedule_recovery(step.now.monotonic, document, [actor]);
+    }
+    let has_reissue = delta.chunks().iter().any(|chunk| history.reissues().contains_key(&chunk.hash));
+    if has_reissue && delta.author() != own {
+        // One of this node's edits may be waiting for it.
+        space.forks.schedule_recovery(step.now.monotonic, document, []);
+    }
+    if is_cut || has_reissue {
+        space.mark_for_review(step, document);
+    }
+}
+
+/// Works on the next document whose recovery is due. Returns it if the recovery is complete: the caller must then sync it
+/// with every peer again.
+pub(crate) fn recover_next(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+) -> Result<Option<DocumentName>, StoreError> {
+    let now = step.now.monotonic;
+    let Some((document, losers)) = writer.space_mut().forks.take_due(now) else { return Ok(None) };
+    if writer.check_quota().is_err() {
+        // The space is full. The next sweep finds the document again.
+        writer.space_mut().review.retry_later(now);
+        return Ok(None);
+    }
+    match recover(writer, step, &document, losers) {
+        Ok(is_complete) => Ok(is_complete.then_some(document)),
+        Err(refusal) => {
+            writer.space_mut().review.retry_later(now);
+            Err(store_error(refusal))
+        }
+    }
+}
+
+/// Returns true if the recovery is complete, and false if it is scheduled again.
+fn recover(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+    losers: BTreeSet<Actor>,
+) -> Result<bool, Refusal> {
+    let now = step.now.monotonic;
+    let space = writer.space_mut();
+    if space.first_sync.is_awaited() {
+        // This node may have re-issued the edits after its backup was made.
+        space.forks.schedule_recovery(now, document, losers);
+        return Ok(false);
+    }
+    let keeps_order = space.forks.waits_for_order(now, document);
+    if reissue(writer, step, document, if keeps_order { Fit::Same } else { Fit::Shifted })?.has_more {
+        writer.space_mut().forks.schedule_recovery(now, document, losers);
+        return Ok(false);
+    }
+    writer.space_mut().forks.stop_waiting(document);
+    evict(writer, step, document, &losers)?;
+    Ok(true)
 }

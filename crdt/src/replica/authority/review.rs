@@ -20,14 +20,13 @@ use std::sync::Arc;
 
 use self::evaluate::Exclusions;
 use crate::document::RULES;
-use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
-use crate::replica::core::{Core, store_error};
-use crate::replica::effect::{Counted, Note, Refusal};
+use crate::id::{ChangeHash, DocumentName, StatementId};
+use crate::replica::document_writer::DocumentWriter;
+use crate::replica::effect::{Counted, Note, Refusal, store_error};
 use crate::replica::space::Space;
-use crate::replica::step::{Step, Touch};
+use crate::replica::step::Step;
 use crate::store::tables::{FORKED, QuarantineRecord, REISSUED, REVOKED, SpaceIndex, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 /// Maximum number of quarantined changes logged per review of a document. `starling quarantine` lists them all.
 const LOGGED_MAX: usize = 8;
@@ -63,183 +62,148 @@ impl Exclusion {
     }
 }
 
-impl Core {
-    /// Reviews a document if it is marked or a sweep is pending.
-    pub(crate) fn review_if_due(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-    ) -> Result<(), Refusal> {
-        let is_marked = !step.unreviewed.is_empty() && step.unreviewed.remove(&(id, document.clone()));
-        if is_marked || self.space(id)?.review.wakeup(self.now).is_some() {
-            self.review(step, id, document).inspect_err(|_| {
-                step.unreviewed.extend(is_marked.then(|| (id, document.clone())));
-            })?;
-        }
-        Ok(())
-    }
-
+impl Space {
     /// Marks a document for review at the end of this step, if the space has removals or the document has a fork.
-    pub(crate) fn mark_for_review(&self, step: &mut Step<'_>, id: SpaceId, document: &DocumentName) {
-        if self
-            .spaces
-            .get(&id)
-            .is_some_and(|space| space.charter.revision() > 0 || space.forks.affects(document))
-        {
-            step.unreviewed.insert((id, document.clone()));
+    pub(crate) fn mark_for_review(&self, step: &mut Step<'_>, document: &DocumentName) {
+        if self.may_hide_changes(document) {
+            step.unreviewed.insert((self.id, document.clone()));
         }
     }
 
-    pub(crate) fn review_marked(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
-        while let Some((id, document)) = step.unreviewed.pop_first() {
-            if self.spaces.contains_key(&id) {
-                self.review(step, id, &document)?;
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) fn sweep_wakeup(&self) -> Option<Moment> {
-        let due = self.spaces.awake().filter_map(|space| space.review.wakeup(self.now)).min();
-        due.map(|due| self.anti_entropy.after_backoff(due))
-    }
-
-    pub(crate) fn sweep_tick(&mut self, step: &mut Step<'_>) {
-        let now = step.now.monotonic;
-        if self.sweep_wakeup().is_none_or(|due| due > now) {
-            return;
-        }
-        let is_due = |space: &&Space| space.review.wakeup(now).is_some_and(|due| due <= now);
-        let due = self.spaces.awake().find(is_due).map(|space| space.id);
-        let Some(space) = due.and_then(|id| self.spaces.get_mut(&id)) else { return };
-        let scanned = if space.review.queue.is_empty() { space.scan(&step.transaction) } else { Ok(()) };
-        let id = space.id;
-        if let Err(error) = scanned.and(self.review_queued(step, id)) {
-            step.note(Note::StoreFault { error });
-            self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
+    /// Like [`Self::mark_for_review`], but leaves the review to the sweep.
+    pub(crate) fn queue_for_review(&mut self, document: &DocumentName) {
+        if self.may_hide_changes(document) {
+            self.review.queue.insert(document.clone());
         }
     }
 
-    fn review_queued(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
-        let mut changes = 0;
-        for _ in 0..PAGE_DOCUMENTS {
-            let space = self.spaces.get_mut(&id).filter(|_| changes < PAGE_CHANGES);
-            let Some(document) = space.and_then(|space| space.review.queue.pop_first()) else { break };
-            if !self.has_history(step, id, &document)? {
-                // The document is queued again once it has loaded.
-                continue;
-            }
-            self.review(step, id, &document).map_err(store_error)?;
-            if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(&document)) {
-                // A restart may have interrupted its recovery, or a new pin may require the other branch.
-                space.forks.schedule_recovery(self.now, &document, []);
-            }
-            changes += self.loaded_history(id, &document).map_or(0, |history| history.changes());
-        }
-        Ok(())
+    fn may_hide_changes(&self, document: &DocumentName) -> bool {
+        self.charter.revision() > 0 || self.forks.affects(document)
     }
+}
 
-    pub(crate) fn review(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-    ) -> Result<(), Refusal> {
-        self.load_for_review(step, id, document, &[])?;
-        let is_forked = self.space(id)?.forks.affects(document);
-        if is_forked {
-            // Store pending local changes first: items must not get ahead of the store.
-            self.sign_pending(step, id, document)?;
-        }
-        let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
-        let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
-        let Exclusions { excluded, withheld, losers } =
-            space.evaluate(&step.transaction, document, history, self.identity.key())?;
-        if is_forked {
-            space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
-            if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
-                space.forks.schedule_recovery(self.now, document, losers);
-            }
-        }
-        if !(excluded.is_empty() && history.excluded().is_empty()) {
-            self.exclude(step, id, document, &excluded)?;
-        }
-        let space = self.spaces.require_mut(id)?;
-        let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
-        Ok(space.record_findings(&step.transaction, document, history, &excluded)?)
+/// Reviews a document if it is marked or a sweep is pending.
+pub(crate) fn review_if_due(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+) -> Result<(), Refusal> {
+    let id = writer.space().id;
+    let is_marked = !step.unreviewed.is_empty() && step.unreviewed.remove(&(id, document.clone()));
+    if is_marked || writer.space().review.wakeup(step.now.monotonic).is_some() {
+        review(writer, step, document).inspect_err(|_| {
+            step.unreviewed.extend(is_marked.then(|| (id, document.clone())));
+        })?;
     }
+    Ok(())
+}
 
-    /// Sets the quarantine to `excluded`, the invalid changes and the descendants of both.
-    fn exclude(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-        excluded: &BTreeMap<ChangeHash, Exclusion>,
-    ) -> Result<(), Refusal> {
-        let index = self.space(id)?.index;
-        let mut rows = quarantine_rows(&step.transaction, index, document)?;
-        let is_invalid = |row: &QuarantineRecord| row.code.is_some() && !row.is_overruled();
-        let invalid = rows.iter().filter(|(_, row)| is_invalid(row)).map(|(hash, _)| hash);
-        let history = self.loaded_history(id, document)?;
-        history.exclude_only(invalid.chain(excluded.keys()).copied());
-        let is_changed = !rows.keys().eq(history.excluded());
-        let mut logged = 0;
-        for &change in history.excluded() {
-            let old = rows.remove(&change);
-            let mut row =
-                excluded.get(&change).map_or_else(|| QuarantineRecord::of_what_rests(None), |why| why.row());
-            row.since = old.as_ref().map_or(Some(step.now.wall), |old| old.since);
-            // Keep a row that records a validation failure or the outcome of a re-issue.
-            let stays = |old: &QuarantineRecord| {
-                let is_newly_reissued = old.is_readmissible() && !row.is_readmissible();
-                is_invalid(old) || *old == row || (old.is_forked() && row.is_forked() && !is_newly_reissued)
-            };
-            if !old.as_ref().is_some_and(stays) {
-                step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);
-            }
-            if old.is_none() {
-                step.count(Counted::Quarantined, 1);
-                logged += 1;
-            }
-            if old.is_none() && logged <= LOGGED_MAX {
-                step.note(Note::Quarantined {
-                    space: id,
-                    document: document.clone(),
-                    change,
-                    reason: row.reason,
-                });
-            }
-        }
-        for returned in rows.into_keys() {
-            step.transaction.remove(Table::Quarantine, index.quarantined(document, returned));
-            self.documents.validation_queue().note(
-                step.now.monotonic,
-                step.commit,
-                (index, document.clone()),
-            );
-        }
-        if is_changed { self.view_changed(step, id, document) } else { Ok(()) }
+/// Continues a space's sweep by one page. After a store error, the sweep is retried later.
+pub(crate) fn sweep_page(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) {
+    let space = writer.space_mut();
+    let scanned = if space.review.queue.is_empty() { space.scan(&step.transaction) } else { Ok(()) };
+    if let Err(error) = scanned.and(review_queued(writer, step)) {
+        step.note(Note::StoreFault { error });
+        writer.space_mut().review.retry_later(step.now.monotonic);
     }
+}
 
-    fn view_changed(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-    ) -> Result<(), Refusal> {
-        // The view is rebuilt from the store, so store pending local changes first.
-        self.sign_pending(step, id, document)?;
-        self.documents.invalidate_view(&self.document_key(id, document)?);
-        let history = self.loaded_history(id, document)?;
-        let shown = history.view_heads().last().and_then(|head| history.actor_of(head));
-        // Watchers and listings should not credit an author whose change was just excluded.
-        let shown = shown.and_then(|actor| self.stored_incarnation(step, id, actor).ok().flatten());
-        let author = shown.map_or(self.identity.key(), |incarnation| incarnation.author());
-        step.touch(id, document, Touch { author, time: step.now.wall });
-        self.retire_excluded_actor(id, document)
+fn review_queued(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
+    let mut changes = 0;
+    for _ in 0..PAGE_DOCUMENTS {
+        if changes >= PAGE_CHANGES {
+            break;
+        }
+        let Some(document) = writer.space_mut().review.queue.pop_first() else { break };
+        if !writer.has_history(step, &document)? {
+            // The document is queued again once it has loaded.
+            continue;
+        }
+        review(writer, step, &document).map_err(store_error)?;
+        let space = writer.space_mut();
+        if space.forks.affects(&document) {
+            // A restart may have interrupted its recovery, or a new pin may require the other branch.
+            space.forks.schedule_recovery(step.now.monotonic, &document, []);
+        }
+        changes += writer.history(&document).map_or(0, |history| history.changes());
     }
+    Ok(())
+}
+
+pub(crate) fn review(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+) -> Result<(), Refusal> {
+    writer.load_for_review(step, document)?;
+    let is_forked = writer.space().forks.affects(document);
+    if is_forked {
+        // Store pending local changes first: items must not get ahead of the store.
+        writer.sign_pending(step, document)?;
+    }
+    let own = writer.own_key();
+    let (space, history) = writer.space_and_history(document)?;
+    let Exclusions { excluded, withheld, losers } =
+        space.evaluate(&step.transaction, document, history, own)?;
+    if is_forked {
+        space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
+        if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
+            space.forks.schedule_recovery(step.now.monotonic, document, losers);
+        }
+    }
+    if !(excluded.is_empty() && history.excluded().is_empty()) {
+        exclude(writer, step, document, &excluded)?;
+    }
+    let (space, history) = writer.space_and_history(document)?;
+    Ok(space.record_findings(&step.transaction, document, history, &excluded)?)
+}
+
+/// Sets the quarantine to `excluded`, the invalid changes and the descendants of both.
+fn exclude(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+    excluded: &BTreeMap<ChangeHash, Exclusion>,
+) -> Result<(), Refusal> {
+    let Space { id, index, .. } = *writer.space();
+    let mut rows = quarantine_rows(&step.transaction, index, document)?;
+    let is_invalid = |row: &QuarantineRecord| row.code.is_some() && !row.is_overruled();
+    let invalid = rows.iter().filter(|(_, row)| is_invalid(row)).map(|(hash, _)| hash);
+    let history = writer.history(document)?;
+    history.exclude_only(invalid.chain(excluded.keys()).copied());
+    let is_changed = !rows.keys().eq(history.excluded());
+    let mut logged = 0;
+    for &change in history.excluded() {
+        let old = rows.remove(&change);
+        let mut row =
+            excluded.get(&change).map_or_else(|| QuarantineRecord::of_what_rests(None), |why| why.row());
+        row.since = old.as_ref().map_or(Some(step.now.wall), |old| old.since);
+        // Keep a row that records a validation failure or the outcome of a re-issue.
+        let stays = |old: &QuarantineRecord| {
+            let is_newly_reissued = old.is_readmissible() && !row.is_readmissible();
+            is_invalid(old) || *old == row || (old.is_forked() && row.is_forked() && !is_newly_reissued)
+        };
+        if !old.as_ref().is_some_and(stays) {
+            step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);
+        }
+        if old.is_none() {
+            step.count(Counted::Quarantined, 1);
+            logged += 1;
+        }
+        if old.is_none() && logged <= LOGGED_MAX {
+            step.note(Note::Quarantined {
+                space: id,
+                document: document.clone(),
+                change,
+                reason: row.reason,
+            });
+        }
+    }
+    for returned in rows.into_keys() {
+        step.transaction.remove(Table::Quarantine, index.quarantined(document, returned));
+        writer.validate_later(step, document);
+    }
+    if is_changed { writer.view_changed(step, document) } else { Ok(()) }
 }
 
 /// Reads a document's quarantine rows. A corrupt row is treated as a change that only depends on a quarantined one.

@@ -64,16 +64,16 @@ impl Core {
             Task::Document(loaded) => loaded,
             Task::Retention(result) => {
                 self.loads.finish_job();
-                return self.on_retention_job(*result);
+                if let Some(space) = self.spaces.get_mut(&result.space()) {
+                    space.retention.on_job(*result);
+                }
+                return;
             }
         };
         let is_installed = finished.is_some_and(|finished| self.install(step, &load, *finished).is_ok());
         // A review sweep may have skipped the document while it was loading.
-        let (id, name) = (&load.id, &load.key.1);
-        if let Some(space) =
-            self.spaces.get_mut(id).filter(|space| space.charter.revision() > 0 || space.forks.affects(name))
-        {
-            space.review.queue.insert(name.clone());
+        if let Some(space) = self.spaces.get_mut(&load.id) {
+            space.queue_for_review(&load.key.1);
         }
         // After a failed load, the step loads the document inline, which reports the cause.
         for (ticket, write, annotation) in self.loads.finish(&load.key, is_installed) {

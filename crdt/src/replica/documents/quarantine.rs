@@ -70,7 +70,7 @@ impl Core {
             let touch = self.last_touch(step, space_id, document)?;
             step.touch(space_id, document, touch);
         }
-        self.mark_for_review(step, space_id, document);
+        self.space(space_id)?.mark_for_review(step, document);
         self.retire_excluded_actor(space_id, document)
     }
 
@@ -114,7 +114,7 @@ impl Core {
             step.quarantined_since.extend(since.map(|since| (key, since)));
         }
         self.documents.invalidate(&key);
-        self.mark_for_review(step, space_id, document);
+        self.space(space_id)?.mark_for_review(step, document);
         self.load_history(step, space_id, document)?;
         step.touch(space_id, document, touch);
         Ok(())

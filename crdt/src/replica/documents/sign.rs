@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
 
+use super::receive::DeltaOutcome;
 use crate::delta::{Delta, VerifiedDelta};
 use crate::feature::Feature;
-use crate::gossip::{ExtendedFrame, FRAME_DELTAS_MAX, Frame};
+use crate::gossip::{ExtendedFrame, FRAME_DELTAS_MAX, Frame, ScreenedDelta};
 use crate::history::{ItemKey, stored_delta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
-use crate::incarnation::Incarnation;
+use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, GOSSIP_BYTES_MAX};
 use crate::planted::is_planted;
+use crate::replica::authority::review::review;
 use crate::replica::core::Core;
 use crate::replica::effect::{DocumentChange, Effect, Note, Refusal};
 use crate::replica::space::Space;
@@ -129,6 +131,32 @@ impl Core {
             .map_err(|_| Refusal::Internal)
     }
 
+    /// Creates an actor for changes that build on only part of the view. The regular actor's changes must build on all
+    /// of it.
+    pub(crate) fn single_use_actor(&mut self, id: SpaceId) -> Result<VerifiedIncarnation, Refusal> {
+        let tips = self.space(id)?.charter.tips_for(self.identity.key());
+        Ok(VerifiedIncarnation::sign(&self.identity, id, (self.nonces)(), tips))
+    }
+
+    /// Signs a change by a single-use actor, admits it like a remote change and publishes it.
+    pub(crate) fn write_single_use(
+        &mut self,
+        step: &mut Step<'_>,
+        document: DocumentName,
+        incarnation: &VerifiedIncarnation,
+        change: Vec<u8>,
+    ) -> Result<(), Refusal> {
+        let (id, actor) = (incarnation.space(), incarnation.actor());
+        let delta = VerifiedDelta::sign(&self.identity, id, document, actor, vec![change]);
+        let delta = delta.map_err(|_| Refusal::Internal)?;
+        let screened = ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone()));
+        if self.receive_delta(step, id, self.identity.key(), screened)? != DeltaOutcome::Whole {
+            return Err(Refusal::Internal);
+        }
+        self.space(id)?.publish(step, &delta, Some(incarnation.certificate().clone()));
+        Ok(())
+    }
+
     /// Stores and publishes deltas of one actor.
     fn store_and_publish(&mut self, step: &mut Step<'_>, deltas: &[VerifiedDelta]) -> Result<(), Refusal> {
         let Some(sent) = deltas.first().map(VerifiedDelta::delta) else { return Ok(()) };
@@ -198,7 +226,11 @@ impl Core {
 
     /// Ends the step: signs all pending local changes and writes the record of every changed document.
     pub(crate) fn finish(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
-        self.review_marked(step)?;
+        while let Some((space, document)) = step.unreviewed.pop_first() {
+            if let Ok(mut writer) = self.document_writer(space) {
+                review(&mut writer, step, &document)?;
+            }
+        }
         // Sign all deltas back to back, so that the signing code and data stay in the CPU cache.
         let unsigned = std::mem::take(&mut step.unsigned);
         let signed = unsigned.into_iter().map(|(document_id, batch)| self.signed(document_id, batch));

@@ -17,8 +17,8 @@ use crate::limits::{
     BUILD_BYTES_MAX, CHECK_BYTES_MAX, CHECK_GRAPH_BYTES_MAX, CHECK_GRAPH_WORK_MAX, CHECK_OPS_MAX,
     DOCUMENT_OPS_MAX,
 };
-use crate::replica::core::{Core, store_error};
-use crate::replica::effect::{Effect, Note};
+use crate::replica::core::Core;
+use crate::replica::effect::{Effect, Note, store_error};
 use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::view::DocumentKey;

@@ -6,6 +6,7 @@ use super::validation::takes_long;
 use crate::document::Poison;
 use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
+use crate::replica::authority::review::review_if_due;
 use crate::replica::core::Core;
 use crate::replica::effect::Refusal;
 use crate::replica::step::Step;
@@ -28,7 +29,7 @@ impl Core {
         if self.documents.validation_queue().take_outdated(&key) {
             self.release_outdated(step, space, document)?;
         }
-        self.review_if_due(step, space, document)?;
+        review_if_due(&mut self.document_writer(space)?, step, document)?;
         // An invalid change makes the view differ from history. Once it is quarantined, the next pass agrees. Needing
         // more than a few passes would mean that building is not deterministic.
         for _ in 0..4 {

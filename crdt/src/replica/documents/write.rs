@@ -16,6 +16,7 @@ use crate::replica::cause::RefusalCause;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Refusal, Reply, Written};
 use crate::replica::input::{Condition, EntityTag, RequestTicket, Write};
+use crate::replica::retention;
 use crate::replica::space::OwnIncarnation;
 use crate::replica::step::{Step, Touch, UnsignedChanges};
 use crate::store::Table;
@@ -87,7 +88,7 @@ impl Core {
         if let Some(full) = self.quota_refusal(write.space) {
             return Err(full.into());
         }
-        self.prepare_write(step, write.space, &write.document)?;
+        retention::prepare_write(&mut self.document_writer(write.space)?, step, &write.document)?;
         if self.loads.is_loading(&self.document_key(write.space, &write.document)?)
             || !self.has_history(step, write.space, &write.document)?
         {

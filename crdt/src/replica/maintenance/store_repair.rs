@@ -234,7 +234,7 @@ impl Core {
         space.proof_bytes = space.proof_bytes.saturating_sub(proof_bytes);
         let key = (space.index, document.clone());
         self.documents.invalidate(&key);
-        self.mark_for_review(step, id, document);
+        space.mark_for_review(step, document);
         self.documents.validation_queue().note(step.now.monotonic, step.commit, key);
         if !wrong.losses.is_empty() {
             self.sessions().resync_document(step.now.monotonic, id, document);

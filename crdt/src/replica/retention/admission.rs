@@ -1,16 +1,17 @@
 //! Keeps pruned and erased changes out of history, and prepares a document for a new first change.
 
 use super::Progress;
-use super::apply::IfEmpty;
+use super::apply::{IfEmpty, install_document};
+use super::erase::erase_document;
 use crate::chunk::Serial;
 use crate::delta::VerifiedDelta;
 use crate::history::{ItemKey, Source, originals};
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
-use crate::replica::core::{Core, store_error};
+use crate::replica::document_writer::DocumentWriter;
 use crate::replica::documents::receive::DeltaOutcome;
-use crate::replica::effect::{Counted, Refusal};
+use crate::replica::effect::{Counted, Refusal, store_error};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::retention::Deleted;
@@ -82,53 +83,6 @@ impl Space {
                 .checked_sub(retention.height())
                 .is_some_and(|ahead| ahead == 1 || (ahead > 1 && !retention.agrees_with(from)))
     }
-}
-
-impl Core {
-    /// Returns the part of a delta that may be admitted, or the outcome if there is none.
-    pub(crate) fn without_pruned(
-        &mut self,
-        step: &mut Step<'_>,
-        from: AuthorKey,
-        delta: VerifiedDelta,
-        unstored: Option<&VerifiedIncarnation>,
-    ) -> Result<Result<VerifiedDelta, DeltaOutcome>, StoreError> {
-        let Some(space) = self.spaces.get(&delta.delta().space).filter(|space| space.retention.is_enabled())
-        else {
-            return Ok(Ok(delta));
-        };
-        let (id, name, actor) = (space.id, delta.delta().document.clone(), delta.delta().actor);
-        let mut is_erased = false;
-        if space.retention.terms.erasures.last(&name).is_some() {
-            let known = unstored.cloned().or_else(|| self.screener.incarnation(actor));
-            let incarnation =
-                known.map_or_else(|| self.stored_incarnation(step, id, actor), |known| Ok(Some(known)))?;
-            is_erased = incarnation.is_none_or(|incarnation| space.predates_erasure(&name, &incarnation));
-        }
-        let pruned = space.pruned_prefix(&step.transaction, &delta)?;
-        let Some(delta) = delta.without_first(pruned).filter(|_| !is_erased) else {
-            step.count(Counted::Refused(if is_erased { "erased" } else { "pruned" }), 1);
-            return Ok(Err(DeltaOutcome::AuthorsFault));
-        };
-        let source = Source { store: &step.transaction, space: space.index, name: &name };
-        if delta.chunks()[0].dependencies.is_empty() {
-            if space.awaits_baseline(from, &delta) && source.has_rows(Table::Frontiers)? {
-                return Ok(Err(DeltaOutcome::Waiting));
-            }
-            if self.quota_refusal(id).is_none() {
-                self.erase_document(step, id, &name, IfEmpty::Replace).map_err(store_error)?;
-                self.drop_dormant(step, id, &name).map_err(store_error)?;
-            }
-        } else if space.retention.keeper.is_some()
-            && space.retention.state.dormant.is_some()
-            && DormantRecord::of(source.store, space.index, &name)?.is_some()
-            && let Some(space) = self.spaces.get_mut(&id)
-        {
-            space.retention.schedule.needs_repair = true;
-            space.retention.schedule.wake();
-        }
-        Ok(Ok(delta))
-    }
 
     /// Clears the overdue edits that an admitted delta writes again.
     pub(crate) fn note_reissues(
@@ -136,42 +90,91 @@ impl Core {
         step: &mut Step<'_>,
         delta: &VerifiedDelta,
     ) -> Result<(), StoreError> {
-        let (id, name) = (delta.delta().space, &delta.delta().document);
-        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.retention.overdue.has(name)) else {
+        let name = &delta.delta().document;
+        if !self.retention.overdue.has(name) {
             return Ok(());
-        };
+        }
         let named = Vec::from_iter(
             delta.chunks().iter().filter_map(|chunk| originals(chunk.message.as_deref()?)).flatten(),
         );
-        if !named.is_empty() && !space.is_late(&step.transaction, delta.delta())? {
-            space.retention.overdue.remove(step, space.index, name, &named);
-            space.retention.schedule.wake();
+        if !named.is_empty() && !self.is_late(&step.transaction, delta.delta())? {
+            self.retention.overdue.remove(step, self.index, name, &named);
+            self.retention.schedule.wake();
         }
         Ok(())
     }
+}
 
-    /// Finishes this node's own erasure of a document, and drops a dormant one, so that a local write starts afresh.
-    pub(crate) fn prepare_write(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        name: &DocumentName,
-    ) -> Result<(), Refusal> {
-        let retention = &self.space(id)?.retention;
-        if retention.terms.erasures.last(name).is_some_and(|erasure| retention.state.own.contains(&erasure)) {
-            self.erase_document(step, id, name, IfEmpty::Report)?;
-        }
-        self.drop_dormant(step, id, name)
+/// Returns the part of a delta that may be admitted, or the outcome if there is none.
+pub(crate) fn without_pruned(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    from: AuthorKey,
+    delta: VerifiedDelta,
+    unstored: Option<&VerifiedIncarnation>,
+) -> Result<Result<VerifiedDelta, DeltaOutcome>, StoreError> {
+    let space = writer.space();
+    if !space.retention.is_enabled() {
+        return Ok(Ok(delta));
     }
+    let (name, actor) = (delta.delta().document.clone(), delta.delta().actor);
+    let mut is_erased = false;
+    if space.retention.terms.erasures.last(&name).is_some() {
+        let incarnation = match unstored {
+            Some(known) => Some(known.clone()),
+            None => writer.incarnation(step, actor)?,
+        };
+        is_erased = incarnation.is_none_or(|incarnation| space.predates_erasure(&name, &incarnation));
+    }
+    let pruned = space.pruned_prefix(&step.transaction, &delta)?;
+    let Some(delta) = delta.without_first(pruned).filter(|_| !is_erased) else {
+        step.count(Counted::Refused(if is_erased { "erased" } else { "pruned" }), 1);
+        return Ok(Err(DeltaOutcome::AuthorsFault));
+    };
+    let source = Source { store: &step.transaction, space: space.index, name: &name };
+    if delta.chunks()[0].dependencies.is_empty() {
+        if space.awaits_baseline(from, &delta) && source.has_rows(Table::Frontiers)? {
+            return Ok(Err(DeltaOutcome::Waiting));
+        }
+        if writer.check_quota().is_ok() {
+            erase_document(writer, step, &name, IfEmpty::Replace).map_err(store_error)?;
+            drop_dormant(writer, step, &name).map_err(store_error)?;
+        }
+    } else if space.retention.keeper.is_some()
+        && space.retention.state.dormant.is_some()
+        && DormantRecord::of(source.store, space.index, &name)?.is_some()
+    {
+        let schedule = &mut writer.space_mut().retention.schedule;
+        schedule.needs_repair = true;
+        schedule.wake();
+    }
+    Ok(Ok(delta))
+}
 
-    fn drop_dormant(&mut self, step: &mut Step<'_>, id: SpaceId, name: &DocumentName) -> Result<(), Refusal> {
-        let space = self.space(id)?;
-        if space.retention.state.dormant.is_none()
-            || DormantRecord::of(&step.transaction, space.index, name)?.is_none()
-        {
-            return Ok(());
-        }
-        let rules = space.rules(step.now, self.identity.key(), None, Deleted::DropUnused);
-        self.install_document(step, id, name, &rules, None)
+/// Finishes this node's own erasure of a document, and drops a dormant one, so that a local write starts afresh.
+pub(crate) fn prepare_write(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+) -> Result<(), Refusal> {
+    let retention = &writer.space().retention;
+    if retention.terms.erasures.last(name).is_some_and(|erasure| retention.state.own.contains(&erasure)) {
+        erase_document(writer, step, name, IfEmpty::Report)?;
     }
+    drop_dormant(writer, step, name)
+}
+
+fn drop_dormant(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+) -> Result<(), Refusal> {
+    let space = writer.space();
+    if space.retention.state.dormant.is_none()
+        || DormantRecord::of(&step.transaction, space.index, name)?.is_none()
+    {
+        return Ok(());
+    }
+    let rules = space.rules(step.now, writer.own_key(), None, Deleted::DropUnused);
+    install_document(writer, step, name, &rules, None)
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::history::{Frontier, Source};
-use crate::id::{Actor, DocumentName, SpaceId};
-use crate::replica::core::Core;
+use crate::id::{Actor, DocumentName};
+use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::Refusal;
 use crate::replica::space::Space;
 use crate::replica::step::{Step, Touch};
@@ -152,130 +152,111 @@ impl Space {
     }
 }
 
-impl Core {
-    /// Writes this step's changes to a document, so that a plan can read them.
-    pub(super) fn flush_document(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        name: &DocumentName,
-    ) -> Result<(), Refusal> {
-        self.sign_pending(step, id, name)?;
-        step.touched
-            .remove(&(id, name.clone()))
-            .map_or(Ok(()), |touch| self.write_record(step, id, name, touch))
+/// Installs a baseline in one document. The plan is made again if it is absent or the document has changed.
+pub(super) fn install_document(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    rules: &Rules,
+    plan: Option<Plan>,
+) -> Result<(), Refusal> {
+    writer.flush(step, name)?;
+    let space = writer.space_mut();
+    let source = Source { store: &step.transaction, space: space.index, name };
+    let plan = match plan {
+        Some(plan) if plan.is_current(source, rules)? => Some(plan),
+        _ => rules.install(source)?,
+    };
+    match plan {
+        Some(Plan::Prune(prune)) => apply_prune(writer, step, name, &prune, IfEmpty::Report)?,
+        Some(Plan::Dormant { record, is_revived }) => {
+            // A repair that failed must not start another.
+            space.retention.schedule.needs_repair |=
+                is_revived && DormantRecord::of(source.store, space.index, name)?.is_none();
+            space.withdraw(name, source.frontier()?, &record);
+            step.transaction.put(Table::Meta, Kind::Dormant.of_document(space.index, name), &record);
+        }
+        None => {}
     }
+    Ok(())
+}
 
-    /// Installs a baseline in one document. The plan is made again if it is absent or the document has changed.
-    pub(super) fn install_document(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        name: &DocumentName,
-        rules: &Rules,
-        plan: Option<Plan>,
-    ) -> Result<(), Refusal> {
-        self.flush_document(step, id, name)?;
-        let space = self.spaces.require_mut(id)?;
-        let source = Source { store: &step.transaction, space: space.index, name };
-        let plan = match plan {
-            Some(plan) if plan.is_current(source, rules)? => Some(plan),
-            _ => rules.install(source)?,
-        };
-        match plan {
-            Some(Plan::Prune(prune)) => self.apply_prune(step, id, name, &prune, IfEmpty::Report)?,
-            Some(Plan::Dormant { record, is_revived }) => {
-                // A repair that failed must not start another.
-                space.retention.schedule.needs_repair |=
-                    is_revived && DormantRecord::of(source.store, space.index, name)?.is_none();
-                space.withdraw(name, source.frontier()?, &record);
-                step.transaction.put(Table::Meta, Kind::Dormant.of_document(space.index, name), &record);
-            }
-            None => {}
-        }
-        Ok(())
+pub(super) fn apply_prune(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    prune: &Prune,
+    if_empty: IfEmpty,
+) -> Result<(), Refusal> {
+    let space = writer.space_mut();
+    let old = Source { store: &step.transaction, space: space.index, name }.record()?;
+    let frontier = space.rewrite(step, name, prune)?;
+    writer.invalidate(name);
+    let space = writer.space_mut();
+    if !prune.overdue.is_empty() {
+        space.retention.schedule.wake();
     }
+    match (old, prune.base.as_ref().zip(prune.removed)) {
+        (Some(old), _) if frontier.is_empty() => {
+            space.review.findings.forget(name);
+            step.unreviewed.remove(&(space.id, name.clone()));
+            if if_empty == IfEmpty::Report {
+                space.raise_feed_start(step, if old.deleted { old.commit } else { step.commit })?;
+            }
+            match old.deleted || if_empty == IfEmpty::Replace {
+                true => space.amend_record(step, name, &old, None),
+                false => writer.remove_record(step, name)?,
+            }
+        }
+        (None, _) if frontier.is_empty() => {}
+        (Some(old @ DocumentRecord { bytes: Some(bytes), pending: None, .. }), Some((base, removed))) => {
+            let changes = (old.changes + 1).saturating_sub(removed.0);
+            let bytes = Some((bytes + base.held.bytes).saturating_sub(removed.1));
+            space.amend_record(step, name, &old, Some(DocumentRecord { changes, bytes, ..old.clone() }));
+            if space.review.findings.has(name) {
+                space.mark_for_review(step, name);
+            }
+        }
+        (old, _) => record_pruned(writer, step, name, old, prune)?,
+    }
+    Ok(())
+}
 
-    pub(super) fn apply_prune(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        name: &DocumentName,
-        prune: &Prune,
-        if_empty: IfEmpty,
-    ) -> Result<(), Refusal> {
-        let space = self.spaces.require_mut(id)?;
-        let old = Source { store: &step.transaction, space: space.index, name }.record()?;
-        let frontier = space.rewrite(step, name, prune)?;
-        self.documents.invalidate(&(space.index, name.clone()));
-        if !prune.overdue.is_empty() {
-            space.retention.schedule.wake();
-        }
-        match (old, prune.base.as_ref().zip(prune.removed)) {
-            (Some(old), _) if frontier.is_empty() => {
-                space.review.findings.forget(name);
-                step.unreviewed.remove(&(id, name.clone()));
-                if if_empty == IfEmpty::Report {
-                    space.raise_feed_start(step, if old.deleted { old.commit } else { step.commit })?;
-                }
-                match old.deleted || if_empty == IfEmpty::Replace {
-                    true => space.amend_record(step, name, &old, None),
-                    false => self.put_record(step, id, name, None)?,
-                }
-            }
-            (None, _) if frontier.is_empty() => {}
-            (Some(old @ DocumentRecord { bytes: Some(bytes), pending: None, .. }), Some((base, removed))) => {
-                let changes = (old.changes + 1).saturating_sub(removed.0);
-                let bytes = Some((bytes + base.held.bytes).saturating_sub(removed.1));
-                space.amend_record(step, name, &old, Some(DocumentRecord { changes, bytes, ..old.clone() }));
-                if space.review.findings.has(name) {
-                    self.mark_for_review(step, id, name);
-                }
-            }
-            (old, _) => self.record_pruned(step, id, name, old, prune)?,
-        }
-        Ok(())
+/// Derives a pruned document's record from its history. Watchers are told only if its heads changed.
+fn record_pruned(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    old: Option<DocumentRecord>,
+    prune: &Prune,
+) -> Result<(), Refusal> {
+    // The old record describes a history that is gone, and would mislead the load.
+    if let Some(old) = &old {
+        writer.space_mut().amend_record(step, name, old, Some(DocumentRecord { changes: 0, ..old.clone() }));
     }
-
-    /// Derives a pruned document's record from its history. Watchers are told only if its heads changed.
-    fn record_pruned(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        name: &DocumentName,
-        old: Option<DocumentRecord>,
-        prune: &Prune,
-    ) -> Result<(), Refusal> {
-        // The old record describes a history that is gone, and would mislead the load.
-        old.iter().try_for_each(|old| {
-            self.spaces.require_mut(id).map(|space| {
-                space.amend_record(step, name, old, Some(DocumentRecord { changes: 0, ..old.clone() }))
-            })
-        })?;
-        self.load_history(step, id, name)?;
-        let history = self.loaded_history(id, name)?;
-        match old.filter(|old| old.heads == history.view_heads()) {
-            Some(old) => {
-                let (changes, bytes, pending) =
-                    (history.changes(), Some(history.change_bytes()), history.pending_bytes());
-                let old = DocumentRecord { changes: 0, ..old };
-                self.spaces.require_mut(id)?.amend_record(
-                    step,
-                    name,
-                    &old,
-                    Some(DocumentRecord { changes, bytes, pending, ..old.clone() }),
-                );
-            }
-            None => {
-                let last = prune.base.as_ref().and_then(|base| {
-                    let author = base.last_author()?;
-                    Some(Touch { author, time: WallTime(base.time_seconds.saturating_mul(1_000)) })
-                });
-                let touch = last.map_or_else(|| self.last_touch(step, id, name), Ok)?;
-                self.write_record(step, id, name, touch)?;
-            }
+    writer.load_history(step, name)?;
+    let history = writer.history(name)?;
+    match old.filter(|old| old.heads == history.view_heads()) {
+        Some(old) => {
+            let (changes, bytes, pending) =
+                (history.changes(), Some(history.change_bytes()), history.pending_bytes());
+            let old = DocumentRecord { changes: 0, ..old };
+            writer.space_mut().amend_record(
+                step,
+                name,
+                &old,
+                Some(DocumentRecord { changes, bytes, pending, ..old.clone() }),
+            );
         }
-        self.mark_for_review(step, id, name);
-        Ok(())
+        None => {
+            let last = prune.base.as_ref().and_then(|base| {
+                let author = base.last_author()?;
+                Some(Touch { author, time: WallTime(base.time_seconds.saturating_mul(1_000)) })
+            });
+            let touch = last.map_or_else(|| writer.last_touch(step, name), Ok)?;
+            writer.write_record(step, name, touch)?;
+        }
     }
+    writer.space().mark_for_review(step, name);
+    Ok(())
 }

@@ -7,15 +7,14 @@
 use std::collections::BTreeSet;
 
 use super::Retention;
-use super::apply::IfEmpty;
+use super::apply::{IfEmpty, apply_prune};
 use crate::charter::{Charter, Role, StatementKind, VerifiedStatement, covers};
-use crate::document::{Annotation, Edit, Json};
+use crate::document::{Annotation, Json};
 use crate::history::Source;
-use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
-use crate::replica::core::Core;
+use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::replica::document_writer::DocumentWriter;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::effect::Refusal;
-use crate::replica::input::{Condition, Write};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::retention::{Coverage, Deleted, Manifest, Names, Page, of_missed};
@@ -142,93 +141,74 @@ impl Space {
     }
 }
 
-impl Core {
-    /// Applies erasures to one page of documents. The last page also removes their overdue edits.
-    pub(super) fn erase_page(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        released: &BTreeSet<StatementId>,
-        page: &Page,
-    ) -> Result<Page, Refusal> {
-        let (space, mut names) = (self.spaces.require_mut(id)?, Vec::new());
-        let erasures = space.retention.terms.erasures.clone();
-        let next = page.next((&step.transaction, space.index), Names::All(&Manifest::new()), |source| {
-            let is_erased = erasures.last(source.name).is_some_and(|erasure| released.contains(&erasure));
-            names.extend(is_erased.then(|| source.name.clone()));
-            Ok(u64::from(is_erased) * ERASE_WRITES)
-        })?;
-        if next.is_last {
-            space.retention.overdue.erase(step, space.index, &erasures, released)?;
-        }
-        let mut outcome = Ok(next);
-        for name in names {
-            // The erasure stays pending, but the other documents are still erased.
-            if let Err(refusal) = self.erase_document(step, id, &name, IfEmpty::Report) {
-                outcome = Err(refusal);
-            }
-        }
-        outcome
+/// Applies erasures to one page of documents. The last page also removes their overdue edits.
+pub(super) fn erase_page(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    released: &BTreeSet<StatementId>,
+    page: &Page,
+) -> Result<Page, Refusal> {
+    let (space, mut names) = (writer.space_mut(), Vec::new());
+    let erasures = space.retention.terms.erasures.clone();
+    let next = page.next((&step.transaction, space.index), Names::All(&Manifest::new()), |source| {
+        let is_erased = erasures.last(source.name).is_some_and(|erasure| released.contains(&erasure));
+        names.extend(is_erased.then(|| source.name.clone()));
+        Ok(u64::from(is_erased) * ERASE_WRITES)
+    })?;
+    if next.is_last {
+        space.retention.overdue.erase(step, space.index, &erasures, released)?;
     }
+    let mut outcome = Ok(next);
+    for name in names {
+        // The erasure stays pending, but the other documents are still erased.
+        if let Err(refusal) = erase_document(writer, step, &name, IfEmpty::Report) {
+            outcome = Err(refusal);
+        }
+    }
+    outcome
+}
 
-    /// Drops a document's history if a pending erasure covers it, and writes its value again if the erasure is this
-    /// node's.
-    pub(super) fn erase_document(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        name: &DocumentName,
-        if_empty: IfEmpty,
-    ) -> Result<(), Refusal> {
-        let retention = &self.space(id)?.retention;
-        if retention
-            .terms
-            .erasures
-            .last(name)
-            .is_none_or(|erasure| retention.state.applied.contains(&erasure))
-        {
-            return Ok(());
-        }
-        self.flush_document(step, id, name)?;
-        let (space, store) = (self.space(id)?, &step.transaction);
-        let Some(erasure) = space.unapplied_erasure(store, name)? else { return Ok(()) };
-        let (source, is_own) =
-            (Source { store, space: space.index, name }, space.retention.state.own.contains(&erasure));
-        let value = if is_own { space.erased_value(store, name)? } else { None };
-        let mut prune = space.rules(step.now, self.identity.key(), None, Deleted::Drop).erase(source)?;
-        match space.retention.terms.erasures.coverage(name, &source.frontier()?, space.retention.height()) {
-            Coverage::Partial if is_own => {
-                prune.overdue.extend(of_missed(source, None, step.now.wall, erasure)?)
-            }
-            // No new value has come, so its writer lacked the document.
-            Coverage::Whole if !is_own && if_empty == IfEmpty::Report => {
-                prune.overdue.extend(space.lost_value(source, step.now.wall, erasure)?);
-            }
-            _ => {}
-        }
-        if value.is_some() {
-            self.check_write_permission(id, name)?;
-        }
-        self.apply_prune(step, id, name, &prune, if value.is_some() { IfEmpty::Replace } else { if_empty })?;
-        let space = self.spaces.require_mut(id)?;
-        if !std::mem::replace(&mut space.retention.state.must_rewrite, true) {
-            space.retention.save(step, space.index);
-        }
-        let Some(value) = value else { return Ok(()) };
-        let edit = Edit::Put { value, base: None };
-        let write = Write {
-            space: id,
-            document: name.clone(),
-            edit,
-            condition: Condition::default(),
-            request_id: None,
-        };
-        let annotation = Annotation::default().with_message(crate::view::ERASED_MESSAGE).unwrap_or_default();
-        let written = self.load(step, id, name).and_then(|()| self.apply_edit(step, &write, &annotation));
-        if let Err(error) = written.map_err(WriteError::into_refusal) {
-            // Committing now would lose the value.
-            step.abort = Some(error);
-        }
-        Ok(())
+/// Drops a document's history if a pending erasure covers it, and writes its value again if the erasure is this
+/// node's.
+pub(super) fn erase_document(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    if_empty: IfEmpty,
+) -> Result<(), Refusal> {
+    let retention = &writer.space().retention;
+    if retention.terms.erasures.last(name).is_none_or(|erasure| retention.state.applied.contains(&erasure)) {
+        return Ok(());
     }
+    writer.flush(step, name)?;
+    let (space, store) = (writer.space(), &step.transaction);
+    let Some(erasure) = space.unapplied_erasure(store, name)? else { return Ok(()) };
+    let (source, is_own) =
+        (Source { store, space: space.index, name }, space.retention.state.own.contains(&erasure));
+    let value = if is_own { space.erased_value(store, name)? } else { None };
+    let mut prune = space.rules(step.now, writer.own_key(), None, Deleted::Drop).erase(source)?;
+    match space.retention.terms.erasures.coverage(name, &source.frontier()?, space.retention.height()) {
+        Coverage::Partial if is_own => prune.overdue.extend(of_missed(source, None, step.now.wall, erasure)?),
+        // No new value has come, so its writer lacked the document.
+        Coverage::Whole if !is_own && if_empty == IfEmpty::Report => {
+            prune.overdue.extend(space.lost_value(source, step.now.wall, erasure)?);
+        }
+        _ => {}
+    }
+    if value.is_some() {
+        writer.check_permission(name)?;
+    }
+    apply_prune(writer, step, name, &prune, if value.is_some() { IfEmpty::Replace } else { if_empty })?;
+    let space = writer.space_mut();
+    if !std::mem::replace(&mut space.retention.state.must_rewrite, true) {
+        space.retention.save(step, space.index);
+    }
+    let Some(value) = value else { return Ok(()) };
+    let annotation = Annotation::default().with_message(crate::view::ERASED_MESSAGE).unwrap_or_default();
+    let written = writer.rewrite(step, name, value, &annotation);
+    if let Err(error) = written.map_err(WriteError::into_refusal) {
+        // Committing now would lose the value.
+        step.abort = Some(error);
+    }
+    Ok(())
 }

@@ -43,6 +43,12 @@ pub(crate) struct JobResult {
     pub(super) output: Result<Output, StoreError>,
 }
 
+impl JobResult {
+    pub(crate) fn space(&self) -> SpaceId {
+        self.space
+    }
+}
+
 impl std::fmt::Debug for Job {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "Job({})", self.id)

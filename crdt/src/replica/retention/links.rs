@@ -10,16 +10,14 @@ use minicbor::bytes::ByteVec;
 
 use super::{Progress, Retention};
 
-use crate::exchange::retention::{
-    BaselineId, Receipt, RetentionAnswer, RetentionRequest, RetentionResponse, Screened, Status, Summary,
-};
-use crate::exchange::{Signed, encode_message};
+use crate::exchange::Signed;
+use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, RetentionResponse, Status, Summary};
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::core::Core;
+use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
-use crate::replica::sync::server::{busy, not_admitted, store_failing_response};
 use crate::replica::sync::sessions::Task;
+use crate::store::retention::BlobId;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
@@ -125,7 +123,16 @@ impl Retention {
         }
     }
 
-    fn respond(
+    /// Records the summary in a connected peer's request. Returns true if it has news that this node should fetch.
+    pub(crate) fn on_summary(&mut self, peer: AuthorKey, theirs: Summary) -> bool {
+        let own = self.summary();
+        let has_news =
+            theirs.receipts != own.receipts || theirs.offered.iter().any(|id| !own.processed.contains(id));
+        let known = &mut self.links.entry(peer).or_default().summary;
+        known.replace(theirs) != *known && has_news
+    }
+
+    pub(crate) fn respond(
         &self,
         (store, index): (&dyn StoreRead, SpaceIndex),
         space: SpaceId,
@@ -156,81 +163,47 @@ impl Retention {
     }
 }
 
-impl Core {
-    /// Answers a member's request, and returns the encoded response.
-    pub(crate) fn answer_retention(
+/// The rest of a session with a peer, after its status.
+pub(crate) struct FollowUp {
+    /// True if the peer's receipts wait for a reconciliation, even if the items seem equal.
+    pub(crate) must_reconcile: bool,
+    /// The next request.
+    pub(crate) task: Option<Task>,
+    /// False if either node has a baseline to process, so that the session does not count as complete.
+    pub(crate) agrees: bool,
+}
+
+impl Space {
+    /// Stores the blobs that a peer sent, and returns the next request.
+    pub(crate) fn on_retention_blobs(
         &mut self,
         step: &mut Step<'_>,
         peer: AuthorKey,
-        id: SpaceId,
-        request: RetentionRequest,
-    ) -> Vec<u8> {
-        let now = step.now.monotonic;
-        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.serves(peer)) else {
-            return encode_message(&not_admitted());
-        };
-        if let Err(over) = self.server.check_budget(now, peer) {
-            return encode_message(&busy(over));
-        }
-        let body = match space.retention.respond((&step.transaction, space.index), id, &request) {
-            Ok(response) => encode_message(&response),
-            Err(_) => return store_failing_response(),
-        };
-        if let Err(over) = self.server.charge(now, &mut self.peers, peer, body.len() as u64) {
-            return encode_message(&busy(over));
-        }
-        if let RetentionRequest::Status(theirs, _) = request
-            && self.anti_entropy.peers().contains_key(&peer)
-        {
-            let own = space.retention.summary();
-            let has_news = theirs.receipts != own.receipts
-                || theirs.offered.iter().any(|id| !own.processed.contains(id));
-            let known = &mut space.retention.links.entry(peer).or_default().summary;
-            if known.replace(theirs) != *known && has_news {
-                self.sessions().sync_soon(now, peer);
-            }
-        }
-        body
+        blobs: Vec<(BlobId, Vec<u8>)>,
+        quota: Option<u64>,
+    ) -> Option<Task> {
+        let continues =
+            self.retention.on_blobs(step, self.index, peer, blobs) && !self.retention.is_over(quota);
+        continues.then_some(Task::Blobs { space: self.id })
     }
 
-    /// Applies a response, and plans the request that follows it. Returns false if it does not match the request.
-    pub(crate) fn on_retention_answer(
+    /// Applies a member's status.
+    pub(crate) fn on_retention_status(
         &mut self,
-        step: &mut Step<'_>,
+        step: &Step<'_>,
         peer: AuthorKey,
-        task: &Task,
-        answer: RetentionAnswer,
-    ) -> bool {
-        match (task, answer.0) {
-            (Task::Retention { space }, Screened::Status(id, status)) if id == *space => {
-                self.on_status(step, peer, id, status)
-            }
-            (Task::Blobs { space: id }, Screened::Blobs(blobs)) => {
-                let Some(space) = self.spaces.get_mut(id) else { return true };
-                if space.retention.on_blobs(step, space.index, peer, blobs)
-                    && !space.retention.is_over(self.options.space_bytes_max)
-                {
-                    self.sessions().push_task(peer, Task::Blobs { space: *id });
-                }
-            }
-            _ => return false,
-        }
-        true
-    }
-
-    fn on_status(&mut self, step: &Step<'_>, peer: AuthorKey, id: SpaceId, status: Status) {
+        status: Status,
+        quota: Option<u64>,
+    ) -> FollowUp {
         let Status { summary, headers, receipts, next: (cursor, has_more) } = status;
-        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(peer)) else {
-            return;
-        };
-        let retention = &mut space.retention;
+        let retention = &mut self.retention;
         let link = retention.links.entry(peer).or_default();
         let has_more = has_more && cursor > link.cursor && !receipts.is_empty();
         let mut has_unknown_author = false;
         for receipt in receipts.into_iter().filter(|receipt| retention.receipts.is_new(receipt)) {
-            match space.charter.is_member(receipt.author()) {
+            match self.charter.is_member(receipt.author()) {
                 true => _ = link.held_back.insert(receipt.author(), receipt),
-                false => has_unknown_author |= !space.charter.is_removed(receipt.author()),
+                false => has_unknown_author |= !self.charter.is_removed(receipt.author()),
             }
         }
         let has_more = has_more && !has_unknown_author;
@@ -244,20 +217,13 @@ impl Core {
         if must_reconcile {
             link.retry_at.get_or_insert(step.now.monotonic + RETRY.0 * 4);
         }
-        let quota = self.options.space_bytes_max;
-        headers.into_iter().for_each(|header| retention.on_header(&space.charter, peer, header, quota));
-        let (agrees, is_over, mut sessions) =
-            (retention.agrees_with(peer), retention.is_over(quota), self.sessions());
-        if must_reconcile && agrees {
-            sessions.ensure_reconcile(peer, id);
-        }
-        if has_more {
-            sessions.push_task(peer, Task::Retention { space: id });
-        } else if !is_over {
-            sessions.push_task(peer, Task::Blobs { space: id });
-        }
-        if !agrees {
-            self.anti_entropy.leave_incomplete(peer, id);
-        }
+        headers.into_iter().for_each(|header| retention.on_header(&self.charter, peer, header, quota));
+        let task = if has_more {
+            Some(Task::Retention { space: self.id })
+        } else {
+            (!retention.is_over(quota)).then_some(Task::Blobs { space: self.id })
+        };
+        let agrees = retention.agrees_with(peer);
+        FollowUp { must_reconcile: must_reconcile && agrees, task, agrees }
     }
 }

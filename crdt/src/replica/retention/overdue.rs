@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::admission::prepare_write;
 use crate::codec::Signable;
 use crate::document::{Commit, Document, Edit, Json, reapply};
 use crate::exchange::retention::OverdueSummary;
 use crate::history::reissue_message;
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
+use crate::id::{AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::planted::is_planted;
-use crate::replica::core::Core;
+use crate::replica::document_writer::DocumentWriter;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::effect::Refusal;
 use crate::replica::recovery::Affected;
@@ -170,65 +171,58 @@ fn repeat(document: &mut Document, edit: &OverdueRecord, commit: Commit<'_>) -> 
     Some(written.into_iter().map(|change| change.bytes).collect())
 }
 
-impl Core {
-    /// Writes some of a document's overdue edits again. Returns false if none of `changes` is overdue.
-    pub(crate) fn readmit_overdue(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        name: &DocumentName,
-        changes: &BTreeSet<ChangeHash>,
-    ) -> Result<bool, Refusal> {
-        let space = self.space(id)?;
-        if !space
-            .retention
-            .overdue
-            .0
-            .get(name)
-            .is_some_and(|edits| changes.iter().any(|change| edits.contains_key(change)))
-        {
-            return Ok(false);
-        }
-        let index = space.index;
-        self.check_write_permission(id, name)?;
-        self.quota_refusal(id).map_or(Ok(()), Err)?;
-        self.prepare_write(step, id, name)?;
-        self.build(step, id, name, None).map_err(WriteError::into_refusal)?;
-        let mut document = self.loaded_view(id, name)?.document_mut().ok_or(Refusal::Internal)?.clone();
-        let incarnation = self.single_use_actor(id)?;
-        let commit = Commit {
-            actor: incarnation.actor(),
-            time_seconds: step.now.wall.0.div_euclid(1_000),
-            message: None,
-        };
-        let mut done = Vec::new();
-        for edit in OverdueRecord::all(&step.transaction, index, name)?
-            .iter()
-            .filter(|edit| changes.contains(&edit.change))
-        {
-            // A later baseline may have let the original apply, or another node may have readmitted it.
-            self.load_history_for(step, (id, name), &[], &[edit.change])?;
-            let history = self.loaded_history(id, name)?;
-            let is_repeated = history
-                .reissues()
-                .iter()
-                .any(|(hash, named)| named.contains(&edit.change) && history.shows(hash));
-            if !is_repeated && !history.shows(&edit.change) {
-                let mut next = document.clone();
-                let Some(written) = repeat(&mut next, edit, commit) else { continue };
-                document = next;
-                written
-                    .into_iter()
-                    .try_for_each(|change| self.write_single_use(step, name.clone(), &incarnation, change))?;
-            }
-            done.push(edit.change);
-            if done.len() == READMITTED_MAX {
-                break;
-            }
-        }
-        let retention = &mut self.spaces.require_mut(id)?.retention;
-        retention.overdue.remove(step, index, name, &done);
-        retention.schedule.wake();
-        Ok(true)
+/// Writes some of a document's overdue edits again. Returns false if none of `changes` is overdue.
+pub(crate) fn readmit_overdue(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    changes: &BTreeSet<ChangeHash>,
+) -> Result<bool, Refusal> {
+    let space = writer.space();
+    if !space
+        .retention
+        .overdue
+        .0
+        .get(name)
+        .is_some_and(|edits| changes.iter().any(|change| edits.contains_key(change)))
+    {
+        return Ok(false);
     }
+    let index = space.index;
+    writer.check_permission(name)?;
+    writer.check_quota()?;
+    prepare_write(writer, step, name)?;
+    let mut document = writer.build(step, name).map_err(WriteError::into_refusal)?.clone();
+    let incarnation = writer.single_use_actor()?;
+    let commit =
+        Commit { actor: incarnation.actor(), time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
+    let mut done = Vec::new();
+    for edit in OverdueRecord::all(&step.transaction, index, name)?
+        .iter()
+        .filter(|edit| changes.contains(&edit.change))
+    {
+        // A later baseline may have let the original apply, or another node may have readmitted it.
+        writer.load_history_for(step, name, &[edit.change])?;
+        let history = writer.history(name)?;
+        let is_repeated = history
+            .reissues()
+            .iter()
+            .any(|(hash, named)| named.contains(&edit.change) && history.shows(hash));
+        if !is_repeated && !history.shows(&edit.change) {
+            let mut next = document.clone();
+            let Some(written) = repeat(&mut next, edit, commit) else { continue };
+            document = next;
+            written
+                .into_iter()
+                .try_for_each(|change| writer.write_single_use(step, name, &incarnation, change))?;
+        }
+        done.push(edit.change);
+        if done.len() == READMITTED_MAX {
+            break;
+        }
+    }
+    let retention = &mut writer.space_mut().retention;
+    retention.overdue.remove(step, index, name, &done);
+    retention.schedule.wake();
+    Ok(true)
 }

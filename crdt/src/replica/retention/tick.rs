@@ -6,19 +6,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand_chacha::rand_core::Rng;
-
+use self::advance::advance_work;
 use super::keeper::{Keeper, KeeperRecord};
 use super::work::{Cutting, Stage};
 use super::{Progress, Retention};
 use crate::document::{Annotation, Edit};
 use crate::exchange::Signed;
 use crate::exchange::retention::{ABSENT_MAX, ERASED_MAX, Receipt, Summary};
-use crate::id::{AuthorKey, SpaceId};
+use crate::id::AuthorKey;
+use crate::identity::Identity;
 use crate::presence::ShortKey;
-use crate::replica::core::Core;
+use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::Note;
-use crate::replica::input::{Condition, Write};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::retention::{Baseline, Cut, Deleted, Header};
@@ -267,171 +266,156 @@ impl Space {
             time: now.wall,
         }
     }
-}
-
-impl Core {
-    pub(crate) fn retention_wakeup(&self) -> Option<Moment> {
-        let due = self.spaces.awake().filter_map(|space| space.retention.wakeup(self.now)).min();
-        due.map(|due| self.anti_entropy.after_backoff(due))
-    }
-
-    pub(crate) fn retention_tick(&mut self, step: &mut Step<'_>) {
-        let now = step.now.monotonic;
-        if self.retention_wakeup().is_none_or(|due| due > now) {
-            return;
-        }
-        let is_due = |space: &&Space| space.retention.wakeup(now).is_some_and(|due| due <= now);
-        for id in Vec::from_iter(self.spaces.awake().filter(is_due).map(|space| space.id)) {
-            if let Err(error) = self.tend(step, id) {
-                step.note(Note::StoreFault { error });
-                self.spaces.entry(id).and_modify(|space| {
-                    space.retention.work = Stage::Idle.into();
-                    space.retention.schedule.back_off(now);
-                });
-            }
-            self.announce(now, id);
-        }
-    }
-
-    fn tend(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
-        let (now, own) = (step.now.monotonic, self.identity.key());
-        let Some(retention) = self.spaces.get_mut(&id).map(|space| &mut space.retention) else {
-            return Ok(());
-        };
-        let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
-        let is_dirty = is_dirty | retention.schedule.retry_at.take_if(|at| *at <= now).is_some();
-        let is_cut_due = self.keep(step, id)?;
-
-        let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
-        let retention = &mut space.retention;
-        if retention
-            .work
-            .missing()
-            .is_some_and(|(id, _)| !retention.links.values().any(|link| link.offers(id)))
-        {
-            retention.work = Stage::Idle.into();
-            retention.schedule.back_off(now);
-        }
-        let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry_at.is_none();
-        if is_idle && (is_dirty || is_cut_due.is_some() || retention.schedule.sign_at.is_some()) {
-            space.retention.work = space.next_stage(step.now, own, is_cut_due == Some(true)).into();
-        }
-        if space.retention.work.is_ready() {
-            self.advance_work(step, id)?;
-        }
-        if is_dirty || is_cut_due.is_some() { self.update_receipt(step, id) } else { Ok(()) }
-    }
-
-    /// Runs a keeper's periodic check if it is due. The result is true if it is time to cut.
-    fn keep(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<Option<bool>, StoreError> {
-        let (now, own) = (step.now.monotonic, self.identity.key());
-        let Some(space) = self.spaces.get_mut(&id) else { return Ok(None) };
-        let (key, rank) = (Kind::Keeper.key(space.index, &[]), space.retention.rank(own));
-        let Retention { keeper, terms, schedule, receipts, .. } = &mut space.retention;
-        if std::mem::take(&mut schedule.has_new_terms) {
-            receipts.retain(step, space.index, |key| space.charter.is_member(key));
-            if let Some(keeper) = keeper {
-                keeper.rescan();
-                keeper.check_at = now;
-            }
-        }
-        let Some((rank, policy)) = rank.zip(terms.policy.as_ref()) else {
-            keeper.take().inspect(|_| step.transaction.remove(Table::Meta, key));
-            return Ok(None);
-        };
-        let keeper = keeper.get_or_insert_with(|| Keeper::resume(KeeperRecord::default(), now));
-        if keeper.check_at > now {
-            return Ok(None);
-        }
-        keeper.advance(now, step.commit, policy, rank);
-        let mark = keeper.mark().map_or_else(|| self.rng.next_u64(), |mark| mark.id);
-        if keeper.mark().is_none() {
-            keeper.set_mark(now, mark, self.arrival);
-        }
-        let others = space.presence.members().map(|(key, _)| key).filter(|key| *key != own);
-        keeper.wait_for(now, others.filter(|key| !receipts.has_confirmed(*key, mark)).collect());
-        step.transaction.put(Table::Meta, key, keeper.record());
-        let is_cut_due = keeper.is_due(now, policy, rank);
-
-        // A keeper that is out of touch may not have seen that a document changed.
-        let is_alone = space.presence.members().all(|(key, _)| key == own);
-        let is_in_touch = space.first_sync.is_done() && space.presence.isolated_since().is_none();
-        if !space.first_sync.is_awaited() && (is_alone || is_in_touch) {
-            let (expired, has_more) = keeper.expired((&step.transaction, space.index), policy)?;
-            if has_more {
-                keeper.check_at = now;
-            }
-            self.expire(step, id, expired);
-        }
-        Ok(Some(is_cut_due))
-    }
-
-    fn expire(&mut self, step: &mut Step<'_>, id: SpaceId, documents: Vec<crate::id::DocumentName>) {
-        let annotation = Annotation::default().with_message("expired").unwrap_or_default();
-        for document in documents {
-            // The change feed does not show this step's changes yet.
-            if step.touched.contains_key(&(id, document.clone())) {
-                continue;
-            }
-            let write = Write {
-                space: id,
-                document,
-                edit: Edit::Remove,
-                condition: Condition::default(),
-                request_id: None,
-            };
-            if self.try_write(step, &write, &annotation).is_err()
-                && let Some(keeper) =
-                    self.spaces.get_mut(&id).and_then(|space| space.retention.keeper.as_mut())
-            {
-                keeper.retry_expiry();
-            }
-        }
-    }
 
     /// Signs a new receipt if this node's progress differs from its last.
-    fn update_receipt(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
-        let own = self.identity.key();
-        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(own)) else {
+    fn update_receipt(&mut self, step: &mut Step<'_>, identity: &Identity) -> Result<(), StoreError> {
+        let own = identity.key();
+        if !self.charter.is_member(own) {
             return Ok(());
-        };
-        let last = space.retention.receipts.of(own).map(|last| (**last).clone()).unwrap_or_default();
+        }
+        let last = self.retention.receipts.of(own).map(|last| (**last).clone()).unwrap_or_default();
         let receipt = Receipt {
             counter: last.counter,
-            ..space.retention.receipt(&step.transaction, step.now.monotonic, own)?
+            ..self.retention.receipt(&step.transaction, step.now.monotonic, own)?
         };
         if receipt == last {
             return Ok(());
         }
         if receipt.confirmed.iter().any(|mark| !last.confirmed.contains(mark)) {
             // The keeper may now forget this node's earlier actors.
-            space.own = None;
+            self.own = None;
         }
         let counter = last.counter.saturating_add(1).max(u64::try_from(step.now.wall.0).unwrap_or(0));
-        let receipt = Signed::sign(&self.identity, id, Receipt { counter, ..receipt });
-        space.retention.receipts.accept(step, space.index, receipt);
+        let receipt = Signed::sign(identity, self.id, Receipt { counter, ..receipt });
+        self.retention.receipts.accept(step, self.index, receipt);
         // Work can depend on it, as the sweep of dormant documents does on the absent members.
-        space.retention.schedule.wake();
+        self.retention.schedule.wake();
         Ok(())
     }
 
-    /// Starts sessions with the peers that should learn of this node's state, or whose receipts it holds back.
-    fn announce(&mut self, now: Moment, id: SpaceId) {
-        let Some(space) = self.spaces.get_mut(&id) else { return };
+    /// Returns the peers to sync with soon: those that should learn of this node's state, or whose receipts it holds back.
+    pub(crate) fn announce_retention(
+        &mut self,
+        now: Moment,
+        connected: impl Iterator<Item = AuthorKey>,
+    ) -> BTreeSet<AuthorKey> {
         let (summary, Retention { schedule, links, work, .. }) =
-            (space.retention.summary(), &mut space.retention);
+            (self.retention.summary(), &mut self.retention);
         let mut peers = BTreeSet::from_iter(
             links.iter_mut().filter_map(|(peer, link)| link.take_retry(now).then_some(*peer)),
         );
         schedule.has_news =
             summary != schedule.announced || (schedule.missed_header && matches!(work.stage, Stage::Idle));
         if schedule.has_news && schedule.announce_at <= now {
-            let members = u32::try_from(space.presence.members().count()).unwrap_or(u32::MAX);
+            let members = u32::try_from(self.presence.members().count()).unwrap_or(u32::MAX);
             (schedule.announced, schedule.announce_at) = (summary, now + ANNOUNCE_PAUSE * members);
             schedule.has_news = false;
             schedule.missed_header &= !matches!(work.stage, Stage::Idle);
-            peers.extend(self.anti_entropy.peers().keys().filter(|peer| space.charter.is_member(**peer)));
+            peers.extend(connected.filter(|peer| self.charter.is_member(*peer)));
         }
-        peers.into_iter().for_each(|peer| self.sessions().sync_soon(now, peer));
+        peers
+    }
+}
+
+/// Does the work that is due in a space, and backs off if it fails. Returns a peer to sync with at once, because it
+/// offers blobs that the work needs.
+pub(crate) fn tick(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Option<AuthorKey> {
+    let mut blob_source = None;
+    if let Err(error) = tend(writer, step, &mut blob_source) {
+        step.note(Note::StoreFault { error });
+        let retention = &mut writer.space_mut().retention;
+        retention.work = Stage::Idle.into();
+        retention.schedule.back_off(step.now.monotonic);
+    }
+    blob_source
+}
+
+fn tend(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    blob_source: &mut Option<AuthorKey>,
+) -> Result<(), StoreError> {
+    let (now, own) = (step.now.monotonic, writer.own_key());
+    let retention = &mut writer.space_mut().retention;
+    let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
+    let is_dirty = is_dirty | retention.schedule.retry_at.take_if(|at| *at <= now).is_some();
+    let is_cut_due = keep(writer, step)?;
+
+    let space = writer.space_mut();
+    let retention = &mut space.retention;
+    if retention.work.missing().is_some_and(|(id, _)| !retention.links.values().any(|link| link.offers(id))) {
+        retention.work = Stage::Idle.into();
+        retention.schedule.back_off(now);
+    }
+    let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry_at.is_none();
+    if is_idle && (is_dirty || is_cut_due.is_some() || retention.schedule.sign_at.is_some()) {
+        space.retention.work = space.next_stage(step.now, own, is_cut_due == Some(true)).into();
+    }
+    if space.retention.work.is_ready() {
+        *blob_source = advance_work(writer, step)?;
+    }
+    if is_dirty || is_cut_due.is_some() {
+        let (space, node) = writer.space_and_node();
+        space.update_receipt(step, node.identity)?;
+    }
+    Ok(())
+}
+
+/// Runs a keeper's periodic check if it is due. The result is true if it is time to cut.
+fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<Option<bool>, StoreError> {
+    let (now, own) = (step.now.monotonic, writer.own_key());
+    let (space, mut node) = writer.space_and_node();
+    let (key, rank) = (Kind::Keeper.key(space.index, &[]), space.retention.rank(own));
+    let Retention { keeper, terms, schedule, receipts, .. } = &mut space.retention;
+    if std::mem::take(&mut schedule.has_new_terms) {
+        receipts.retain(step, space.index, |key| space.charter.is_member(key));
+        if let Some(keeper) = keeper {
+            keeper.rescan();
+            keeper.check_at = now;
+        }
+    }
+    let Some((rank, policy)) = rank.zip(terms.policy.as_ref()) else {
+        keeper.take().inspect(|_| step.transaction.remove(Table::Meta, key));
+        return Ok(None);
+    };
+    let keeper = keeper.get_or_insert_with(|| Keeper::resume(KeeperRecord::default(), now));
+    if keeper.check_at > now {
+        return Ok(None);
+    }
+    keeper.advance(now, step.commit, policy, rank);
+    let mark = keeper.mark().map_or_else(|| node.random_id(), |mark| mark.id);
+    if keeper.mark().is_none() {
+        keeper.set_mark(now, mark, node.arrival);
+    }
+    let others = space.presence.members().map(|(key, _)| key).filter(|key| *key != own);
+    keeper.wait_for(now, others.filter(|key| !receipts.has_confirmed(*key, mark)).collect());
+    step.transaction.put(Table::Meta, key, keeper.record());
+    let is_cut_due = keeper.is_due(now, policy, rank);
+
+    // A keeper that is out of touch may not have seen that a document changed.
+    let is_alone = space.presence.members().all(|(key, _)| key == own);
+    let is_in_touch = space.first_sync.is_done() && space.presence.isolated_since().is_none();
+    if !space.first_sync.is_awaited() && (is_alone || is_in_touch) {
+        let (expired, has_more) = keeper.expired((&step.transaction, space.index), policy)?;
+        if has_more {
+            keeper.check_at = now;
+        }
+        expire(writer, step, expired);
+    }
+    Ok(Some(is_cut_due))
+}
+
+fn expire(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>, documents: Vec<crate::id::DocumentName>) {
+    let annotation = Annotation::default().with_message("expired").unwrap_or_default();
+    for document in documents {
+        // The change feed does not show this step's changes yet.
+        if step.touched.contains_key(&(writer.space().id, document.clone())) {
+            continue;
+        }
+        if writer.write(step, &document, Edit::Remove, &annotation).is_err()
+            && let Some(keeper) = &mut writer.space_mut().retention.keeper
+        {
+            keeper.retry_expiry();
+        }
     }
 }

@@ -6,13 +6,14 @@ use minicbor::bytes::ByteVec;
 
 use super::first_sync::Freshness;
 use super::server::queue::Fetch;
-use super::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused};
+use super::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused, store_failing_response};
 use super::sessions::discovery::tagged;
 use super::sessions::greetings::greetings_for;
 use super::sessions::listing::size_greeting;
 use crate::budget::{Offence, Usage};
 use crate::charter::JoinRequest;
 use crate::codec;
+use crate::exchange::retention::RetentionRequest;
 use crate::exchange::{
     Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message, greeting_tag,
 };
@@ -256,5 +257,36 @@ impl Core {
             Err(WitnessFault::Revoked) => refused(RefusalCode::JoinRefused, JOIN_OF_REVOKED_KEY),
             Err(WitnessFault::Failed) => refused(RefusalCode::NotAdmitted, "this node cannot witness now"),
         }
+    }
+
+    /// Answers a member's retention request, and returns the encoded response.
+    fn answer_retention(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        id: SpaceId,
+        request: RetentionRequest,
+    ) -> Vec<u8> {
+        let now = step.now.monotonic;
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.serves(peer)) else {
+            return encode_message(&not_admitted());
+        };
+        if let Err(over) = self.server.check_budget(now, peer) {
+            return encode_message(&busy(over));
+        }
+        let body = match space.retention.respond((&step.transaction, space.index), id, &request) {
+            Ok(response) => encode_message(&response),
+            Err(_) => return store_failing_response(),
+        };
+        if let Err(over) = self.server.charge(now, &mut self.peers, peer, body.len() as u64) {
+            return encode_message(&busy(over));
+        }
+        if let RetentionRequest::Status(theirs, _) = request
+            && self.anti_entropy.peers().contains_key(&peer)
+            && space.retention.on_summary(peer, theirs)
+        {
+            self.sessions().sync_soon(now, peer);
+        }
+        body
     }
 }

@@ -12,7 +12,7 @@ use super::sessions::rounds::Round;
 use super::sessions::{Goal, Goals, InFlight, Pull, Task};
 use crate::budget::Offence;
 use crate::charter::VerifiedStatement;
-use crate::exchange::retention::RetentionAnswer;
+use crate::exchange::retention::{RetentionAnswer, Screened};
 use crate::exchange::{Greeting, RangeAnswer, RefusalCode, Response};
 use crate::gossip::{ScreenedAnswer, ScreenedDelta};
 use crate::history::ItemKey;
@@ -362,5 +362,41 @@ impl Core {
 
     fn items_fingerprint(&self, space: SpaceId) -> Option<u64> {
         self.spaces.get(&space).map(|space| space.items.fingerprint())
+    }
+
+    /// Applies a retention response, and plans the request that follows it. Returns false if it does not match the request.
+    fn on_retention_answer(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        task: &Task,
+        answer: RetentionAnswer,
+    ) -> bool {
+        let quota = self.options.space_bytes_max;
+        let next = match (task, answer.0) {
+            (Task::Retention { space }, Screened::Status(id, status)) if id == *space => {
+                let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(peer))
+                else {
+                    return true;
+                };
+                let follow_up = space.on_retention_status(step, peer, status, quota);
+                if follow_up.must_reconcile {
+                    self.sessions().ensure_reconcile(peer, id);
+                }
+                if !follow_up.agrees {
+                    self.anti_entropy.leave_incomplete(peer, id);
+                }
+                follow_up.task
+            }
+            (Task::Blobs { space }, Screened::Blobs(blobs)) => self
+                .spaces
+                .get_mut(space)
+                .and_then(|space| space.on_retention_blobs(step, peer, blobs, quota)),
+            _ => return false,
+        };
+        if let Some(task) = next {
+            self.sessions().push_task(peer, task);
+        }
+        true
     }
 }

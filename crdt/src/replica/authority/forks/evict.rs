@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Source, seqs};
 use crate::history::{chunks_up_to, frontier};
-use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
+use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::replica::authority::review::quarantine_rows;
-use crate::replica::core::Core;
+use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::Refusal;
 use crate::replica::space::Space;
 use crate::replica::step::Step;
@@ -18,67 +18,62 @@ use crate::store::tables::{
     DeltaRecord, EvictedRecord, NOT_REISSUED, delta_key, evicted_key, record, walk_prefix,
 };
 
-impl Core {
-    /// Drops the cut changes of `losers` and their descendants. All of them are already quarantined. This node's own
-    /// edits among them have been re-issued, or remain listed in the quarantine.
-    pub(super) fn evict(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-        losers: &BTreeSet<Actor>,
-    ) -> Result<(), Refusal> {
-        let key = self.document_key(id, document)?;
-        let (space, index) = (self.spaces.get(&id).ok_or(Refusal::UnknownSpace(id))?, key.0);
-        let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
-        // The pinned change may have arrived since recovery was scheduled.
-        let has_lost = |actor| {
-            losers.contains(&actor)
-                && space.pin(document, actor).is_some_and(|pin| !pin.is_in(history, actor))
-        };
-        let cuts = space.forks.cuts(document).into_iter().filter(|(actor, _)| has_lost(*actor));
-        let dropped = history.descendants(cuts.flat_map(|(actor, cut)| history.chain_after(actor, cut - 1)));
-        if dropped.is_empty() {
-            return Ok(());
-        }
-        let (tips, actors) = (history.tips_without(&dropped), Vec::from_iter(history.actors()));
-        let mut shortened = BTreeMap::new();
-        walk_prefix(&step.transaction, Table::Deltas, &index.document_rows(document), |key, row| {
-            let Some((actor, first_seq)) = delta_key(key) else { return Ok(()) };
-            let delta: DeltaRecord = record(row, "delta record")?;
-            let admitted = (tips.get(&actor).map_or(0, |tip| tip.seq) + 1).saturating_sub(first_seq);
-            if admitted < delta.admitted {
-                // A delta that straddles the cut keeps its later changes, which its signature covers.
-                shortened.insert(key.to_vec(), (admitted > 0).then_some(DeltaRecord { admitted, ..delta }));
-            }
-            Ok(())
-        })?;
-        let touch = self.last_touch(step, id, document)?;
-        keep_lost_edits(step, space, document, &dropped)?;
-        for (key, delta) in shortened {
-            match delta {
-                Some(delta) => step.transaction.put(Table::Deltas, key, &delta),
-                None => step.transaction.remove(Table::Deltas, key),
-            }
-        }
-        for (actor, _) in actors {
-            match tips.get(&actor) {
-                Some(tip) => step.transaction.put(Table::Frontiers, index.actor_rows(document, actor), tip),
-                None => step.transaction.remove(Table::Frontiers, index.actor_rows(document, actor)),
-            }
-        }
-        dropped
-            .iter()
-            .for_each(|hash| step.transaction.remove(Table::Quarantine, index.quarantined(document, *hash)));
-        self.documents.invalidate(&key);
-        self.mark_for_review(step, id, document);
-        if tips.is_empty() {
-            step.touched.remove(&(id, document.clone()));
-            return self.put_record(step, id, document, None);
-        }
-        step.touch(id, document, touch);
-        Ok(())
+/// Drops the cut changes of `losers` and their descendants. All of them are already quarantined. This node's own
+/// edits among them have been re-issued, or remain listed in the quarantine.
+pub(super) fn evict(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+    losers: &BTreeSet<Actor>,
+) -> Result<(), Refusal> {
+    let (space, history) = writer.space_and_history(document)?;
+    let Space { id, index, .. } = *space;
+    // The pinned change may have arrived since recovery was scheduled.
+    let has_lost = |actor| {
+        losers.contains(&actor) && space.pin(document, actor).is_some_and(|pin| !pin.is_in(history, actor))
+    };
+    let cuts = space.forks.cuts(document).into_iter().filter(|(actor, _)| has_lost(*actor));
+    let dropped = history.descendants(cuts.flat_map(|(actor, cut)| history.chain_after(actor, cut - 1)));
+    if dropped.is_empty() {
+        return Ok(());
     }
+    let (tips, actors) = (history.tips_without(&dropped), Vec::from_iter(history.actors()));
+    let mut shortened = BTreeMap::new();
+    walk_prefix(&step.transaction, Table::Deltas, &index.document_rows(document), |key, row| {
+        let Some((actor, first_seq)) = delta_key(key) else { return Ok(()) };
+        let delta: DeltaRecord = record(row, "delta record")?;
+        let admitted = (tips.get(&actor).map_or(0, |tip| tip.seq) + 1).saturating_sub(first_seq);
+        if admitted < delta.admitted {
+            // A delta that straddles the cut keeps its later changes, which its signature covers.
+            shortened.insert(key.to_vec(), (admitted > 0).then_some(DeltaRecord { admitted, ..delta }));
+        }
+        Ok(())
+    })?;
+    let touch = writer.last_touch(step, document)?;
+    keep_lost_edits(step, writer.space(), document, &dropped)?;
+    for (key, delta) in shortened {
+        match delta {
+            Some(delta) => step.transaction.put(Table::Deltas, key, &delta),
+            None => step.transaction.remove(Table::Deltas, key),
+        }
+    }
+    for (actor, _) in actors {
+        match tips.get(&actor) {
+            Some(tip) => step.transaction.put(Table::Frontiers, index.actor_rows(document, actor), tip),
+            None => step.transaction.remove(Table::Frontiers, index.actor_rows(document, actor)),
+        }
+    }
+    dropped
+        .iter()
+        .for_each(|hash| step.transaction.remove(Table::Quarantine, index.quarantined(document, *hash)));
+    writer.invalidate(document);
+    writer.space().mark_for_review(step, document);
+    if tips.is_empty() {
+        step.touched.remove(&(id, document.clone()));
+        return writer.remove_record(step, document);
+    }
+    step.touch(id, document, touch);
+    Ok(())
 }
 
 /// Stores the values of this node's edits in `dropped` that could not be re-issued.

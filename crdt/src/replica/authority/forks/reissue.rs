@@ -17,10 +17,10 @@ use super::replay::{Outcome, Replay};
 use crate::document::{Commit, Document, Fit, RULES, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
 use crate::history::{Source, seqs};
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::planted::is_planted;
-use crate::replica::authority::review::quarantine_rows;
-use crate::replica::core::Core;
+use crate::replica::authority::review::{quarantine_rows, review};
+use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::{Note, Refusal};
 use crate::replica::step::Step;
 use crate::store::Table;
@@ -49,134 +49,123 @@ pub(super) struct Progress {
     pub(super) has_more: bool,
 }
 
-impl Core {
-    /// Re-issues this node's own lost edits. `fit_max` is as in [`Pass`].
-    pub(super) fn reissue(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-        fit_max: Fit,
-    ) -> Result<Progress, Refusal> {
-        let keys = self.space(id)?.charter.lineage(self.identity.key());
-        self.reissue_pass(step, id, document, &Pass { keys, readmitted: &Hashes::new(), fit_max })
-    }
+/// Re-issues this node's own lost edits. `fit_max` is as in [`Pass`].
+pub(super) fn reissue(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+    fit_max: Fit,
+) -> Result<Progress, Refusal> {
+    let keys = writer.space().charter.lineage(writer.own_key());
+    reissue_pass(writer, step, document, &Pass { keys, readmitted: &Hashes::new(), fit_max })
+}
 
-    /// Re-issues some of the `readmitted` lost changes, and at least one if any can be.
-    pub(in crate::replica::authority) fn reissue_readmitted(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-        readmitted: &Hashes,
-    ) -> Result<(), Refusal> {
-        let (authorship, own) = (self.authorship(step, id, document)?, self.identity.key());
-        let mut authors: BTreeSet<_> = readmitted.iter().filter_map(|hash| authorship.author(hash)).collect();
-        // Other nodes do not trust an equivocator's re-issues of their edits, and would write them a second time.
-        authors.retain(|author| *author == own || !authorship.equivocators.contains(&own));
-        for fit_max in [Fit::Same, Fit::Shifted] {
-            for author in &authors {
-                let pass = Pass { keys: BTreeSet::from([*author]), readmitted, fit_max };
-                if self.reissue_pass(step, id, document, &pass)?.reissued > 0 {
-                    return Ok(());
-                }
+/// Re-issues some of the `readmitted` lost changes, and at least one if any can be.
+pub(in crate::replica::authority) fn reissue_readmitted(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+    readmitted: &Hashes,
+) -> Result<(), Refusal> {
+    let (authorship, own) = (authorship(writer, step, document)?, writer.own_key());
+    let mut authors: BTreeSet<_> = readmitted.iter().filter_map(|hash| authorship.author(hash)).collect();
+    // Other nodes do not trust an equivocator's re-issues of their edits, and would write them a second time.
+    authors.retain(|author| *author == own || !authorship.equivocators.contains(&own));
+    for fit_max in [Fit::Same, Fit::Shifted] {
+        for author in &authors {
+            let pass = Pass { keys: BTreeSet::from([*author]), readmitted, fit_max };
+            if reissue_pass(writer, step, document, &pass)?.reissued > 0 {
+                return Ok(());
             }
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    fn reissue_pass(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-        pass: &Pass<'_>,
-    ) -> Result<Progress, Refusal> {
-        self.review(step, id, document)?;
-        let (index, mut progress) = (self.space(id)?.index, Progress::default());
-        let mut rows = quarantine_rows(&step.transaction, index, document)?;
-        rows.retain(|_, row| row.is_forked() && row.is_readmissible());
-        let authorship = self.authorship(step, id, document)?;
-        let is_trusted = |hash: &ChangeHash| pass.readmitted.contains(hash) || !authorship.is_suspect(hash);
-        let is_selected = |hash: &ChangeHash| {
-            authorship.author(hash).is_some_and(|author| pass.keys.contains(&author))
-                && (pass.readmitted.contains(hash)
-                    || (pass.readmitted.is_empty() && !authorship.late.contains(hash)))
-        };
-        let may_write = self.check_write_permission(id, document).is_ok();
-        let history = self.loaded_history(id, document)?;
-        let (lost, others): (Hashes, Hashes) = rows.keys().copied().partition(is_selected);
-        // Re-issuing builds the whole history. If that is too large, the edits stay in quarantine.
-        if lost.is_empty() || !fits(history.shown()) || is_planted("forget-cut-edits") {
-            return Ok(progress);
+fn reissue_pass(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    document: &DocumentName,
+    pass: &Pass<'_>,
+) -> Result<Progress, Refusal> {
+    review(writer, step, document)?;
+    let (index, mut progress) = (writer.space().index, Progress::default());
+    let mut rows = quarantine_rows(&step.transaction, index, document)?;
+    rows.retain(|_, row| row.is_forked() && row.is_readmissible());
+    let authorship = authorship(writer, step, document)?;
+    let is_trusted = |hash: &ChangeHash| pass.readmitted.contains(hash) || !authorship.is_suspect(hash);
+    let is_selected = |hash: &ChangeHash| {
+        authorship.author(hash).is_some_and(|author| pass.keys.contains(&author))
+            && (pass.readmitted.contains(hash)
+                || (pass.readmitted.is_empty() && !authorship.late.contains(hash)))
+    };
+    let may_write = writer.check_permission(document).is_ok();
+    let history = writer.history(document)?;
+    let (lost, others): (Hashes, Hashes) = rows.keys().copied().partition(is_selected);
+    // Re-issuing builds the whole history. If that is too large, the edits stay in quarantine.
+    if lost.is_empty() || !fits(history.shown()) || is_planted("forget-cut-edits") {
+        return Ok(progress);
+    }
+    let tips = frontier(&step.transaction, index, document)?;
+    let origin = Source { store: &step.transaction, space: index, name: document }.origin()?;
+    let changes = changes_up_to(&step.transaction, index, document, &tips, &seqs(&origin.tips()), &|hash| {
+        origin.can_follow(hash)
+    })?;
+    let after_others = history.descendants(others.into_iter().filter(is_trusted));
+    let overwriters: Hashes = history.excluded().difference(&lost).copied().filter(is_trusted).collect();
+    let full = build(&origin, &changes, &history.ancestors(overwriters.union(&lost).copied()));
+    let base = build(&origin, &changes, &base(history, (&origin, &changes), &lost, &authorship));
+    let mut replay = Replay::new(full, base, &changes, &overwriters);
+    let incarnation = writer.single_use_actor()?;
+    let commit =
+        Commit { actor: incarnation.actor(), time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
+    for change in changes.iter().filter(|change| lost.contains(&change.chunk.hash)) {
+        let hash = change.chunk.hash;
+        if progress.reissued == PASS_CHANGES_MAX {
+            progress.has_more = true;
+            break;
         }
-        let tips = frontier(&step.transaction, index, document)?;
-        let origin = Source { store: &step.transaction, space: index, name: document }.origin()?;
-        let changes =
-            changes_up_to(&step.transaction, index, document, &tips, &seqs(&origin.tips()), &|hash| {
-                origin.can_follow(hash)
-            })?;
-        let after_others = history.descendants(others.into_iter().filter(is_trusted));
-        let overwriters: Hashes = history.excluded().difference(&lost).copied().filter(is_trusted).collect();
-        let full = build(&origin, &changes, &history.ancestors(overwriters.union(&lost).copied()));
-        let base = build(&origin, &changes, &base(history, (&origin, &changes), &lost, &authorship));
-        let mut replay = Replay::new(full, base, &changes, &overwriters);
-        let incarnation = self.single_use_actor(id)?;
-        let commit = Commit {
-            actor: incarnation.actor(),
-            time_seconds: step.now.wall.0.div_euclid(1_000),
-            message: None,
+        let fit_max = if after_others.contains(&hash) { pass.fit_max } else { Fit::Partial };
+        let outcome = match may_write && is_trusted(&hash) {
+            true => replay.apply(change, writer.history(document)?, commit, fit_max),
+            false => Outcome::Failed,
         };
-        for change in changes.iter().filter(|change| lost.contains(&change.chunk.hash)) {
-            let hash = change.chunk.hash;
-            if progress.reissued == PASS_CHANGES_MAX {
+        let code = match outcome {
+            Outcome::Written(new_changes) => {
+                for new in new_changes {
+                    writer.write_single_use(step, document, &incarnation, new)?;
+                }
+                progress.reissued += 1;
+                REISSUED
+            }
+            Outcome::Waits if fit_max == Fit::Same => {
                 progress.has_more = true;
-                break;
+                continue;
             }
-            let fit_max = if after_others.contains(&hash) { pass.fit_max } else { Fit::Partial };
-            let outcome = match may_write && is_trusted(&hash) {
-                true => replay.apply(change, self.loaded_history(id, document)?, commit, fit_max),
-                false => Outcome::Failed,
-            };
-            let code = match outcome {
-                Outcome::Written(new_changes) => {
-                    for new in new_changes {
-                        self.write_single_use(step, document.clone(), &incarnation, new)?;
-                    }
-                    progress.reissued += 1;
-                    REISSUED
-                }
-                Outcome::Waits if fit_max == Fit::Same => {
-                    progress.has_more = true;
-                    continue;
-                }
-                _ if rows.get(&hash).is_some_and(|row| row.code.as_deref() != Some(FORKED)) => continue,
-                Outcome::Waits | Outcome::Failed => NOT_REISSUED,
-            };
-            let row = outcome_row(&replay.describe(change), code, rows.get(&hash));
-            step.transaction.put(Table::Quarantine, index.quarantined(document, hash), &row);
-            if code == NOT_REISSUED {
-                step.note(Note::Quarantined {
-                    space: id,
-                    document: document.clone(),
-                    change: hash,
-                    reason: row.reason,
-                });
-            }
+            _ if rows.get(&hash).is_some_and(|row| row.code.as_deref() != Some(FORKED)) => continue,
+            Outcome::Waits | Outcome::Failed => NOT_REISSUED,
+        };
+        let row = outcome_row(&replay.describe(change), code, rows.get(&hash));
+        step.transaction.put(Table::Quarantine, index.quarantined(document, hash), &row);
+        if code == NOT_REISSUED {
+            step.note(Note::Quarantined {
+                space: writer.space().id,
+                document: document.clone(),
+                change: hash,
+                reason: row.reason,
+            });
         }
-        Ok(progress)
     }
+    Ok(progress)
+}
 
-    fn authorship(
-        &mut self,
-        step: &Step<'_>,
-        id: SpaceId,
-        document: &DocumentName,
-    ) -> Result<Authorship, Refusal> {
-        let space = self.spaces.require_mut(id)?;
-        let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
-        Ok(space.authorship(&step.transaction, document, history)?)
-    }
+fn authorship(
+    writer: &mut DocumentWriter<'_>,
+    step: &Step<'_>,
+    document: &DocumentName,
+) -> Result<Authorship, Refusal> {
+    let (space, history) = writer.space_and_history(document)?;
+    Ok(space.authorship(&step.transaction, document, history)?)
 }
 
 /// Returns the changes on which lost edits are replayed: their ancestors that are still in the view, plus re-issues of

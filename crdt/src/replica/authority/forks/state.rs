@@ -86,6 +86,11 @@ impl Forks {
         self.order_deadlines.remove(document);
     }
 
+    /// Takes the documents with a new proof, which the caller must sync with every peer again.
+    pub(crate) fn take_newly_forked(&mut self) -> BTreeSet<DocumentName> {
+        std::mem::take(&mut self.newly_forked)
+    }
+
     pub(super) fn take_due(&mut self, now: Moment) -> Option<(DocumentName, BTreeSet<Actor>)> {
         let next = self.recovering.iter().min_by_key(|(_, (at, _))| *at).filter(|(_, (at, _))| *at <= now);
         let document = next?.0.clone();

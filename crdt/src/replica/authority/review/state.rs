@@ -34,7 +34,7 @@ pub(crate) struct Review {
     warrants: BTreeMap<Actor, Option<Arc<Warrant>>>,
     pub(super) cursor: Option<Cursor>,
     /// Documents found by the last page of the sweep and not yet reviewed.
-    pub(crate) queue: BTreeSet<DocumentName>,
+    pub(super) queue: BTreeSet<DocumentName>,
     retry_at: Option<Moment>,
     pub(crate) findings: Findings,
 }

@@ -11,8 +11,10 @@ use crate::history::{ItemKey, Misfit};
 use crate::id::{Actor, AuthorKey, ChangeHash, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
+use crate::replica::authority::forks;
 use crate::replica::core::Core;
-use crate::replica::effect::Counted;
+use crate::replica::effect::{Counted, store_error};
+use crate::replica::retention;
 use crate::replica::space::{Space, Writer};
 use crate::replica::step::Step;
 use crate::store::StoreError;
@@ -92,10 +94,12 @@ impl Core {
             self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
             return Ok(DeltaOutcome::Refused(NOT_ALLOWED));
         }
-        let delta = match self.without_pruned(step, from, delta, writer.unstored.as_ref())? {
-            Ok(delta) => delta,
-            Err(outcome) => return Ok(outcome),
-        };
+        let mut documents = self.document_writer(space).map_err(store_error)?;
+        let delta =
+            match retention::without_pruned(&mut documents, step, from, delta, writer.unstored.as_ref())? {
+                Ok(delta) => delta,
+                Err(outcome) => return Ok(outcome),
+            };
         if !self.has_history(step, space, &document)? {
             return Ok(DeltaOutcome::Deferred);
         }
@@ -121,9 +125,9 @@ impl Core {
                 .entry(space)
                 .and_modify(|space| space.presence.on_delivered(delta.author(), from, admitted.len() as u64));
             woken.extend(admitted.iter().map(|(_, hash)| *hash));
-            self.note_reissues(step, &delta)?;
+            self.spaces.require_mut(space).map_err(store_error)?.note_reissues(step, &delta)?;
         }
-        self.note_forked_delta(step, from, &delta);
+        forks::note_forked_delta(&mut self.document_writer(space).map_err(store_error)?, step, from, &delta);
         match stopped_by {
             None => Ok(DeltaOutcome::Whole),
             Some(Misfit::Missing(missing)) => {

@@ -8,6 +8,7 @@ use crate::history::stored_delta;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
+use crate::proof::{ProvenFork, VerifiedFork};
 use crate::replica::core::Core;
 use crate::replica::effect::Counted;
 use crate::replica::step::{Step, Touch};
@@ -57,8 +58,10 @@ impl Core {
             .map(|space| space.cutoff(&step.transaction, &sent.document, sent.actor));
         let is_within_cutoff =
             matches!(cutoff, Some(Ok(cutoff)) if cutoff.is_none_or(|cutoff| last_seq <= cutoff.seq));
-        if !is_within_cutoff || !out_of_view.is_empty() {
-            self.mark_for_review(step, space_id, &sent.document);
+        if (!is_within_cutoff || !out_of_view.is_empty())
+            && let Some(space) = self.spaces.get(&space_id)
+        {
+            space.mark_for_review(step, &sent.document);
         }
         let last = delta.chunks().iter().find(|chunk| chunk.seq == last_seq);
         let time = last.map_or(0, |chunk| chunk.time);
@@ -119,6 +122,41 @@ impl Core {
             second: codec::encode(second.delta()),
             since: Some(step.now.wall),
         };
-        self.store_proof(step, space_id, second.author(), (document, actor, seq), &proof)
+        let Some(space) = self.spaces.get_mut(&space_id) else { return Ok(false) };
+        let (quota, connected) = (self.options.space_bytes_max, self.anti_entropy.peers().keys().copied());
+        space.store_proof(step, second.author(), (document, actor, seq), &proof, quota, connected)
+    }
+
+    /// Handles a fork proof received from a member.
+    pub(crate) fn receive_proof(
+        &mut self,
+        step: &mut Step<'_>,
+        verified: VerifiedFork,
+    ) -> Result<(), StoreError> {
+        let VerifiedFork { fork, incarnation, deltas: [first, second] } = verified;
+        let ProvenFork { space: id, document, author, actor, seq, .. } = fork;
+        if !self.writer(step, id, actor, Some(&incarnation))?.is_ok_and(|writer| writer.may_write(&document))
+        {
+            return Ok(());
+        }
+        if let Some(space) = self.spaces.get(&id)
+            && (space.predates_erasure(&document, &incarnation)
+                || seq <= space.last_pruned(&step.transaction, &document, actor)?)
+        {
+            return Ok(());
+        }
+        self.load_history(step, id, &document)?;
+        let proof = ForkRecord { first, second, since: Some(step.now.wall) };
+        let (quota, connected) = (self.options.space_bytes_max, self.anti_entropy.peers().keys().copied());
+        if let Some(space) = self.spaces.get_mut(&id)
+            && space.store_proof(step, author, (&document, actor, seq), &proof, quota, connected)?
+        {
+            step.transaction.put(
+                Table::Incarnations,
+                space.index.incarnation(actor),
+                incarnation.certificate(),
+            );
+        }
+        Ok(())
     }
 }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand_chacha::rand_core::Rng;
-
 use super::super::Progress;
-use super::super::job::{JobResult, Output};
+use super::super::apply::install_document;
+use super::super::erase::erase_page;
+use super::super::job::Output;
 use super::super::work::{Candidate, Cutting, Stage, Work};
 use crate::exchange::Signed;
-use crate::id::{DocumentName, SpaceId, StatementId};
-use crate::replica::core::{Core, store_error};
-use crate::replica::effect::Note;
+use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::replica::document_writer::DocumentWriter;
+use crate::replica::effect::{Note, store_error};
 use crate::replica::event::Action;
 use crate::replica::space::Space;
 use crate::replica::step::Step;
@@ -49,7 +49,7 @@ impl Space {
     fn begin_install(
         &mut self,
         step: &mut Step<'_>,
-        own: crate::id::AuthorKey,
+        own: AuthorKey,
         Candidate { header, baseline }: Candidate,
     ) -> Work {
         let retention = &mut self.retention;
@@ -158,157 +158,149 @@ impl Space {
     }
 }
 
-impl Core {
-    pub(crate) fn on_retention_job(&mut self, result: JobResult) {
-        if let Some(space) = self.spaces.get_mut(&result.space) {
-            space.retention.on_job(result);
+/// Starts the job for the current page, or handles its output. Returns a peer that offers the blobs needed next.
+pub(super) fn advance_work(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+) -> Result<Option<AuthorKey>, StoreError> {
+    let (space, mut node) = writer.space_and_node();
+    let retention = &mut space.retention;
+    if retention.work.output.is_none()
+        && let Some(job) = retention.next_job(&space.charter, space.index, node.random_id())
+    {
+        if node.start_job(&job) {
+            retention.work.job = Some(job.id);
+            return Ok(None);
         }
+        retention.work.output = Some(job.read(&step.transaction));
     }
-
-    /// Starts the job for the current page, or handles its output.
-    pub(super) fn advance_work(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
-        let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
-        let retention = &mut space.retention;
-        if retention.work.output.is_none()
-            && let Some(job) = retention.next_job(&space.charter, space.index, self.rng.next_u64())
-        {
-            if self.loads.start_job(&job) {
-                retention.work.job = Some(job.id);
-                return Ok(());
-            }
-            retention.work.output = Some(job.read(&step.transaction));
-        }
-        let Work { stage, page, output, .. } = std::mem::take(&mut retention.work);
-        let next = self.transition(step, id, (stage, page), output.transpose()?)?;
-        let Some(retention) = self.spaces.get_mut(&id).map(|space| &mut space.retention) else {
-            return Ok(());
-        };
-        retention.work = next;
-        if matches!(retention.work.stage, Stage::Idle | Stage::Collect(..)) {
-            retention.schedule.wake();
-        }
-        let wanted = retention.work.missing().map(|(id, _)| id);
-        let offering = retention.links.iter().find(|(_, link)| wanted.is_some_and(|id| link.offers(id)));
-        if let Some(peer) = offering.map(|(peer, _)| *peer) {
-            self.sessions().sync_now(step.now.monotonic, peer);
-        }
-        Ok(())
+    let Work { stage, page, output, .. } = std::mem::take(&mut retention.work);
+    let next = transition(writer, step, (stage, page), output.transpose()?)?;
+    let retention = &mut writer.space_mut().retention;
+    retention.work = next;
+    if matches!(retention.work.stage, Stage::Idle | Stage::Collect(..)) {
+        retention.schedule.wake();
     }
+    let wanted = retention.work.missing().map(|(id, _)| id);
+    let offering = retention.links.iter().find(|(_, link)| wanted.is_some_and(|id| link.offers(id)));
+    Ok(offering.map(|(peer, _)| *peer))
+}
 
-    fn transition(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        (stage, page): (Stage, Page),
-        output: Option<Output>,
-    ) -> Result<Work, StoreError> {
-        let (own, space) = (self.identity.key(), self.spaces.require_mut(id).map_err(store_error)?);
-        let at = |stage, page| Work { stage, page, ..Work::default() };
-        Ok(match (stage, output) {
-            (Stage::Open(header), Some(Output::Missing(missing))) => space.on_missing(header, missing),
-            (Stage::Open(header), Some(Output::Opened(baseline, includes))) => {
-                let candidate = Candidate { header, baseline };
-                if space.retention.is_installed(&candidate.header) {
-                    space.begin_install(step, own, candidate)
-                } else if includes {
-                    Stage::Check(candidate, Checked::default(), None).into()
-                } else {
-                    space.retention.add_rival(candidate);
-                    Work::default()
-                }
-            }
-            (Stage::Open(header), Some(Output::Damaged(baseline))) => {
-                let work = space.begin_install(step, own, Candidate { header, baseline });
-                space.retention.schedule.has_damage = true;
-                work
-            }
-            (Stage::Open(header), _) if space.retention.is_installed(&header) => {
-                return Err(StoreError::Corrupt("the installed baseline is malformed".into()));
-            }
-            (Stage::Open(header), _) => {
-                space.retention.ignore(header.id());
-                space.retention.schedule.has_garbage = true;
+fn transition(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    (stage, page): (Stage, Page),
+    output: Option<Output>,
+) -> Result<Work, StoreError> {
+    let (own, space) = (writer.own_key(), writer.space_mut());
+    let at = |stage, page| Work { stage, page, ..Work::default() };
+    Ok(match (stage, output) {
+        (Stage::Open(header), Some(Output::Missing(missing))) => space.on_missing(header, missing),
+        (Stage::Open(header), Some(Output::Opened(baseline, includes))) => {
+            let candidate = Candidate { header, baseline };
+            if space.retention.is_installed(&candidate.header) {
+                space.begin_install(step, own, candidate)
+            } else if includes {
+                Stage::Check(candidate, Checked::default(), None).into()
+            } else {
+                space.retention.add_rival(candidate);
                 Work::default()
             }
-            (Stage::Check(candidate, mut checked, cut), Some(Output::Checked(found, next))) => {
-                checked.merge(found);
-                match next.is_last || checked.wrong.is_some() {
-                    true => space.on_checked(step, own, candidate, checked, cut)?,
-                    false => at(Stage::Check(candidate, checked, cut), next),
-                }
-            }
-            (Stage::Cut(mut cutting), Some(Output::Cut(results, next))) => {
-                space.on_cut(step, &mut cutting, results);
-                if next.is_last { self.sign_cut(step, id, *cutting)? } else { at(Stage::Cut(cutting), next) }
-            }
-            (Stage::Install(rules), Some(Output::Planned(_, next))) if next.is_last => {
-                space.finish_install(step, &rules)?
-            }
-            (Stage::Install(rules), Some(Output::Planned(plans, next))) => {
-                self.install_page(step, id, &rules, plans)?;
-                at(Stage::Install(rules), next)
-            }
-            (Stage::Erase(erasures), _) => {
-                match self.erase_page(step, id, &erasures, &page).map_err(store_error)? {
-                    next if next.is_last => Stage::Collect(erasures, None).into(),
-                    next => at(Stage::Erase(erasures), next),
-                }
-            }
-            (Stage::Collect(erasures, _), Some(Output::Garbage(garbage)))
-            | (Stage::Collect(erasures, Some(garbage)), _) => space.collect(step, erasures, garbage),
-            _ => Work::default(),
-        })
-    }
-
-    fn install_page(
-        &mut self,
-        step: &mut Step<'_>,
-        id: SpaceId,
-        rules: &Rules,
-        plans: Vec<(DocumentName, Result<Plan, StoreError>)>,
-    ) -> Result<(), StoreError> {
-        for (name, plan) in plans {
-            match plan.and_then(|plan| {
-                self.install_document(step, id, &name, rules, Some(plan)).map_err(store_error)
-            }) {
-                Err(error @ StoreError::Corrupt(_)) => {
-                    step.note(Note::StoreFault { error });
-                    self.spaces.entry(id).and_modify(|space| space.retention.schedule.has_damage = true);
-                }
-                outcome => outcome?,
+        }
+        (Stage::Open(header), Some(Output::Damaged(baseline))) => {
+            let work = space.begin_install(step, own, Candidate { header, baseline });
+            space.retention.schedule.has_damage = true;
+            work
+        }
+        (Stage::Open(header), _) if space.retention.is_installed(&header) => {
+            return Err(StoreError::Corrupt("the installed baseline is malformed".into()));
+        }
+        (Stage::Open(header), _) => {
+            space.retention.ignore(header.id());
+            space.retention.schedule.has_garbage = true;
+            Work::default()
+        }
+        (Stage::Check(candidate, mut checked, cut), Some(Output::Checked(found, next))) => {
+            checked.merge(found);
+            match next.is_last || checked.wrong.is_some() {
+                true => space.on_checked(step, own, candidate, checked, cut)?,
+                false => at(Stage::Check(candidate, checked, cut), next),
             }
         }
-        Ok(())
-    }
-
-    /// Signs a finished cut, unless it would change nothing. The header is published only after it passes the check.
-    fn sign_cut(&mut self, step: &mut Step<'_>, id: SpaceId, cutting: Cutting) -> Result<Work, StoreError> {
-        let Cutting { cut, header, ledger, manifest, is_retry } = cutting;
-        let space = self.spaces.require_mut(id).map_err(store_error)?;
-        let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
-        let too_large = || StoreError::Corrupt("the baseline would exceed the limits of the protocol".into());
-        let (header, blobs) = baseline.paginate(header).ok_or_else(too_large)?;
-        let retention = &mut space.retention;
-        let is_unchanged = retention.installed.as_ref().map_or(baseline.ledger.is_empty(), |old| {
-            old.context == header.context && old.pages().eq(header.pages())
-        });
-        if is_unchanged && cut.rival.is_none() && (cut.arrival == 0 || retention.state.dormant.is_none()) {
-            if retention
-                .keeper
-                .as_ref()
-                .and_then(|keeper| keeper.mark())
-                .is_some_and(|mark| mark.id == header.mark)
-            {
-                retention.keeper.iter_mut().for_each(|keeper| keeper.clear_mark(step.now.monotonic));
-            }
-            return Ok(Work::default());
+        (Stage::Cut(mut cutting), Some(Output::Cut(results, next))) => {
+            space.on_cut(step, &mut cutting, results);
+            if next.is_last { sign_cut(writer, step, *cutting)? } else { at(Stage::Cut(cutting), next) }
         }
-        blobs
-            .into_iter()
-            .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(space.index), bytes));
-        let candidate = Candidate { header: Signed::sign(&self.identity, id, header), baseline };
-        Ok(Stage::Check(candidate, Checked::default(), Some((cut, is_retry))).into())
+        (Stage::Install(rules), Some(Output::Planned(_, next))) if next.is_last => {
+            space.finish_install(step, &rules)?
+        }
+        (Stage::Install(rules), Some(Output::Planned(plans, next))) => {
+            install_page(writer, step, &rules, plans)?;
+            at(Stage::Install(rules), next)
+        }
+        (Stage::Erase(erasures), _) => {
+            match erase_page(writer, step, &erasures, &page).map_err(store_error)? {
+                next if next.is_last => Stage::Collect(erasures, None).into(),
+                next => at(Stage::Erase(erasures), next),
+            }
+        }
+        (Stage::Collect(erasures, _), Some(Output::Garbage(garbage)))
+        | (Stage::Collect(erasures, Some(garbage)), _) => space.collect(step, erasures, garbage),
+        _ => Work::default(),
+    })
+}
+
+fn install_page(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    rules: &Rules,
+    plans: Vec<(DocumentName, Result<Plan, StoreError>)>,
+) -> Result<(), StoreError> {
+    for (name, plan) in plans {
+        match plan
+            .and_then(|plan| install_document(writer, step, &name, rules, Some(plan)).map_err(store_error))
+        {
+            Err(error @ StoreError::Corrupt(_)) => {
+                step.note(Note::StoreFault { error });
+                writer.space_mut().retention.schedule.has_damage = true;
+            }
+            outcome => outcome?,
+        }
     }
+    Ok(())
+}
+
+/// Signs a finished cut, unless it would change nothing. The header is published only after it passes the check.
+fn sign_cut(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    cutting: Cutting,
+) -> Result<Work, StoreError> {
+    let Cutting { cut, header, ledger, manifest, is_retry } = cutting;
+    let (space, node) = writer.space_and_node();
+    let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
+    let too_large = || StoreError::Corrupt("the baseline would exceed the limits of the protocol".into());
+    let (header, blobs) = baseline.paginate(header).ok_or_else(too_large)?;
+    let retention = &mut space.retention;
+    let is_unchanged = retention.installed.as_ref().map_or(baseline.ledger.is_empty(), |old| {
+        old.context == header.context && old.pages().eq(header.pages())
+    });
+    if is_unchanged && cut.rival.is_none() && (cut.arrival == 0 || retention.state.dormant.is_none()) {
+        if retention
+            .keeper
+            .as_ref()
+            .and_then(|keeper| keeper.mark())
+            .is_some_and(|mark| mark.id == header.mark)
+        {
+            retention.keeper.iter_mut().for_each(|keeper| keeper.clear_mark(step.now.monotonic));
+        }
+        return Ok(Work::default());
+    }
+    blobs
+        .into_iter()
+        .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(space.index), bytes));
+    let candidate = Candidate { header: Signed::sign(node.identity, space.id, header), baseline };
+    Ok(Stage::Check(candidate, Checked::default(), Some((cut, is_retry))).into())
 }
 
 impl Space {
@@ -316,7 +308,7 @@ impl Space {
     fn on_checked(
         &mut self,
         step: &mut Step<'_>,
-        own: crate::id::AuthorKey,
+        own: AuthorKey,
         candidate: Candidate,
         mut checked: Checked,
         cut: Option<(Arc<Cut>, bool)>,

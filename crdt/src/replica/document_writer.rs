@@ -1,0 +1,289 @@
+//! The access to one space's documents that retention, fork recovery, review and readmission borrow.
+//!
+//! These components take changes out of a document and put them back. They change its rows in the step's transaction
+//! themselves, and use the writer for the rest:
+//!
+//! 1. [`DocumentWriter::flush`] stores the step's own changes, so that the rows are complete.
+//! 2. After a change to the rows, [`DocumentWriter::invalidate`] or [`DocumentWriter::view_changed`] drops the caches.
+//! 3. [`DocumentWriter::write_record`] updates listings and watchers. The end of the step does so for a touched document.
+//!
+//! Builds and writes take the regular pipeline, which calls back into these components: it reviews a document, and lets
+//! retention prepare it. State read from the space before such a call may be outdated after it.
+//!
+//! The writer gives no access to peers, sync sessions or other spaces. A component returns what it needs from them.
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng;
+
+use super::core::Core;
+use super::documents::loads::WriteError;
+use super::documents::loads::queue::Loads;
+use super::effect::Refusal;
+use super::input::{Condition, Write};
+use super::retention::job::Job;
+use super::space::Space;
+use super::step::{Step, Touch};
+use crate::document::{Annotation, Document, Edit, Json};
+use crate::history::DocumentHistory;
+use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::identity::Identity;
+use crate::incarnation::VerifiedIncarnation;
+use crate::store::StoreError;
+use crate::view::DocumentKey;
+
+const SPACE_IS_HELD: &str = "the space was held when the writer was created, and no write removes a space";
+
+/// Loads, flushes and writes the documents of one space.
+pub(super) struct DocumentWriter<'a> {
+    core: &'a mut Core,
+    id: SpaceId,
+}
+
+impl<'a> DocumentWriter<'a> {
+    /// Fails if this node does not hold the space.
+    pub(super) fn new(core: &'a mut Core, id: SpaceId) -> Result<Self, Refusal> {
+        core.space(id)?;
+        Ok(Self { core, id })
+    }
+
+    // The space
+
+    pub(super) fn space(&self) -> &Space {
+        self.core.spaces.get(&self.id).expect(SPACE_IS_HELD)
+    }
+
+    /// Borrows the space mutably, which keeps it awake for the next tick.
+    pub(super) fn space_mut(&mut self) -> &mut Space {
+        self.core.spaces.get_mut(&self.id).expect(SPACE_IS_HELD)
+    }
+
+    /// Like [`Self::space_mut`], together with what background work needs from the node.
+    pub(super) fn space_and_node(&mut self) -> (&mut Space, NodeContext<'_>) {
+        let Core { spaces, identity, rng, loads, arrival, .. } = &mut *self.core;
+        let space = spaces.get_mut(&self.id).expect(SPACE_IS_HELD);
+        (space, NodeContext { identity, arrival: *arrival, rng, loads })
+    }
+
+    /// This node's key.
+    pub(super) fn own_key(&self) -> AuthorKey {
+        self.core.identity.key()
+    }
+
+    /// Fails if the charter does not let this node write the document.
+    pub(super) fn check_permission(&self, name: &DocumentName) -> Result<(), Refusal> {
+        self.core.check_write_permission(self.id, name)
+    }
+
+    /// Fails if the space has used up its quota on this node.
+    pub(super) fn check_quota(&self) -> Result<(), Refusal> {
+        self.core.quota_refusal(self.id).map_or(Ok(()), Err)
+    }
+
+    /// Returns an actor's incarnation from the cache, or else from the store.
+    pub(super) fn incarnation(
+        &self,
+        step: &Step<'_>,
+        actor: Actor,
+    ) -> Result<Option<VerifiedIncarnation>, StoreError> {
+        match self.core.screener.incarnation(actor) {
+            Some(known) => Ok(Some(known)),
+            None => self.core.stored_incarnation(step, self.id, actor),
+        }
+    }
+
+    // Loading
+
+    /// Returns true if the history is cached or can be loaded in the step. Otherwise starts a background load.
+    pub(super) fn has_history(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<bool, StoreError> {
+        self.core.has_history(step, self.id, name)
+    }
+
+    /// Loads a history unless it is cached. A long one may lack its older changes.
+    pub(super) fn load_history(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<(), StoreError> {
+        self.core.load_history(step, self.id, name)
+    }
+
+    /// Loads enough of a history to look up `hashes`.
+    pub(super) fn load_history_for(
+        &mut self,
+        step: &Step<'_>,
+        name: &DocumentName,
+        hashes: &[ChangeHash],
+    ) -> Result<(), StoreError> {
+        self.core.load_history_for(step, (self.id, name), &[], hashes)
+    }
+
+    /// Loads every change that is excluded, or that a removal or a fork may exclude.
+    pub(super) fn load_for_review(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+        self.core.load_for_review(step, self.id, name, &[])
+    }
+
+    /// Returns a history that was loaded earlier in this step.
+    pub(super) fn history(&mut self, name: &DocumentName) -> Result<&mut DocumentHistory, Refusal> {
+        self.core.loaded_history(self.id, name)
+    }
+
+    /// [`Self::space_mut`] and [`Self::history`] in one borrow.
+    pub(super) fn space_and_history(
+        &mut self,
+        name: &DocumentName,
+    ) -> Result<(&mut Space, &mut DocumentHistory), Refusal> {
+        let space = self.core.spaces.require_mut(self.id)?;
+        let history = self.core.documents.history(&(space.index, name.clone())).ok_or(Refusal::Internal)?;
+        Ok((space, history))
+    }
+
+    /// Builds the current view anew, with this step's changes, and loads the history. A slow build moves to the
+    /// background, and the call fails with [`WriteError::Loading`].
+    ///
+    /// The document is the cached one that local writes use. Make changes on a clone.
+    pub(super) fn build(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+    ) -> Result<&mut Document, WriteError> {
+        self.core.build(step, self.id, name, None)?;
+        Ok(self.core.loaded_view(self.id, name)?.document_mut().ok_or(Refusal::Internal)?)
+    }
+
+    // Flushing
+
+    /// Signs, stores and publishes this step's local changes to a document.
+    pub(super) fn sign_pending(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+        self.core.sign_pending(step, self.id, name)
+    }
+
+    /// Like [`Self::sign_pending`], and also writes the document's record if this step has touched it.
+    pub(super) fn flush(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+        self.sign_pending(step, name)?;
+        let touch = step.touched.remove(&(self.id, name.clone()));
+        touch.map_or(Ok(()), |touch| self.write_record(step, name, touch))
+    }
+
+    // After a change to a document's rows
+
+    /// Drops the cached history and view, after changes were removed from the store.
+    pub(super) fn invalidate(&mut self, name: &DocumentName) {
+        self.core.documents.invalidate(&self.key(name));
+    }
+
+    /// Drops the cached view and touches the document, after changes entered or left its quarantine. This node continues
+    /// as a new actor if its last change is excluded. The history must be loaded.
+    pub(super) fn view_changed(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+        // The view is rebuilt from the store, so store pending local changes first.
+        self.sign_pending(step, name)?;
+        self.core.documents.invalidate_view(&self.key(name));
+        let history = self.history(name)?;
+        let shown = history.view_heads().last().and_then(|head| history.actor_of(head));
+        // Watchers and listings should not credit an author whose change was just excluded.
+        let shown = shown.and_then(|actor| self.core.stored_incarnation(step, self.id, actor).ok().flatten());
+        let author = shown.map_or(self.own_key(), |incarnation| incarnation.author());
+        step.touch(self.id, name, Touch { author, time: step.now.wall });
+        self.core.retire_excluded_actor(self.id, name)
+    }
+
+    /// Schedules a build, which validates the changes that have entered the view.
+    pub(super) fn validate_later(&mut self, step: &Step<'_>, name: &DocumentName) {
+        let key = self.key(name);
+        self.core.documents.validation_queue().note(step.now.monotonic, step.commit, key);
+    }
+
+    /// Returns the author and time of a document's last change, or this node and the current time if unknown.
+    pub(super) fn last_touch(&self, step: &Step<'_>, name: &DocumentName) -> Result<Touch, Refusal> {
+        self.core.last_touch(step, self.id, name)
+    }
+
+    /// Derives a document's record from its loaded history, and notifies watchers.
+    pub(super) fn write_record(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        touch: Touch,
+    ) -> Result<(), Refusal> {
+        self.core.write_record(step, self.id, name, touch)
+    }
+
+    /// Removes the record of a document that has no change left, and notifies watchers.
+    pub(super) fn remove_record(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+        self.core.put_record(step, self.id, name, None)
+    }
+
+    // Writing
+
+    /// Makes an edit with all the checks of a client's write. It is not queued if the document is loading.
+    pub(super) fn write(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        edit: Edit,
+        annotation: &Annotation,
+    ) -> Result<(), WriteError> {
+        self.core.try_write(step, &self.request(name, edit), annotation)?;
+        Ok(())
+    }
+
+    /// Writes the value of a document whose history was just dropped. The caller checks the permission. The quota does
+    /// not apply, because a refusal would lose the value.
+    pub(super) fn rewrite(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        value: Json,
+        annotation: &Annotation,
+    ) -> Result<(), WriteError> {
+        self.core.load(step, self.id, name)?;
+        self.core.apply_edit(step, &self.request(name, Edit::Put { value, base: None }), annotation)?;
+        Ok(())
+    }
+
+    /// Creates an actor for changes that build on only part of the view.
+    pub(super) fn single_use_actor(&mut self) -> Result<VerifiedIncarnation, Refusal> {
+        self.core.single_use_actor(self.id)
+    }
+
+    /// Signs a change by a single-use actor, admits it like a remote change and publishes it. The caller checks the
+    /// permission and the quota: a change that is not admitted is an internal error.
+    pub(super) fn write_single_use(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        incarnation: &VerifiedIncarnation,
+        change: Vec<u8>,
+    ) -> Result<(), Refusal> {
+        self.core.write_single_use(step, name.clone(), incarnation, change)
+    }
+
+    fn key(&self, name: &DocumentName) -> DocumentKey {
+        (self.space().index, name.clone())
+    }
+
+    fn request(&self, name: &DocumentName, edit: Edit) -> Write {
+        Write {
+            space: self.id,
+            document: name.clone(),
+            edit,
+            condition: Condition::default(),
+            request_id: None,
+        }
+    }
+}
+
+/// The parts of the node that a space's background work uses. Writes use them too, so they are lent through the writer.
+pub(super) struct NodeContext<'a> {
+    pub(super) identity: &'a Identity,
+    /// Arrival number of the last stored delta.
+    pub(super) arrival: u64,
+    rng: &'a mut ChaCha8Rng,
+    loads: &'a mut Loads,
+}
+
+impl NodeContext<'_> {
+    pub(super) fn random_id(&mut self) -> u64 {
+        self.rng.next_u64()
+    }
+
+    /// Hands a job to the shell. Returns false if the shell runs none, so that the step must do the reading.
+    pub(super) fn start_job(&mut self, job: &Job) -> bool {
+        self.loads.start_job(job)
+    }
+}
