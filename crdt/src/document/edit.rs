@@ -344,7 +344,7 @@ impl Document {
         let is_deleted = self.is_deleted(None);
         // Ignore a base equal to the current heads, which are cheaper to read. A deleted document is recreated in full.
         let base = base.filter(|base| !is_deleted && !same_heads(base, &self.heads()));
-        let start = Start {
+        let mut start = Start {
             base,
             clears: deletion.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
         };
@@ -359,6 +359,12 @@ impl Document {
         if matches!(edit, Edit::Remove) && !is_deleted {
             let carrier = carrier(commit, &self.index, self.capacity);
             changes.extend(carrier.and_then(|carrier| self.add_empty(&carrier).ok()));
+        }
+        if is_deleted && let Some(clear) = self.clearing_before(edit) {
+            let removed = self.attempt(commit, &clear, start, Finish::Commit);
+            let removed = removed.inspect_err(|_| self.roll_back(&hashes(&changes)))?;
+            changes.extend(removed.and_then(|outcome| outcome.change));
+            start.clears = false;
         }
         match self.attempt(commit, edit, start, Finish::Commit) {
             Ok(None) => Ok(Edited { changes, created: false }),
@@ -379,6 +385,15 @@ impl Document {
     pub(crate) fn commit_empty(&mut self, commit: Commit<'_>) -> Result<LocalChange, EditError> {
         let commit = checked(commit, &Edit::Remove)?;
         self.add_empty(&build_change(Vec::new(), commit, self.index.heads(), &self.index))
+    }
+
+    /// The edit that must empty a deleted document in a change of its own, because `edit` counts at one of its old
+    /// fields. A removal cancels every increment that its change has seen, which includes one in the same change.
+    fn clearing_before(&self, edit: &Edit) -> Option<Edit> {
+        let Edit::Increment { pointer, .. } = edit else { return None };
+        let [key] = pointer.steps() else { return None };
+        self.automerge.get(automerge::ROOT, key.as_str()).ok()??;
+        Some(Edit::Put { value: Json::Map(Default::default()), base: None })
     }
 
     /// Translates a revert into the equivalent put or deletion.

@@ -130,6 +130,13 @@ impl PlainDocument {
         if self.index.heads_count() > MERGED_HEADS_MAX {
             return None;
         }
+        // Counting at an old field of a deleted document takes two changes.
+        if let Edit::Increment { pointer, .. } = edit
+            && self.index.is_deleted()
+            && pointer.steps().first().is_some_and(|key| self.members.contains_key(key))
+        {
+            return None;
+        }
         let heads = self.index.heads();
         let exists = !heads.is_empty() && !self.index.all_deletions(&heads);
         let mut draft = Draft::new(commit.actor, self.index.heads_max_op());
