@@ -45,6 +45,7 @@ mod index;
 mod json;
 mod linear;
 mod merge;
+mod origin;
 mod patch;
 mod plain;
 mod pointer;

@@ -19,6 +19,9 @@ impl Feature {
     /// The features of 0.3.0.
     pub const RELEASE_0_3: Self = Self { since: [0, 3, 0] };
 
+    /// The features of 0.4.0: changes that repeat or undo the same edit count once.
+    pub const RELEASE_0_4: Self = Self { since: [0, 4, 0] };
+
     /// The same as [`Self::RELEASE_0_2`]. It does not follow later releases, because that would switch off the
     /// features of 0.2.0 during an upgrade.
     pub const ALL: Self = Self::RELEASE_0_2;

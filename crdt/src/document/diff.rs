@@ -113,6 +113,17 @@ fn walk_back(trace: &[Reached], old_len: usize, new_len: usize) -> Vec<Hunk> {
     hunks
 }
 
+/// The positions in `old` and in `new` of the elements that a diff leaves alone.
+pub(super) fn matches<T: PartialEq>(old: &[T], new: &[T]) -> Vec<(usize, usize)> {
+    let last = Hunk { old: old.len()..old.len(), new: new.len()..new.len() };
+    let (mut pairs, mut done) = (Vec::new(), (0, 0));
+    for hunk in hunks(old, new, crate::limits::SEQUENCE_DIFF_EDITS_MAX).into_iter().chain([last]) {
+        pairs.extend((done.0..hunk.old.start).zip(done.1..));
+        done = (hunk.old.end, hunk.new.end);
+    }
+    pairs
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::digest;
+use super::origin::{EditId, Origin};
 use super::tag::{Intent, Settlement, Tag};
 use crate::history::{ChangeCounts, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
@@ -125,6 +126,7 @@ pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
     pub(super) intent: Intent,
+    pub(super) origin: Option<Origin>,
     /// Position of the change's first operation in the index.
     first_op: OpRef,
     start_op: u32,
@@ -143,6 +145,14 @@ pub(super) struct ChangeNode {
 impl ChangeNode {
     pub(super) fn is_empty(&self) -> bool {
         self.max_op < self.start_op
+    }
+
+    pub(super) fn edit_id(&self) -> EditId {
+        self.origin.map_or_else(|| EditId::of(self.hash), |origin| origin.id)
+    }
+
+    pub(super) fn counts_once(&self) -> bool {
+        self.origin.is_some_and(|origin| origin.counts_once)
     }
 }
 
@@ -196,6 +206,7 @@ pub(super) struct NewChange<'a> {
     pub(super) dependencies: &'a [ChangeHash],
     pub(super) deletion: bool,
     pub(super) tag: Tag,
+    pub(super) origin: Option<Origin>,
     pub(super) time: i64,
     pub(super) bytes: u32,
 }
@@ -534,6 +545,7 @@ impl Index {
         let node = ChangeNode {
             hash: change.hash,
             intent: change.tag.intent,
+            origin: change.origin,
             first_op: mark.ops as OpRef,
             start_op: change.start_op,
             actor,

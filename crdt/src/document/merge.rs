@@ -18,6 +18,7 @@
 
 mod layout;
 mod place;
+mod repeats;
 mod replay;
 
 use std::cell::RefCell;
@@ -28,6 +29,7 @@ use automerge::ObjId;
 
 use super::bridge;
 use super::index::{ChangeRef, Clock, Index, ObjectRef, OpRef, ROOT};
+use super::origin::EditId;
 use super::tag::{Intent, Settlement, ShortId};
 use crate::id::ChangeHash;
 pub(super) use layout::{Element, FullLayout, Layout, Spot};
@@ -117,6 +119,10 @@ impl<'a> Scope<'a> {
 
     pub(super) fn change(&self, op: OpRef) -> ChangeRef {
         self.index.op(op).change
+    }
+
+    pub(super) fn edit_id(&self, op: OpRef) -> EditId {
+        self.index.node(self.change(op)).edit_id()
     }
 
     pub(super) fn intent(&self, op: OpRef) -> Intent {

@@ -28,6 +28,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use super::index::{Index, Kind};
+use super::origin::Origin;
 use super::tag::{Intent, Settlement};
 use super::{Document, RULES};
 use crate::history::{ChangeCounts, Floor, HistoryTotals};
@@ -37,6 +38,9 @@ pub(crate) use base::Base;
 pub(crate) use compactor::Compactor;
 pub(super) use restore::Aliases;
 
+/// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
+/// rules need, so one from another version is rebuilt.
+const SNAPSHOT_RULES: u32 = 1 << 16 | RULES;
 /// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;
@@ -46,7 +50,7 @@ const RETIRED_BYTES: u64 = 56;
 /// A trimmed history. Operations and changes refer to each other by their positions in it.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct Snapshot {
-    /// Version of the validation rules under which the snapshot was taken.
+    /// The [`SNAPSHOT_RULES`] under which the snapshot was taken.
     #[n(0)]
     pub(super) rules: u32,
     /// Totals of the full history that the snapshot represents.
@@ -99,6 +103,8 @@ pub(super) struct KeptChange {
     pub(super) settlements: BTreeSet<Settlement>,
     #[n(13)]
     pub(super) ops: Vec<KeptOp>,
+    #[n(14)]
+    pub(super) origin: Option<Origin>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -199,9 +205,9 @@ impl KeptChange {
 }
 
 impl Snapshot {
-    /// Returns true if the snapshot was taken under this release's validation rules.
+    /// Returns true if the snapshot was taken under this release's rules.
     pub(crate) fn is_current(&self) -> bool {
-        self.rules == RULES
+        self.rules == SNAPSHOT_RULES
     }
 
     pub(super) fn ops(&self) -> impl Iterator<Item = &KeptOp> {

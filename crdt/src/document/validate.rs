@@ -11,6 +11,7 @@ use super::digest;
 use super::index::{
     ActorRef, ChangeRef, Clock, Effect, Index, Kind, NONE, NewChange, Object, ObjectRef, Op, OpRef, ROOT,
 };
+use super::origin::Origin;
 use super::tag::Tag;
 use crate::chunk::{Action, ChangeChunk, Key, NonCanonical, OpId, Operation, Operations, Scalar};
 use crate::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX};
@@ -45,6 +46,7 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
         start_op,
         dependencies,
         deletion: chunk.deletes(),
+        origin: Origin::parse(chunk.message.as_deref()),
         tag: Tag::parse(chunk.message.as_deref()),
         time: chunk.time,
         bytes: chunk.bytes,

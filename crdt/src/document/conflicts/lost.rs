@@ -109,7 +109,10 @@ impl<R: ReadDoc> View<'_, R> {
         let (scope, index) = (self.scope, self.scope.index);
         let others = scope.unseen(places, &scope.clock(scope.change(value))).into_iter();
         if index.op(value).effect == Effect::Counter {
-            let amounts = others.filter(|op| index.op(*op).effect == Effect::Increment).chain([value]);
+            let repeats = scope.repeated_increments(places, &scope.clock(scope.change(value)));
+            let amounts = others
+                .filter(|op| index.op(*op).effect == Effect::Increment && !repeats.contains(op))
+                .chain([value]);
             let sum = amounts.map(|op| index.op(op).content.cast_signed()).fold(0, i64::wrapping_add);
             return Some(Node::Scalar(Json::Counter(sum)));
         }

@@ -143,6 +143,7 @@ mod tests {
         let mut hash = [0xff; 32];
         hash[..8].copy_from_slice(&(index.nodes.len() as u64).to_be_bytes());
         let change = NewChange {
+            origin: None,
             hash: ChangeHash(hash),
             actor: Actor([actor; 16]),
             seq: u64::from(seq),

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ActorRef, ChangeRef, Clock, Effect, Index, Kind, NONE, ObjectRef, OpRef};
+use crate::document::origin::EditId;
 use crate::document::snapshot::KeptRaces;
 use crate::document::tag::{Intent, Settlement};
 
@@ -32,7 +33,7 @@ pub(super) struct Races {
     edits: BTreeMap<(OpRef, ActorRef), Vec<ChangeRef>>,
     /// Objects and counters with concurrent edits.
     shared: BTreeSet<OpRef>,
-    /// Lists and texts that a declarative write changed after they were created.
+    /// Lists and texts that a declarative write or a repeat changed after they were created.
     rewritten: BTreeSet<ObjectRef>,
     /// Objects and counters, each with an operation that removed or replaced it.
     removals: BTreeSet<(OpRef, OpRef)>,
@@ -42,6 +43,10 @@ pub(super) struct Races {
     settlements: BTreeSet<(Settlement, ChangeRef)>,
     /// Each actor's last deletion of the document.
     deletions: BTreeMap<ActorRef, ChangeRef>,
+    /// Each actor's last change with each origin.
+    origins: BTreeMap<(EditId, ActorRef), ChangeRef>,
+    /// The edit IDs that concurrent changes share.
+    repeated: BTreeSet<EditId>,
 }
 
 /// Estimated bytes of one entry of these tables.
@@ -49,7 +54,12 @@ const ENTRY_BYTES: usize = 32;
 
 impl Races {
     pub(super) fn approximate_bytes(&self) -> usize {
-        (self.last.len() + 3 * self.edits.len() + self.removals.len() + self.settlements.len()) * ENTRY_BYTES
+        (self.last.len()
+            + 3 * self.edits.len()
+            + self.removals.len()
+            + self.settlements.len()
+            + self.origins.len())
+            * ENTRY_BYTES
     }
 }
 
@@ -62,6 +72,7 @@ impl Index {
             self.races.deletions.insert(actor, change);
         }
         self.races.settlements.extend(settlements.iter().map(|settlement| (*settlement, change)));
+        let is_repeat = self.record_origin(change, clock);
         let mut last_object = NONE;
         for op in first..self.next_op() {
             self.record_write(op, actor, clock);
@@ -69,7 +80,7 @@ impl Index {
             let holder = self.object(object);
             // `holder.maker < first` below means that an earlier change created the object. It is false for the root.
             let is_declarative = intent == Intent::Set || (intent == Intent::Add && !self.op(op).insert);
-            if holder.maker < first && holder.kind != Kind::Map && is_declarative {
+            if holder.maker < first && holder.kind != Kind::Map && (is_declarative || is_repeat) {
                 self.races.rewritten.insert(object);
             }
             if std::mem::replace(&mut last_object, object) != object && holder.maker < first {
@@ -90,6 +101,32 @@ impl Index {
                 self.races.raced.insert((self.place(value), value));
             }
         }
+    }
+
+    /// Returns true if a concurrent change has the same edit ID.
+    fn record_origin(&mut self, change: ChangeRef, clock: &Clock) -> bool {
+        let node = &self.nodes[change as usize];
+        let id = node.edit_id();
+        self.races.origins.extend(node.origin.map(|_| ((id, node.actor), change)));
+        let is_repeat =
+            !self.races.origins.is_empty() && self.writes_of(id).any(|other| !self.covers(clock, other));
+        self.races.repeated.extend(is_repeat.then_some(id));
+        is_repeat
+    }
+
+    /// Each actor's last change with this edit ID.
+    pub(in crate::document) fn writes_of(&self, id: EditId) -> impl Iterator<Item = ChangeRef> {
+        let again = self.races.origins.range((id, 0)..=(id, NONE)).map(|(_, change)| *change);
+        again.chain(self.by_hash.range(id.hashes()).map(|(_, change)| *change))
+    }
+
+    pub(in crate::document) fn has_repeats(&self) -> bool {
+        !self.races.repeated.is_empty()
+    }
+
+    /// Returns true if some concurrent changes have this change's edit ID.
+    pub(in crate::document) fn may_be_repeat(&self, change: ChangeRef) -> bool {
+        self.has_repeats() && self.races.repeated.contains(&self.node(change).edit_id())
     }
 
     fn record_write(&mut self, op: OpRef, actor: ActorRef, clock: &Clock) {

@@ -91,7 +91,8 @@ impl Index {
 
     /// Returns a change's metadata for a snapshot, without dependencies, settlements or operations.
     pub(in crate::document) fn kept_change(&self, change: ChangeRef) -> KeptChange {
-        let ChangeNode { hash, seq, start_op, max_op, time, step, intent, deletion, .. } = *self.node(change);
+        let ChangeNode { hash, seq, start_op, max_op, time, step, intent, origin, deletion, .. } =
+            *self.node(change);
         KeptChange {
             hash,
             actor: self.actor_of(change),
@@ -101,6 +102,7 @@ impl Index {
             time,
             step,
             intent,
+            origin,
             deletion,
             creates: self.creates(change),
             in_horizon: false,
@@ -140,7 +142,8 @@ impl Index {
     }
 
     fn restore_change(&mut self, kept: &KeptChange, base: &mut Base) -> Option<()> {
-        let KeptChange { hash, actor, seq, start_op, max_op, time, step, intent, deletion, .. } = *kept;
+        let KeptChange { hash, actor, seq, start_op, max_op, time, step, intent, origin, deletion, .. } =
+            *kept;
         let (actor, first_op) = (self.intern_actor(actor), self.mark().ops as OpRef);
         for op in &kept.ops {
             let op_range = OpRange { start: op.counter, length: 1, first: self.next_op() };
@@ -153,6 +156,7 @@ impl Index {
             hash,
             actor,
             intent,
+            origin,
             first_op,
             start_op,
             seq,

@@ -69,6 +69,7 @@ impl Scope<'_> {
         if values.len() > 1 && !values.iter().all(|(_, op)| self.is_discarded(*op)) {
             values.retain(|(_, op)| !self.is_discarded(*op));
         }
+        self.correct_untagged_counters(places, &mut values);
         self.compute_counters(places, &mut values);
         Merged { entry: Entry::new(self.group_merged_objects(values), is_only_value), superseded }
     }
@@ -89,7 +90,8 @@ impl Scope<'_> {
 
     /// Returns the index in `live` of each superseded value, with the operation that superseded it.
     fn superseded(&self, places: &[Place], live: &[OpRef]) -> Vec<(usize, OpRef)> {
-        let declared = || live.iter().copied().enumerate().filter(|(_, op)| self.is_declarative(*op));
+        let may_have_copy = |op| self.is_declarative(op) || (places.len() > 1 && self.index.op(op).insert);
+        let declared = || live.iter().copied().enumerate().filter(|(_, op)| may_have_copy(*op));
         let clocks = declared().map(|(_, op)| Clock::clone(&self.clock(self.change(op))));
         let Some(common) = clocks.reduce(Clock::meet).filter(|_| live.len() <= COPIES_MAX) else {
             return Vec::new();
@@ -128,6 +130,7 @@ impl Scope<'_> {
         let is_equal = self.content(one) == self.content(other);
         let is_same = match (self.index.op(one).insert, self.index.op(other).insert) {
             // Inserted elements share a place only if they were already identified as copies.
+            (true, true) if self.are_repeats(one, other) => return true,
             (true, true) => true,
             (false, false) => is_equal && self.replaced(one) == self.replaced(other),
             _ => is_equal,
@@ -159,6 +162,23 @@ impl Scope<'_> {
         self.index.op(value).effect == Effect::Counter && self.intent(value) != Intent::Explicit
     }
 
+    /// Returns true if an operation is an increment, or a counter that an increment created.
+    pub(in crate::document) fn adds(&self, op: OpRef) -> bool {
+        let effect = self.index.op(op).effect;
+        effect == Effect::Increment || (effect == Effect::Counter && self.intent(op) == Intent::Increment)
+    }
+
+    /// Subtracts repeated increments from the untagged counters, whose values come from automerge.
+    fn correct_untagged_counters(&self, places: &[Place], values: &mut [((Node, ObjId), OpRef)]) {
+        for ((node, _), counter) in values.iter_mut().filter(|(_, op)| !self.is_tagged_counter(*op)) {
+            if let Node::Scalar(Json::Counter(count)) = node {
+                let repeats = self.repeated_increments(places, &Clock::default());
+                let own = repeats.into_iter().map(|op| self.index.op(op)).filter(|op| op.link == *counter);
+                *count = own.map(|op| op.content.cast_signed()).fold(*count, i64::wrapping_sub);
+            }
+        }
+    }
+
     /// Computes each tagged counter's value: its initial value plus every increment at the place that no write had
     /// seen. If A resets a counter to 0 while B adds 3, the result is 3.
     fn compute_counters(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) {
@@ -173,20 +193,24 @@ impl Scope<'_> {
         };
         let amount = |op: OpRef| self.index.op(op).content.cast_signed();
         let mut seen = Clock::clone(&self.clock(self.change(first)));
-        let adds = |op: &OpRef| self.index.op(*op).effect == Effect::Increment || is_created_by_inc(*op);
-        let (increments, writes): (Vec<_>, Vec<_>) = self.unseen(places, &seen).into_iter().partition(adds);
+        let (increments, mut writes): (Vec<_>, Vec<_>) =
+            self.unseen(places, &seen).into_iter().partition(|op| self.adds(*op));
+        writes.retain(|op| !self.are_repeats(first, *op));
         for write in writes.into_iter().rev().map(|op| self.change(op)) {
             if !self.index.covers(&seen, write) {
                 seen.merge(&self.clock(write));
             }
         }
-        let counted = increments.into_iter().filter(|op| !self.index.covers(&seen, self.change(*op)));
+        let repeats = self.repeated_increments(places, &seen);
+        let counted = increments
+            .into_iter()
+            .filter(|op| !self.index.covers(&seen, self.change(*op)) && !repeats.contains(op));
         let sum = counted.map(amount).fold(0, i64::wrapping_add);
         // Other tagged counters remain as rivals only if they were set to a different initial value.
         values.retain(|(_, op)| {
             *op == first
                 || !self.is_tagged_counter(*op)
-                || (!is_created_by_inc(*op) && amount(*op) != amount(first))
+                || (!is_created_by_inc(*op) && amount(*op) != amount(first) && !self.are_repeats(first, *op))
         });
         for ((node, _), op) in values.iter_mut().filter(|(_, op)| self.is_tagged_counter(*op)) {
             *node = Node::Scalar(Json::Counter(amount(*op).wrapping_add(sum)));
@@ -215,7 +239,8 @@ impl Scope<'_> {
         let (first, second) = (self.index.op(one), self.index.op(other));
         let (one_is_declarative, other_is_declarative) =
             (self.is_declarative(one), self.is_declarative(other));
-        let is_equal = one_is_declarative && other_is_declarative && first.content == second.content;
+        let is_equal = ((one_is_declarative && other_is_declarative) || self.are_repeats(one, other))
+            && first.content == second.content;
         if kind(one) != Some(Kind::Map) {
             return is_equal;
         }

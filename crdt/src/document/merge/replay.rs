@@ -27,8 +27,10 @@ use std::rc::Rc;
 use automerge::ReadDoc;
 
 use super::Scope;
+use crate::document::diff;
 use crate::document::digest;
 use crate::document::index::{ChangeRef, Clock, ObjectRef, OpRef};
+use crate::document::origin::EditId;
 use crate::document::read::{Crashed, View};
 use crate::id::Actor;
 use order::{Group, GroupRef, Order};
@@ -85,6 +87,7 @@ pub(super) fn replay<R: ReadDoc>(
         order,
         actors,
         changes_by_value: BTreeMap::new(),
+        insertions_by_edit: BTreeMap::new(),
         clashes: Vec::new(),
         work_left: Cell::new(WORK_MAX),
     };
@@ -119,6 +122,8 @@ struct Replay<'a, R> {
     actors: BTreeMap<Actor, ActorOps>,
     /// For the digest of each list value or inserted string, the changes that declared it.
     changes_by_value: BTreeMap<u64, Vec<ChangeRef>>,
+    /// The insertions of the last change with each edit ID that has repeats.
+    insertions_by_edit: BTreeMap<EditId, Vec<OpRef>>,
     clashes: Vec<[ChangeRef; 2]>,
     work_left: Cell<usize>,
 }
@@ -142,6 +147,9 @@ impl<R: ReadDoc> Replay<'_, R> {
         }
         let change_ops = actor_ops.ops[actor_ops.finished..actor_ops.replayed].to_vec();
         actor_ops.finished = actor_ops.replayed;
+        if scope.index.may_be_repeat(change) {
+            self.join_repeats(&change_ops);
+        }
         if !self.spend(0) {
             return Ok(());
         }
@@ -163,6 +171,22 @@ impl<R: ReadDoc> Replay<'_, R> {
             }
         }
         Ok(())
+    }
+
+    /// Joins the insertions of a change with the equal ones of its repeat, wherever they are.
+    fn join_repeats(&mut self, change_ops: &[OpRef]) {
+        let (scope, index) = (self.scope, self.scope.index);
+        let own = Vec::from_iter(change_ops.iter().copied().filter(|op| index.op(*op).insert));
+        let Some(&first) = own.first() else { return };
+        let earlier = self.insertions_by_edit.insert(scope.edit_id(first), own.clone());
+        let Some(earlier) = earlier.filter(|earlier| scope.are_repeats(earlier[0], first)) else { return };
+        let [old, new] = [&earlier, &own].map(|ops| Vec::from_iter(ops.iter().map(|op| scope.content(*op))));
+        for (from, to) in diff::matches(&old, &new) {
+            let [target, group] = [earlier[from], own[to]].map(|op| self.order.group_of(op));
+            if group != target {
+                self.order.join(group, target, &[]);
+            }
+        }
     }
 
     /// Records the values that a change declared, and returns concurrent changes that declared any of them too. For

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::prune::{Keep, Pruned};
 use super::{KeptAction, KeptChange, KeptKey, KeptOp, KeptRaces, Snapshot};
-use crate::document::RULES;
+
 use crate::document::conflicts::DeletionConflict;
 use crate::document::index::{ChangeRef, Clock, Effect, Index, Kind, NONE, OpRef};
 use crate::document::merge::Scope;
@@ -85,7 +85,7 @@ pub(super) fn snapshot(
         }
     }
     Some(Snapshot {
-        rules: RULES,
+        rules: super::SNAPSHOT_RULES,
         held: *index.held(),
         latest_time: index.latest_time(),
         changes,

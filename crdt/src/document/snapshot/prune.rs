@@ -245,6 +245,7 @@ impl Pruner<'_> {
             self.retain_needed(ops, values, &mut expired);
         }
         expired.iter().for_each(|op| self.keep(*op, Keep::Whole));
+        self.keep_repeats(ops);
         self.sum_increments(ops, bound);
     }
 

@@ -15,10 +15,11 @@ impl Scope<'_> {
     }
 
     /// Returns the index of the first operation in `ops` that is concurrent with another, where at least one of the two
-    /// is declarative. Returns `ops.len()` if there is no such pair.
+    /// is declarative or they are repeats. Returns `ops.len()` if there is no such pair.
     pub(in crate::document) fn first_compared(&self, ops: &[OpRef]) -> usize {
         // For each actor, the indexes so far of its declarative operations and of all its operations.
-        let (mut earlier, mut first) = (BTreeMap::<ActorRef, [Vec<usize>; 2]>::new(), ops.len());
+        let (mut earlier, mut first) =
+            (BTreeMap::<ActorRef, [Vec<usize>; 2]>::new(), self.first_repeated(ops).unwrap_or(ops.len()));
         for (rank, op) in ops.iter().copied().enumerate() {
             let (is_declarative, is_seen) =
                 (self.is_declarative(op), |rank: &usize| self.op_has_seen(op, ops[*rank]));

@@ -1,11 +1,22 @@
 //! Replaces the increments of a counter by their sums.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Bound, Keep, Pruner, paired_with};
 use crate::document::index::{Effect, OpRef};
 
 impl Pruner<'_> {
+    /// Keeps the repeats of each kept increment, because they decide whether it counts.
+    pub(super) fn keep_repeats(&mut self, ops: &[OpRef]) {
+        let scope = &self.scope;
+        let is_repeat = |op: &OpRef| self.index.may_be_repeat(scope.change(*op)) && scope.adds(*op);
+        let mut repeats = Vec::from_iter(ops.iter().copied().filter(is_repeat));
+        let kept = repeats.iter().filter(|op| self.kept(**op) == Keep::Whole);
+        let edits = BTreeSet::from_iter(kept.map(|op| scope.edit_id(*op)));
+        repeats.retain(|op| edits.contains(&scope.edit_id(*op)));
+        repeats.into_iter().for_each(|op| self.keep(op, Keep::Whole));
+    }
+
     /// Folds increments within the horizon into later ones that have seen them. Two increments are combined only if
     /// they apply to the same counters and each write at the place has seen both or neither, because setting a counter
     /// cancels exactly the increments that the writer had seen.
@@ -18,6 +29,7 @@ impl Pruner<'_> {
         }
         increments.retain(|op| {
             self.covers(&bound.horizon, *op)
+                && !self.index.may_be_repeat(self.scope.change(*op))
                 && paired_with(self.predecessor_pairs, *op).all(|value| self.effect(value) == Effect::Counter)
         });
         let clocks: Vec<_> = writes.iter().map(|write| self.scope.clock(self.scope.change(*write))).collect();

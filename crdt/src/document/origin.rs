@@ -1,0 +1,64 @@
+//! Origins: the link from a change that repeats or undoes an edit to that edit.
+//!
+//! Every change has an *edit ID*. For an ordinary change it is the start of its hash. A re-issue takes the ID of its
+//! original, and an undo derives one from the change that it reverses. So nodes that write the same edit again,
+//! unaware of each other, use the same ID.
+
+use std::fmt;
+
+use minicbor::{Decode, Encode};
+
+use super::digest;
+use crate::history::originals;
+use crate::id::ChangeHash;
+
+/// Identifies an edit, however often it is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(transparent)]
+pub(crate) struct EditId(#[n(0)] pub(super) u64);
+
+impl EditId {
+    pub(super) fn of(change: ChangeHash) -> Self {
+        Self(u64::from_be_bytes(std::array::from_fn(|at| change.0[at])))
+    }
+
+    /// The hashes that give an ordinary change this ID.
+    pub(super) fn hashes(self) -> std::ops::RangeInclusive<ChangeHash> {
+        let start = self.0.to_be_bytes();
+        let padded = |pad| ChangeHash(std::array::from_fn(|at| start.get(at).copied().unwrap_or(pad)));
+        padded(0)..=padded(u8::MAX)
+    }
+
+    /// The ID of an undo of this edit, after `earlier` such undos.
+    pub(super) fn undo(self, earlier: u64) -> Self {
+        Self(digest::fold(self.0, earlier))
+    }
+}
+
+/// Formats the ID as a word of the merge tag.
+impl fmt::Display for EditId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "o{:016x}", self.0)
+    }
+}
+
+/// The edit ID of a change that repeats or undoes another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Origin {
+    #[n(0)]
+    pub(crate) id: EditId,
+    /// False for a re-issue from a fleet with members before 0.4.0, on which every repeat counts.
+    #[n(1)]
+    pub(super) counts_once: bool,
+}
+
+impl Origin {
+    pub(crate) fn parse(message: Option<&str>) -> Option<Self> {
+        let tag = message?.lines().next_back().filter(|tag| tag.starts_with('~'));
+        let mut words = tag.unwrap_or_default().split(' ');
+        match words.find_map(|word| u64::from_str_radix(word.strip_prefix('o')?, 16).ok()) {
+            Some(id) => Some(Self { id: EditId(id), counts_once: true }),
+            None => Some(Self { id: EditId::of(*originals(message?)?.first()?), counts_once: false }),
+        }
+    }
+}
