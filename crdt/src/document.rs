@@ -50,12 +50,11 @@ mod patch;
 mod plain;
 mod pointer;
 mod read;
-mod reapply;
 mod record;
+mod saved;
 mod snapshot;
 mod stale;
 mod tag;
-mod three_way;
 mod timeline;
 mod undo;
 mod validate;
@@ -68,8 +67,8 @@ use crate::history::{Frontier, HistoryTotals};
 use crate::id::ChangeHash;
 use crate::store::tables::FrontierRecord;
 
-pub(crate) use annotation::SeqRange;
 pub use annotation::{Annotation, AnnotationError};
+pub(crate) use annotation::{Annotations, SeqRange};
 pub use apply::{Poison, PoisonReason, RULES};
 pub use blame::{BlamePage, BlameRange, Blamed, TextPart};
 pub(crate) use canonical::check_form;
@@ -83,14 +82,14 @@ pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;
 pub use json::{Json, JsonError, JsonErrorKind};
 pub(crate) use linear::linear_value;
+pub(crate) use origin::Origin;
 pub use patch::{Patch, PatchError, PatchStep};
 pub use plain::PlainDocument;
 pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
-pub(crate) use reapply::{Fit, reapply};
+pub(crate) use saved::{Fit, Matching, NotWritten, OnClash, Rewrite, SavedEdit, Waiting};
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub use timeline::{HeadsFault, PastChange};
-pub(crate) use undo::Run;
 pub use undo::{Undo, Undoable};
 
 use capacity::Capacity;
@@ -175,6 +174,16 @@ impl Document {
             Some(heads) => self.index.all_deletions(heads),
             None => self.index.is_deleted(),
         }
+    }
+
+    /// Returns true if the document has a change and is not deleted.
+    pub(crate) fn exists(&self) -> bool {
+        self.index.heads_count() > 0 && !self.index.is_deleted()
+    }
+
+    /// A copy on which to try edits. The size limits are left to the real write.
+    pub(crate) fn without_size_limit(&self) -> Self {
+        Self { capacity: Capacity::UNLIMITED, ..self.clone() }
     }
 
     /// Number of maps, lists and texts ever created in the document, including the root. The cost of applying a batch

@@ -36,6 +36,8 @@ pub mod history;
 pub mod id;
 pub mod identity;
 pub mod incarnation;
+#[doc(hidden)]
+pub mod internal;
 mod jitter;
 pub mod limits;
 #[doc(hidden)]

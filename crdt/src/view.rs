@@ -31,6 +31,7 @@ pub use built::BuiltView;
 pub(crate) use built::{Effort, Refreshed, Size};
 pub use cache::{Built, ViewCache};
 pub use hidden::HiddenChange;
+pub(crate) use hidden::{Cause, Hidden, preview, quarantine_rows, write_overdue};
 pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;

@@ -16,7 +16,8 @@ use crate::output::{Output, hint};
 /// Clear a warning that you have reviewed.
 ///
 /// On an admin's node or with --admin-key, the warning clears on every node, and otherwise only on this one. It returns
-/// when more changes or statements are affected. Nothing is deleted, so `starling readmit` still works.
+/// when more changes or statements are affected. Dismissing `hidden-changes` discards the overdue edits that it covers.
+/// Other hidden changes stay, so `starling readmit` still works for them.
 ///
 /// `not-synced` applies only to this node. It declares the node's copy up to date, so dismiss it only if no member has
 /// anything newer.

@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args};
 use starling_api::ExitCode as Exit;
 use starling_api::charter::{LateQuery, Readmit};
 use starling_api::recovery::{ReadmitAll, ReadmitPage, Readmitted};
+use starling_api::undo::DocumentDiff;
 
 use crate::args::Global;
 use crate::commands::{bulk, counted};
@@ -23,7 +24,8 @@ const ERRORS_MAX: usize = 10;
 /// change contains.
 ///
 /// A change is overdue if the history that it needs was pruned or erased. Only a member that holds it can restore it;
-/// `starling status` names them, and `starling quarantine` there shows its values.
+/// `starling status` names them, and `starling quarantine` there shows its values. If it clashes with the present value,
+/// it stays in quarantine and the command exits 5.
 ///
 /// Piped columns with --all, --author or --prefix: document, author, author's key, cause, changes.
 #[derive(Debug, Args)]
@@ -43,7 +45,10 @@ pub(crate) struct ReadmitArgs {
     /// Restore the changes to documents whose names start with this.
     #[arg(long, group = "many", value_name = "PREFIX")]
     prefix: Option<String>,
-    /// Only list what would be restored.
+    /// Let overdue edits replace the values that they clash with.
+    #[arg(long)]
+    force: bool,
+    /// Only list what would be restored, and the differences (in a pipe, on standard error).
     #[arg(long, requires = "many", conflicts_with = "doc")]
     dry_run: bool,
     /// Do not ask on a terminal.
@@ -55,7 +60,13 @@ pub(crate) async fn run(global: &Global, mut args: ReadmitArgs, out: &mut Output
     bulk::check_prefix(args.prefix.as_deref())?;
     let session = Session::open(global)?;
     match args.doc.take().zip(args.change.take()) {
-        Some((doc, change)) => one(&session, doc, change, out).await,
+        Some((doc, change)) => {
+            let mut request = Readmit::default();
+            request.doc = doc;
+            request.change = change;
+            request.force = args.force;
+            one(&session, request, out).await
+        }
         None => many(&session, args, out).await,
     }
 }
@@ -63,6 +74,7 @@ pub(crate) async fn run(global: &Global, mut args: ReadmitArgs, out: &mut Output
 async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome {
     let (space, mut request) = (session.space().await?, ReadmitAll::default());
     (request.author, request.prefix, request.dry_run) = (args.author, args.prefix, args.dry_run);
+    request.force = args.force;
     if !args.dry_run && !args.yes {
         bulk::confirm("restore the hidden changes on every node")?;
     }
@@ -70,6 +82,7 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
     loop {
         let page = session.client.readmit_all(&space, &request).await?;
         all.items.extend(page.items);
+        all.differences.extend(page.differences);
         request.after = page.next;
         if request.after.is_none() {
             break;
@@ -90,10 +103,17 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
         )?;
     }
     out.flush()?;
+    if !out.is_json() {
+        all.differences.iter().try_for_each(|item| print_differences(item, out))?;
+    }
     let documents = BTreeSet::from_iter(restored.iter().map(|item| &item.doc)).len() as u64;
     let changes = counted(restored.iter().map(|item| item.restored).sum(), "change");
     let verb = if args.dry_run { "would restore" } else { "restored" };
     note(&format!("{verb} {changes} in {}", counted(documents, "document")));
+    let remaining = all.items.iter().map(|item| item.remaining).sum();
+    if args.dry_run && remaining > 0 {
+        note(&format!("{} would stay hidden; `starling quarantine` shows why", counted(remaining, "change")));
+    }
     if args.dry_run && documents > 0 {
         hint(
             "next: `starling readmit --author KEY` restores one author's; `starling quarantine` lists each change",
@@ -103,6 +123,20 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
         hint("no hidden change matches; `starling readmit --all --dry-run` lists them all");
     }
     report_failures(&all.items)
+}
+
+/// In a pipe, standard output has only the rows.
+fn print_differences(item: &DocumentDiff, out: &mut Output) -> std::io::Result<()> {
+    if out.is_terminal() {
+        bulk::print_diff(item, out)?;
+        return out.flush();
+    }
+    note(&format!("{}: {}", item.doc, item.effect.name()));
+    for found in &item.patch {
+        found.before.iter().for_each(|value| note(&format!("- {}  {value}", found.path)));
+        found.value.iter().for_each(|value| note(&format!("+ {}  {value}", found.path)));
+    }
+    Ok(())
 }
 
 fn report_failures(items: &[Readmitted]) -> Outcome {
@@ -116,9 +150,7 @@ fn report_failures(items: &[Readmitted]) -> Outcome {
         .next(first.hint.clone().unwrap_or_else(|| "fix them and run the command again".to_owned())))
 }
 
-async fn one(session: &Session, doc: String, change: String, out: &mut Output) -> Outcome {
-    let mut request = Readmit::default();
-    (request.doc, request.change) = (doc, change);
+async fn one(session: &Session, request: Readmit, out: &mut Output) -> Outcome {
     let (space, mut query) = (session.space().await?, LateQuery::default());
     query.doc = Some(request.doc.clone());
     let quarantined = async || session.client.late_changes(&space, &query).await.map(|late| late.quarantined);

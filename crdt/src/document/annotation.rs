@@ -10,11 +10,13 @@
 //! releases ignore. A deletion's message is fixed apart from a serial number, so its annotation is in a *carrier*: an empty change
 //! directly before it, with the word `rm`. See `docs/decisions/0076-undo.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::Pointer;
+use super::undo::Inverse;
 use crate::chunk::{ChangeChunk, Serial};
 use crate::id::Actor;
 
@@ -27,7 +29,7 @@ const SKIPPED_BYTES_MAX: usize = 64;
 
 const MESSAGE_PREFIX: &str = "> ";
 /// Stands for the intent in a commit message, until the edit has been made.
-const PENDING_INTENT: &str = "~pending";
+pub(super) const PENDING_INTENT: &str = "~pending";
 const CARRIER_TAG: &str = "~op rm";
 
 /// Why and by whom a change was made. Its author states this; only the author's key is verified.
@@ -39,6 +41,8 @@ pub struct Annotation {
     pub(crate) undone: Vec<SeqRange>,
     /// A pointer that encloses the places which the undo left alone.
     pub(crate) skipped: Option<String>,
+    /// The edits that make the undo. They go with its write, and are no part of the message.
+    pub(crate) inverse: Option<Arc<Inverse>>,
 }
 
 /// An invalid part of an annotation.
@@ -143,6 +147,7 @@ impl Annotation {
             token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
             undone: words().filter_map(SeqRange::parse).collect(),
             skipped: words().find_map(|word| word.strip_prefix('s')).map(str::to_owned),
+            ..Self::default()
         }
     }
 
@@ -150,6 +155,17 @@ impl Annotation {
     pub fn is_carrier(change: &ChangeChunk) -> bool {
         let tag = change.message.as_deref().and_then(|message| message.lines().next_back());
         change.ops == 0 && tag.is_some_and(|tag| tag.split(' ').take(2).eq(CARRIER_TAG.split(' ')))
+    }
+
+    /// Records that an undo reverses these changes, which precede those recorded so far. Returns false if there is no
+    /// capacity for them.
+    pub(super) fn record_undone(&mut self, seqs: SeqRange) -> bool {
+        match self.undone.iter().position(|next| next.actor == seqs.actor && next.first == seqs.last + 1) {
+            Some(next) => self.undone[next].first = seqs.first,
+            None if self.undone.len() < UNDONE_RANGES_MAX => self.undone.push(seqs),
+            None => return false,
+        }
+        true
     }
 
     /// Records that an undo left these places alone, by the longest common prefix that fits in a word of the tag.
@@ -191,6 +207,23 @@ impl Annotation {
             let _ = write!(text, " z{actor:012x}:{first}-{last}");
         }
         text
+    }
+}
+
+/// Reads the annotations of changes in causal order, and passes that of each carrier on to its deletion.
+#[derive(Default)]
+pub(crate) struct Annotations(BTreeMap<Actor, Annotation>);
+
+impl Annotations {
+    /// A carrier's record of an undo belongs to its deletion only.
+    pub(crate) fn next(&mut self, change: &ChangeChunk) -> Annotation {
+        let carried = self.0.remove(&change.actor).filter(|_| change.deletes());
+        let mut annotation = carried.unwrap_or_else(|| Annotation::of(change));
+        if Annotation::is_carrier(change) {
+            self.0.insert(change.actor, annotation.clone());
+            annotation.undone.clear();
+        }
+        annotation
     }
 }
 

@@ -42,6 +42,9 @@ pub(super) struct Capacity {
 }
 
 impl Capacity {
+    pub(super) const UNLIMITED: Self =
+        Self { ops: 1 << 62, zero_hashes: 1 << 62, bytes: 1 << 62, graph_bytes: 1 << 62, is_live: false };
+
     /// Returns the standard limits.
     pub(super) fn new() -> Self {
         Self {

@@ -4,6 +4,7 @@ mod commit;
 mod made;
 mod patch;
 mod resolve;
+mod script;
 mod steps;
 
 use automerge::ReadDoc;
@@ -20,9 +21,10 @@ use crate::limits::{
     CHANGE_DEPENDENCIES_MAX, CHANGE_MESSAGE_BYTES_MAX, CHANGE_TIME_SECONDS_MAX, COUNTER_START_MAX,
     COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX,
 };
-pub(super) use commit::carrier;
-use commit::{Finish, Start, hashes};
+use commit::{Finish, Start};
+pub(super) use commit::{carrier, hashes};
 pub(super) use made::{RecordedOps, admit, build_change, op_id};
+pub(super) use script::{Script, Step};
 pub(super) use steps::patched;
 
 /// Maximum number of heads that one change merges. One dependency is reserved for the actor's own previous change.
@@ -327,6 +329,16 @@ impl Document {
         edit: &Edit,
         deletion: Deletion,
     ) -> Result<Edited, EditError> {
+        self.make(commit, (edit, None), deletion)
+    }
+
+    /// Makes an edit, or else runs the script that it outlines.
+    fn make(
+        &mut self,
+        commit: Commit<'_>,
+        (edit, script): (&Edit, Option<&Script>),
+        deletion: Deletion,
+    ) -> Result<Edited, EditError> {
         if self.damaged {
             return Err(EditError::Damaged);
         }
@@ -346,6 +358,7 @@ impl Document {
         let base = base.filter(|base| !is_deleted && !same_heads(base, &self.heads()));
         let mut start = Start {
             base,
+            script,
             clears: deletion.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
         };
         let mut changes = Vec::new();
@@ -361,7 +374,7 @@ impl Document {
             changes.extend(carrier.and_then(|carrier| self.add_empty(&carrier).ok()));
         }
         if is_deleted && let Some(clear) = self.clearing_before(edit) {
-            let removed = self.attempt(commit, &clear, start, Finish::Commit);
+            let removed = self.attempt(commit, &clear, Start { script: None, ..start }, Finish::Commit);
             let removed = removed.inspect_err(|_| self.roll_back(&hashes(&changes)))?;
             changes.extend(removed.and_then(|outcome| outcome.change));
             start.clears = false;

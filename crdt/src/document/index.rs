@@ -407,6 +407,26 @@ impl Index {
         others.into_iter().all(|other| self.covers(&deleted, other))
     }
 
+    /// Returns true if the change brings back a deleted document with the fields that it had.
+    pub(super) fn revives(&self, change: ChangeRef) -> bool {
+        let node = self.node(change);
+        node.counts_once()
+            && node.is_empty()
+            && node.intent == Intent::Explicit
+            && node.step > 1
+            && self.creates(change)
+    }
+
+    /// Returns true if the change does nothing but follow its dependencies.
+    pub(super) fn is_join(&self, change: ChangeRef) -> bool {
+        self.node(change).is_empty() && !self.node(change).deletion && !self.creates(change)
+    }
+
+    /// Returns true if the change starts the document from nothing.
+    pub(super) fn starts_afresh(&self, change: ChangeRef) -> bool {
+        !self.node(change).deletion && self.creates(change) && !self.revives(change)
+    }
+
     /// Returns the actor's position, assigning one if necessary.
     pub(super) fn intern_actor(&mut self, actor: Actor) -> ActorRef {
         let next = self.op_ranges.len() as ActorRef;

@@ -28,7 +28,7 @@ use std::rc::Rc;
 use automerge::ObjId;
 
 use super::bridge;
-use super::index::{ChangeRef, Clock, Index, ObjectRef, OpRef, ROOT};
+use super::index::{ChangeRef, Clock, Index, ObjectRef, OpRef, Place, ROOT};
 use super::origin::EditId;
 use super::tag::{Intent, Settlement, ShortId};
 use crate::id::ChangeHash;
@@ -73,6 +73,20 @@ impl<'a> Scope<'a> {
     /// Returns true if `change` is part of the version being read.
     pub(super) fn includes(&self, change: ChangeRef) -> bool {
         self.limit.as_ref().is_none_or(|limit| self.index.covers(limit, change))
+    }
+
+    /// The operations at these places that are not part of the version being read.
+    pub(super) fn ops_after(&self, places: &[Place]) -> impl Iterator<Item = OpRef> {
+        self.limit
+            .iter()
+            .flat_map(move |limit| places.iter().flat_map(move |place| self.index.unseen_at(*place, limit)))
+    }
+
+    /// The changes that have created the document, latest first.
+    pub(super) fn creators(&self) -> impl Iterator<Item = ChangeRef> {
+        (0..self.index.changes() as ChangeRef)
+            .rev()
+            .filter(|change| self.includes(*change) && self.index.starts_afresh(*change))
     }
 
     /// Returns the clock of a change and its causal past.

@@ -2,37 +2,80 @@
 //!
 //! The *effect* of a change is the difference that it makes to the document made of everything that had not seen it,
 //! concurrent changes included. So undoing a write that won a conflict shows the value that it hid. The effects are
-//! reversed newest first, each by a three-way merge into the current value.
+//! reversed newest first, each by a saved edit (see `saved`), except where a later change has touched the place.
+
+mod planner;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::annotation::{Annotation, SeqRange, UNDONE_RANGES_MAX};
+use super::annotation::{Annotation, SeqRange};
 use super::index::ChangeRef;
 use super::merge::Scope;
-use super::three_way::apply_difference;
-use super::{Document, Json, PastChange, Pointer, ReadError};
+use super::saved::{SavedEdit, value_digest};
+use super::{Document, Edit, EditError, Json, PastChange, Pointer, ReadError};
 use crate::id::ChangeHash;
+use planner::{Planner, Reversed};
 
-/// Changes of one actor, each depending only on the one before. They are reversed in one step.
-#[derive(Debug, Clone)]
-pub(crate) struct Run {
-    pub(crate) first: ChangeHash,
-    pub(crate) last: ChangeHash,
-    pub(crate) seqs: SeqRange,
+/// Edits after which an undo leaves the older changes for another write, so that a step stays short.
+const EDITS_MAX: usize = 256;
+
+/// The edits of an undo, in the order in which to write them.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Inverse {
+    edits: Vec<SavedEdit>,
+    /// A digest of [`Undo::value`].
+    value: Option<u64>,
+}
+
+impl Inverse {
+    /// The edits to make in place of a write of the undo's value; `None` for any other write.
+    pub(crate) fn edits_for(&self, write: &Edit) -> Option<&[SavedEdit]> {
+        let value = match write {
+            Edit::Put { value, .. } => Some(value_digest(value)),
+            Edit::Remove => None,
+            _ => return None,
+        };
+        (value == self.value).then_some(&self.edits)
+    }
+}
+
+/// Gives each edit the record of its own run, and of the neighbouring runs that needed no edit.
+fn annotate(runs: Vec<(SeqRange, Reversed)>, annotation: &Annotation) -> Vec<SavedEdit> {
+    let mut groups = vec![(annotation.clone(), Reversed::default())];
+    for (seqs, mut run) in runs {
+        if !run.edits.is_empty() && groups.iter().any(|(_, group)| !group.edits.is_empty()) {
+            groups.push((annotation.clone(), Reversed::default()));
+        }
+        let Some((record, group)) = groups.last_mut() else { break };
+        if !record.record_undone(seqs) && !run.edits.is_empty() {
+            record.undone = vec![seqs];
+        }
+        group.edits.append(&mut run.edits);
+        group.skipped.append(&mut run.skipped);
+    }
+    let annotated = groups.into_iter().flat_map(|(mut record, mut group)| {
+        record.record_skipped(&group.skipped);
+        group.edits.iter_mut().for_each(|edit| edit.annotation = record.commit_message());
+        group.edits
+    });
+    annotated.collect()
 }
 
 /// The selected changes of one document that have not been undone, from [`crate::view::Reader::undoable`].
 #[derive(Debug, Clone, Default)]
 pub struct Undoable {
     /// In causal order.
-    pub(crate) runs: Vec<Run>,
+    pub(crate) changes: Vec<ChangeHash>,
+    /// The changes that do not count as touching a place: the selected ones, undos, and those that are fully undone.
+    pub(crate) cancelled: BTreeSet<ChangeHash>,
     pub(crate) skipped: BTreeSet<String>,
 }
 
 impl Undoable {
     /// Returns true if every selected change has been undone already.
     pub fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.changes.is_empty()
     }
 
     /// Pointers that enclose the places which earlier undos of the selected changes left alone.
@@ -49,10 +92,13 @@ pub struct Undo {
     pub value: Option<Json>,
     /// The places that were left alone, because a later change had touched them.
     pub skipped: BTreeSet<Pointer>,
-    /// The annotation to write it with, which records the reversed changes.
+    /// The annotation to write it with, which records the reversed changes. Given both, a replica writes the
+    /// inverse operations, so that they merge with concurrent ones.
     pub annotation: Annotation,
-    /// True if one annotation cannot record all the changes, so the older ones are left for another undo.
+    /// True if one write cannot reverse all the changes, so the older ones are left for another undo.
     pub is_partial: bool,
+    /// Set if the inverse of a change cannot be written. The value is then the current one.
+    pub error: Option<EditError>,
 }
 
 impl Document {
@@ -71,48 +117,52 @@ impl Document {
     /// # Errors
     /// [`ReadError::UnknownHead`] if the document was built from a snapshot that includes one of the changes.
     pub fn undo(&self, changes: &Undoable, annotation: Option<&Annotation>) -> Result<Undo, ReadError> {
-        let (index, scope) = (&self.index, Scope::new(&self.index, None));
-        let current = self.existing_value(None)?;
+        let (current, plain) = (self.existing_value(None)?, annotation.cloned().unwrap_or_default());
         let mut undo = Undo {
-            value: current.clone(),
+            value: current,
             skipped: BTreeSet::new(),
-            annotation: annotation.cloned().unwrap_or_default(),
+            annotation: plain.clone(),
             is_partial: false,
+            error: None,
         };
-        // Each actor's changes that have seen none of the runs reversed so far.
-        let mut unaware: Vec<&[ChangeRef]> = index.changes_by_actor().collect();
-        for run in changes.runs.iter().rev() {
-            let ranges = &mut undo.annotation.undone;
-            match ranges
-                .iter()
-                .position(|next| next.actor == run.seqs.actor && next.first == run.seqs.last + 1)
-            {
-                Some(next) => ranges[next].first = run.seqs.first,
-                None if ranges.len() < UNDONE_RANGES_MAX => ranges.push(run.seqs),
-                // The runs so far have changed nothing, so they need no record.
-                None if annotation.is_none() || undo.value == current => *ranges = vec![run.seqs],
-                None => return Ok(Undo { is_partial: true, ..undo }),
+        let selected =
+            changes.changes.iter().map(|hash| self.index.node_of(hash).ok_or(ReadError::UnknownHead(*hash)));
+        let runs = planner::runs(&self.index, &selected.collect::<Result<Vec<_>, _>>()?);
+        let (mut planner, mut reversed, mut edits) = (Planner::new(self, changes), Vec::new(), 0);
+        for run in runs.iter().rev() {
+            let seqs = self.seqs(run)?;
+            if annotation.is_some() && (edits >= EDITS_MAX || !undo.annotation.record_undone(seqs)) {
+                undo.is_partial = planner.copy.existing_value(None)? != undo.value;
+                if undo.is_partial {
+                    break;
+                }
+                // The runs so far have changed nothing, so a put needs no record of them.
+                undo.annotation.undone = vec![seqs];
             }
-            let [first, last] =
-                [run.first, run.last].map(|hash| index.node_of(&hash).ok_or(ReadError::UnknownHead(hash)));
-            let (first, last) = (first?, last?);
-            for changes in &mut unaware {
-                *changes = &changes[..changes.partition_point(|change| !scope.has_seen(*change, first))];
-            }
-            let heads = |with: Option<ChangeRef>| -> Vec<ChangeHash> {
-                let tips = unaware.iter().filter_map(|changes| changes.last().copied()).chain(with);
-                scope.latest(tips.collect()).into_iter().map(|head| index.node(head).hash).collect()
+            let run = match planner.reverse(run) {
+                Ok(run) => run,
+                Err(EditError::UnknownBase(head)) => return Err(ReadError::UnknownHead(head)),
+                Err(error) => return Ok(Undo { error: Some(error), annotation: plain, ..undo }),
             };
-            let (before, after) = (heads(None), heads(Some(last)));
-            if before.is_empty() && index.base().is_some() {
-                return Err(ReadError::UnknownHead(run.first));
-            }
-            let (before, after) = (self.existing_value(Some(&before))?, self.existing_value(Some(&after))?);
-            undo.value =
-                apply_difference(after.as_ref(), before.as_ref(), undo.value.as_ref(), &mut undo.skipped);
-            undo.annotation.record_skipped(&undo.skipped);
+            edits += run.edits.len();
+            undo.skipped.extend(run.skipped.iter().cloned());
+            reversed.push((seqs, run));
         }
+        undo.value = planner.copy.existing_value(None)?;
+        undo.annotation.record_skipped(&undo.skipped);
+        let inverse =
+            Inverse { edits: annotate(reversed, &plain), value: undo.value.as_ref().map(value_digest) };
+        undo.annotation.inverse = Some(Arc::new(inverse));
         Ok(undo)
+    }
+
+    fn seqs(&self, run: &[ChangeRef]) -> Result<SeqRange, ReadError> {
+        let first = self.index.past_change(&self.index.node(run[0]).hash).ok_or(ReadError::Crash)?;
+        Ok(SeqRange {
+            actor: SeqRange::short(first.actor),
+            first: first.seq,
+            last: first.seq + run.len() as u64 - 1,
+        })
     }
 
     /// The changes that a revert to the heads `to` takes back, newest first. Each has a flag that is true if it is

@@ -21,8 +21,6 @@ use automerge::legacy::OpType;
 use automerge::transaction::{Transactable, Transaction};
 use automerge::{AutomergeError, ObjId, ObjType, ReadDoc};
 
-pub(super) use self::list::hunks as list_hunks;
-pub(super) use self::text::hunks as text_hunks;
 use super::bridge;
 use super::edit::RecordedOps;
 use super::json::Json;

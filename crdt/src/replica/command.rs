@@ -55,4 +55,11 @@ pub enum Command {
     SaveEntries,
     /// Adds the expiring entries of an earlier run. Invalid and outdated ones are ignored.
     RestoreEntries(Vec<Saved>),
+    /// Like [`Command::ReadmitAll`] for overdue edits only. They replace the values that they clash with.
+    ReadmitForced {
+        /// The document.
+        document: DocumentName,
+        /// The overdue changes.
+        changes: BTreeSet<ChangeHash>,
+    },
 }

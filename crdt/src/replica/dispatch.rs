@@ -7,6 +7,7 @@ use super::documents::increments::Work;
 use super::effect::{Effect, Refusal, Reply, Verdict};
 use super::event::{Action, Event};
 use super::input::{Input, LocalRequest, RequestTicket};
+use super::retention::readmit_overdue;
 use super::step::Step;
 use super::sync::compare::CompareRequest;
 use super::sync::sessions::InFlight;
@@ -14,6 +15,7 @@ use super::sync::waits::WaitRequest;
 use crate::address::Address;
 use crate::charter::IssueError;
 use crate::document::Annotation;
+use crate::document::OnClash;
 use crate::gossip::{ScreenedFrame, ScreenedMessage};
 use crate::id::{AuthorKey, SpaceId};
 use crate::store::StoreError;
@@ -199,6 +201,15 @@ impl Core {
             }
             Command::ReadmitAll { document, changes } => {
                 readmit_all(&mut self.document_writer(space)?, step, &document, &changes)?
+            }
+            Command::ReadmitForced { document, changes } => {
+                readmit_overdue(
+                    &mut self.document_writer(space)?,
+                    step,
+                    &document,
+                    &changes,
+                    OnClash::Overwrite,
+                )?;
             }
             Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.begin_wait(awaited),
             Command::AssumeSynced => self.spaces.require_mut(space)?.first_sync.finish(),

@@ -18,12 +18,13 @@ use rand_chacha::rand_core::Rng;
 use super::core::Core;
 use super::documents::loads::WriteError;
 use super::documents::loads::queue::Loads;
-use super::effect::Refusal;
+use super::effect::{Counted, Refusal, Written};
 use super::input::{Condition, Write};
 use super::retention::job::Job;
+use super::retention::prepare_write;
 use super::space::Space;
 use super::step::{Step, Touch};
-use crate::document::{Annotation, Document, Edit, Json};
+use crate::document::{Annotation, Document, Edit, Json, LocalChange, Rewrite};
 use crate::history::DocumentHistory;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::identity::Identity;
@@ -133,19 +134,6 @@ impl<'a> DocumentWriter<'a> {
         Ok((space, history))
     }
 
-    /// Builds the current view anew, with this step's changes, and loads the history. A slow build moves to the
-    /// background, and the call fails with [`WriteError::Loading`].
-    ///
-    /// The document is the cached one that local writes use. Make changes on a clone.
-    pub(super) fn build(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &DocumentName,
-    ) -> Result<&mut Document, WriteError> {
-        self.core.build(step, self.id, name, None)?;
-        Ok(self.core.loaded_view(self.id, name)?.document_mut().ok_or(Refusal::Internal)?)
-    }
-
     // Flushing
 
     /// Signs, stores and publishes this step's local changes to a document.
@@ -219,6 +207,52 @@ impl<'a> DocumentWriter<'a> {
         annotation: &Annotation,
     ) -> Result<(), WriteError> {
         self.core.try_write(step, &self.request(name, edit), annotation)?;
+        Ok(())
+    }
+
+    /// Lets `write` make saved edits in the current document, as this node's regular actor. It must return every change
+    /// that it makes. A slow build moves to the background, and the call fails with [`WriteError::Loading`].
+    pub(super) fn write_saved(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        write: impl FnOnce(&mut Document, &mut Rewrite) -> Vec<LocalChange>,
+    ) -> Result<Written, WriteError> {
+        self.build_for_write(step, name)?;
+        let (actor, is_new) = (self.core.own_actor(step, self.id)?, self.history(name)?.shown().changes == 0);
+        let mut how =
+            Rewrite { serial: self.space().next_serial(is_new), ..self.space().rewrite_as(actor, step.now) };
+        let document = self.core.loaded_view(self.id, name)?.document_mut().ok_or(Refusal::Internal)?;
+        let (existed, changes) = (document.exists(), write(document, &mut how));
+        let (changed, created, is_damaged) =
+            (!changes.is_empty(), !existed && document.exists(), document.is_damaged());
+        if let Some((own, next)) = self.space_mut().own.as_mut().zip(how.serial) {
+            own.writes = next.number;
+        }
+        changes
+            .into_iter()
+            .try_for_each(|change| self.core.record_local_change(step, (self.id, name), actor, change))?;
+        if is_damaged {
+            self.view_changed(step, name)?;
+        }
+        step.count(Counted::Written, u64::from(changed));
+        let position = self.core.position(step.commit - u64::from(!changed));
+        Ok(Written { heads: self.history(name)?.view_heads(), position, changed, created })
+    }
+
+    fn build_for_write(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), WriteError> {
+        self.check_permission(name)?;
+        self.check_quota()?;
+        prepare_write(self, step, name)?;
+        if self.core.loads.is_loading(&self.key(name)) {
+            return Err(WriteError::Loading);
+        }
+        self.core.load(step, self.id, name)?;
+        if self.core.loaded_view(self.id, name)?.document_mut().is_none() {
+            self.core.build(step, self.id, name, None)?;
+        }
+        let is_live = self.core.limits_live_size(self.id, name)?;
+        self.core.loaded_view(self.id, name)?.limit_live_size(is_live);
         Ok(())
     }
 

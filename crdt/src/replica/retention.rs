@@ -4,7 +4,7 @@
 //! - `keeper` decides when to cut, and which documents have expired.
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
-//! - `erase` applies erasures, and `overdue` lists and readmits the edits that no longer apply.
+//! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
 //!
 //! Documents are loaded and written through a [`DocumentWriter`](super::document_writer::DocumentWriter). Requests for
 //! sync sessions are returned to the caller.
@@ -16,6 +16,7 @@ pub(super) mod job;
 mod keeper;
 mod links;
 mod overdue;
+mod readmission;
 mod receipts;
 pub(super) mod report;
 mod tick;
@@ -31,7 +32,7 @@ pub(super) use self::admission::{prepare_write, without_pruned};
 use self::keeper::Keeper;
 use self::links::Link;
 use self::overdue::OverdueIndex;
-pub(super) use self::overdue::readmit_overdue;
+pub(super) use self::readmission::readmit_overdue;
 use self::receipts::Receipts;
 pub(super) use self::tick::tick;
 use self::work::{Candidate, Work};

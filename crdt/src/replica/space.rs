@@ -19,6 +19,9 @@ use super::sync::confirm::routes::Routes;
 use super::sync::first_sync::FirstSync;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
+use crate::document::{Deletion, Rewrite};
+use crate::feature::Feature;
+use crate::planted::is_planted;
 
 use crate::gossip::Screener;
 use crate::history::{Items, Source, Summary};
@@ -328,6 +331,30 @@ impl Space {
         let heartbeat = self.presence.member(peer).and_then(|sighting| sighting.beacon.as_ref());
         let is_old = heartbeat.is_some_and(|last| last.facts.version.as_str().starts_with("0.1."));
         !(self.first_sync.withholds() || (is_old && self.charter.has_revocation()))
+    }
+
+    /// The way to delete a document that every member understands.
+    pub(super) fn deletion(&self) -> Deletion {
+        let may_mark =
+            self.presence.lacking(Feature::RELEASE_0_2).next().is_none() && !is_planted("delete-by-clearing");
+        if may_mark { Deletion::Mark } else { Deletion::Clear }
+    }
+
+    /// Returns true if every member counts concurrent changes that repeat or undo the same edit once.
+    pub(super) fn counts_repeats_once(&self) -> bool {
+        self.presence.lacking(Feature::RELEASE_0_4).next().is_none()
+    }
+
+    /// The settings with which an actor writes saved edits, without serial numbers.
+    pub(super) fn rewrite_as(&self, actor: Actor, now: Now) -> Rewrite {
+        let time_seconds = now.wall.0.div_euclid(1_000);
+        Rewrite {
+            actor,
+            time_seconds,
+            serial: None,
+            deletion: self.deletion(),
+            counts_once: self.counts_repeats_once(),
+        }
     }
 
     /// Compares the space's size with the quota `bytes_max`.

@@ -28,6 +28,8 @@ pub(crate) struct Cut {
     pub(crate) required: Arc<Ledger>,
     /// The baseline to merge.
     pub(crate) rival: Option<Baseline>,
+    /// The keepers that signed the installed baseline and the rival.
+    pub(crate) signers: [AuthorKey; 2],
     /// The members that have not confirmed the mark. They may still write as an actor from before it.
     pub(crate) unconfirmed: BTreeSet<AuthorKey>,
     pub(crate) erasures: Arc<Erasures>,
@@ -92,6 +94,9 @@ impl Cut {
     ) -> Result<Outcome, StoreError> {
         let (frontier, own_parts) = (source.frontier()?, outline.map(|base| base.parts.clone()));
         let theirs = self.rival.as_ref().and_then(|rival| rival.manifest.get(source.name));
+        overdue.extend(
+            self.lost_deletion(source, own_parts.as_ref())?.map(|record| (source.name.clone(), record)),
+        );
         if let Some(theirs) = theirs.filter(|theirs| own_parts.as_ref() != Some(*theirs))
             && self.prefers_rival(source, &frontier, theirs, overdue)?
         {
@@ -196,7 +201,8 @@ impl Cut {
             }
         }
         let heads = head_ids(prefix, old.as_ref());
-        let base = Base { name: source.name.clone(), snapshot, authors, heads, height: self.height };
+        let first = old.map_or(prefix.first, |old| old.first.or(old.heads.first().copied()));
+        let base = Base { name: source.name.clone(), snapshot, authors, heads, first, height: self.height };
         let bytes = codec::encode(&base);
         Ok((bytes.len() <= PARTS_MAX * PART_BYTES && base.validate().is_some()).then_some(bytes))
     }
@@ -227,6 +233,25 @@ impl Cut {
         let is_preferred = rank(&theirs) > rank(&own);
         overdue.extend(self.save(if is_preferred { &own } else { &theirs }));
         Ok(is_preferred)
+    }
+
+    /// The record of a deletion that one of two rivals pruned, while the other pruned an edit that keeps the document.
+    fn lost_deletion(
+        &self,
+        source: Source<'_>,
+        own: Option<&Vec<BlobId>>,
+    ) -> Result<Option<OverdueRecord>, StoreError> {
+        let Some(rival) = &self.rival else { return Ok(None) };
+        let (parts, deleting, keeper) = match (own, rival.manifest.get(source.name)) {
+            (None, Some(theirs)) => (theirs, &self.installed, self.signers[0]),
+            (Some(own), None) => (own, &rival.ledger, self.signers[1]),
+            _ => return Ok(None),
+        };
+        let is_pruned = |id: &ChangeId| deleting.contains(source.name, *id);
+        let kept = source.read_base(parts)?.filter(|base| {
+            base.first.iter().any(is_pruned) && !base.heads.iter().all(is_pruned) && base.validate().is_some()
+        });
+        Ok(kept.and_then(|base| overdue::of_lost_deletion(&base, keeper, self.time, &self.erasures)))
     }
 
     fn rival_includes(&self, base: &Base) -> bool {

@@ -1,12 +1,13 @@
 //! Saves changes as edits, which can be applied again without their history.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use super::Erasures;
+use super::{Erasures, Rules};
 use crate::chunk::ChangeChunk;
-use crate::document::{Base, Document, Json};
-use crate::history::Source;
-use crate::id::{Actor, AuthorKey, StatementId};
+use crate::codec;
+use crate::document::{Annotations, Base, Document, Json, Matching, ReadError};
+use crate::history::{Source, StoredChange};
+use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
 use crate::store::retention::{ChangeId, OverdueRecord};
 use crate::store::tables::record;
@@ -22,11 +23,6 @@ pub(super) fn author(source: Source<'_>, base: Option<&Base>, actor: Actor) -> R
     Ok(record::<Incarnation>(&row.unwrap_or_default(), "incarnation")?.author)
 }
 
-/// The value of a document; `None` if it does not exist.
-fn value(document: &Document) -> Option<Json> {
-    (document.changes() > 0 && !document.is_deleted(None)).then(|| document.read(None, None).ok())?
-}
-
 /// Saves the value of a base that another replaces.
 pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Option<OverdueRecord> {
     let (id, tips) = (*base.heads.iter().max_by_key(|id| id.actor)?, base.snapshot.floor().tips);
@@ -38,13 +34,28 @@ pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Opti
         since,
         order: (0, base.height),
         from: "{}".to_owned(),
-        to: value(&Document::restore(&base.snapshot)?).as_ref().map(Json::to_text),
+        to: Document::restore(&base.snapshot)?.existing_value(None).ok()?.as_ref().map(Json::to_text),
         intent: "~set".to_owned(),
         before: None,
         erasure: erasures.last(&base.name),
         is_replaced_base: true,
+        edit: None,
+        is_automatic: None,
         is_missed: None,
     })
+}
+
+/// Stands for a pruned deletion that lost to this base. Its change and its author are gone, so the record has a hash of
+/// its own and names the keeper that pruned it.
+pub(super) fn of_lost_deletion(
+    base: &Base,
+    keeper: AuthorKey,
+    since: WallTime,
+    erasures: &Erasures,
+) -> Option<OverdueRecord> {
+    let kept = of_base(base, since, erasures).filter(|kept| kept.to.is_some())?;
+    let change = ChangeHash(codec::Signable::new("starling/lost-deletion").bytes(&kept.change.0).hash());
+    Some(OverdueRecord { change, author: keeper, to: None, ..kept })
 }
 
 /// Records that a base from before an erasure had unseen edits. They cannot be told from the erased values, so the
@@ -74,33 +85,35 @@ pub(crate) fn of_missed(
         before: None,
         erasure: Some(erasure),
         is_replaced_base: true,
+        edit: None,
+        is_automatic: None,
         is_missed: Some(true),
     }))
 }
 
-/// Applies changes one by one, and records the difference that each makes.
+/// Applies changes in causal order, and saves the edit of each.
 pub(super) struct Recorder {
     document: Document,
-    value: Option<Json>,
-    /// True until a record holds the whole document, if one should.
-    saves_whole: bool,
+    annotations: Annotations,
+    /// Number of changes recorded. It orders a deletion and the next change, whose counters are equal.
+    count: u64,
+    /// The changes so far; `None` if the document is being erased, and so gets a new history.
+    overdue: Option<BTreeSet<ChangeHash>>,
     since: WallTime,
     erasure: Option<StatementId>,
 }
 
 impl Recorder {
-    pub(super) fn new(
-        document: Document,
-        survives: bool,
-        since: WallTime,
-        erasure: Option<StatementId>,
-    ) -> Self {
-        Self {
-            value: value(&document),
-            document,
-            saves_whole: !survives && erasure.is_none(),
-            since,
-            erasure,
+    pub(super) fn new(document: Document, rules: &Rules, name: &DocumentName) -> Self {
+        let erasure = rules.erasures.last(name);
+        let overdue = erasure.is_none_or(|erasure| !rules.pending.contains(&erasure)).then(BTreeSet::new);
+        Self { document, annotations: Annotations::default(), count: 0, overdue, since: rules.time, erasure }
+    }
+
+    pub(super) fn apply(&mut self, changes: &[StoredChange]) {
+        self.document.apply(&Vec::from_iter(changes.iter().map(|change| change.bytes.as_slice())));
+        if let Some(overdue) = &mut self.overdue {
+            overdue.extend(changes.iter().map(|change| change.chunk.hash));
         }
     }
 
@@ -108,62 +121,34 @@ impl Recorder {
     pub(super) fn record(
         &mut self,
         chunk: &ChangeChunk,
-        bytes: &[u8],
         author: AuthorKey,
-    ) -> Option<OverdueRecord> {
-        self.document.apply(&[bytes]).is_empty().then_some(())?;
-        let before = std::mem::replace(&mut self.value, value(&self.document));
-        if chunk.ops == 0 && !chunk.deletes() && before == self.value {
-            return None;
+    ) -> Result<Option<OverdueRecord>, ReadError> {
+        let annotation = self.annotations.next(chunk);
+        self.count += 1;
+        if !self.document.is_damaged() && !self.document.contains(&chunk.hash) {
+            return Ok(None);
         }
-        let empty = || Json::Map(BTreeMap::new());
-        let (from, to) =
-            narrow(before.clone().unwrap_or_else(empty), self.value.clone().unwrap_or_else(empty));
-        let tag = chunk.message.as_deref().and_then(|message| message.lines().next_back()?.split(' ').next());
-        Some(OverdueRecord {
+        let edit = self.document.save(
+            chunk,
+            &annotation,
+            self.overdue.as_ref().map_or(Matching::Values, Matching::History),
+        )?;
+        Ok((!edit.is_empty()).then(|| OverdueRecord {
             change: chunk.hash,
             id: chunk.into(),
             author,
             time_seconds: chunk.time,
             since: self.since,
-            order: (chunk.start_op, chunk.seq),
-            from: if chunk.deletes() { empty() } else { from }.to_text(),
-            to: (!chunk.deletes()).then(|| to.to_text()),
-            intent: tag.filter(|tag| matches!(*tag, "~set" | "~add" | "~inc")).unwrap_or("~op").to_owned(),
-            before: before
-                .filter(|_| !chunk.deletes() && std::mem::take(&mut self.saves_whole))
-                .as_ref()
-                .map(Json::to_text),
+            order: (chunk.start_op, self.count),
+            from: String::new(),
+            to: Some(String::new()),
+            intent: String::new(),
+            before: None,
             erasure: self.erasure,
             is_replaced_base: false,
             is_missed: None,
-        })
-    }
-}
-
-/// Reduces two versions to the places where they differ. An old value is kept only if applying the difference needs it,
-/// because it may have been erased. Recursion is bounded by the document depth limit.
-fn narrow(from: Json, to: Json) -> (Json, Json) {
-    match (from, to) {
-        (Json::Map(mut from), Json::Map(mut to)) => {
-            let (mut old, mut new) = (BTreeMap::new(), BTreeMap::new());
-            while let Some((key, value)) = from.pop_first() {
-                match to.remove(&key) {
-                    Some(later) if later == value => {}
-                    Some(later) => {
-                        let (value, later) = narrow(value, later);
-                        old.insert(key.clone(), value);
-                        new.insert(key, later);
-                    }
-                    None => _ = old.insert(key, Json::Null),
-                }
-            }
-            new.append(&mut to);
-            (Json::Map(old), Json::Map(new))
-        }
-        same @ ((Json::Counter(_), Json::Counter(_))
-        | (Json::List(_), Json::List(_))
-        | (Json::Text(_), Json::Text(_))) => same,
-        (_, to) => (if to == Json::Null { Json::Bool(false) } else { Json::Null }, to),
+            edit: Some(codec::encode(&edit).into()),
+            is_automatic: self.overdue.is_some().then_some(true),
+        }))
     }
 }

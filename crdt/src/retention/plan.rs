@@ -206,10 +206,10 @@ impl Rules {
                 }
             }
         }
-        let survives = base.is_some() || kept != prefix.tips;
+
         let overdue = match rejected.is_empty() || is_planted("drop-overdue-silently") {
             true => Vec::new(),
-            false => self.save(source, old, [&kept, &frontier], &later, survives)?,
+            false => self.save(source, old, [&kept, &frontier], &later)?,
         };
         let unquarantined = removed_from_quarantine(source, [&prefix.tips, &kept, &frontier])?;
         let keeps_heads = rejected.is_empty()
@@ -236,7 +236,6 @@ impl Rules {
         old: Option<&Base>,
         [kept, frontier]: [&Frontier; 2],
         later: &[Vec<ChangeHash>],
-        survives: bool,
     ) -> Result<Vec<OverdueRecord>, StoreError> {
         let document = match kept.is_empty() {
             true => Some(Document::new()),
@@ -245,21 +244,20 @@ impl Rules {
             ),
         };
         let document = document.ok_or_else(|| source.damaged_base())?;
-        let mut recorder = Recorder::new(document, survives, self.time, self.erasures.last(source.name));
+        let mut recorder = Recorder::new(document, self, source.name);
         let (mut stream, mut saved) = (Stream::new(source, kept, frontier)?, Vec::new());
         while let Some(group) = stream.next_group()? {
-            for change in group {
-                let code = quarantine_code(source, change.chunk.hash)?;
-                let edit = recorder.record(
-                    &change.chunk,
-                    &change.bytes,
-                    overdue::author(source, old, change.chunk.actor)?,
-                );
-                saved.extend(edit.filter(|_| match code.as_deref() {
-                    Some(REVOKED) => self.saves_revoked,
-                    Some(REISSUED | OVERDUE) => false,
-                    _ => true,
-                }));
+            recorder.apply(&group);
+            for chunk in group.iter().map(|change| &change.chunk) {
+                let edit = recorder.record(chunk, overdue::author(source, old, chunk.actor)?);
+                let edit = edit
+                    .map_err(|error| StoreError::Corrupt(format!("document {:?}: {error}", source.name)))?;
+                saved.extend(match quarantine_code(source, chunk.hash)?.as_deref() {
+                    Some(REISSUED | OVERDUE) => None,
+                    Some(REVOKED) if !self.saves_revoked => None,
+                    Some(_) => edit.map(|edit| OverdueRecord { is_automatic: None, ..edit }),
+                    None => edit,
+                });
             }
         }
         Ok(saved)

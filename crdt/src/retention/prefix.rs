@@ -14,6 +14,8 @@ pub(super) struct Prefix {
     pub(super) tips: Frontier,
     /// The heads, each true if it is a deletion.
     heads: BTreeMap<ChangeHash, bool>,
+    /// The first stored change in the prefix.
+    pub(super) first: Option<ChangeId>,
     /// Each actor's last stored change in the prefix.
     pub(super) last: BTreeMap<Actor, ChangeId>,
     /// The stored changes, with their number and size.
@@ -66,6 +68,7 @@ impl Prefix {
             .insert(chunk.actor, crate::store::tables::FrontierRecord { seq: chunk.seq, hash: chunk.hash });
         chunk.dependencies.iter().for_each(|hash| _ = self.heads.remove(hash));
         self.heads.insert(chunk.hash, chunk.deletes());
+        self.first.get_or_insert(chunk.into());
         self.last.insert(chunk.actor, chunk.into());
         self.ledger.insert(source.name, chunk);
         (self.changes, self.bytes) = (self.changes + 1, self.bytes + u64::from(chunk.bytes));

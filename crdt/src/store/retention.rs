@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
@@ -155,8 +156,8 @@ pub(crate) struct OverdueRecord {
     /// Sorts a document's edits causally.
     #[n(5)]
     pub(crate) order: (u64, u64),
-    /// The places that the edit changed, as JSON before and after it. `to` is absent for a deletion, and
-    /// empty if the values were erased.
+    /// For a record without `edit`, the places that it changed, as JSON before and after it. `to` is absent for a deletion,
+    /// and empty if there are no values, so that release 0.3.0 refuses to readmit it.
     #[n(6)]
     pub(crate) from: String,
     #[n(7)]
@@ -164,7 +165,7 @@ pub(crate) struct OverdueRecord {
     /// The intent in its merge tag.
     #[n(8)]
     pub(crate) intent: String,
-    /// The whole document before the edit, if the document did not survive.
+    /// The whole document before the edit, if it did not survive. Only release 0.3.0 wrote this.
     #[n(9)]
     pub(crate) before: Option<String>,
     /// The document's last erasure when the edit was saved.
@@ -176,6 +177,12 @@ pub(crate) struct OverdueRecord {
     /// Present if it reports that the node which finished an erasure lacked changes that the erasure lists.
     #[n(12)]
     pub(crate) is_missed: Option<bool>,
+    /// The encoded saved edit. Absent in the records of release 0.3.0, and in those for a whole document.
+    #[n(13)]
+    pub(crate) edit: Option<ByteVec>,
+    /// Present if its author may write it again without a person's decision.
+    #[n(14)]
+    pub(crate) is_automatic: Option<bool>,
 }
 
 impl OverdueRecord {

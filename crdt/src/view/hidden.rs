@@ -1,16 +1,21 @@
 //! Queries for the valid changes that a removal, a fork, a prune or an erasure hides, which `readmit` can restore.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+mod overdue;
+pub(crate) mod preview;
+mod rows;
 
-use super::kept_out::first_overdue;
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{ReadFault, Reader};
+use crate::document::Document;
 use crate::history::{Source, chunks_up_to, frontier};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
-use crate::store::retention::OverdueRecord;
-use crate::store::tables::{QuarantineRecord, named_key, record, walk_prefix};
-use crate::store::{KeyRange, StoreError, Table, after_prefix};
+use crate::store::Table;
+use crate::store::tables::record;
+
+pub(crate) use overdue::write_overdue;
+pub(crate) use rows::{Cause, Hidden, quarantine_rows};
 
 /// A valid change that is not shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,20 +42,15 @@ impl Reader {
         prefix: &str,
         after: Option<&DocumentName>,
     ) -> Result<Option<DocumentName>, ReadFault> {
-        let index = self.space(space)?.index;
-        let (first, past) =
-            (index.document(prefix), after.and_then(|name| after_prefix(&index.document_rows(name))));
-        let (end, start) = (after_prefix(&first), past.map_or(first.clone(), |past| past.max(first)));
-        if end.as_ref().is_some_and(|end| start >= *end) {
-            return Ok(None);
+        Ok(Hidden::next_document(self.store(), self.space(space)?.index, prefix, after)?)
+    }
+
+    /// A copy of a document on which to try edits. An overdue edit can outlive its document, which is then empty.
+    pub(super) fn present(&self, space: SpaceId, name: &DocumentName) -> Result<Document, ReadFault> {
+        if (Source { store: self.store(), space: self.space(space)?.index, name }).record()?.is_none() {
+            return Ok(Document::new());
         }
-        let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let rows =
-            self.store().rows(Table::Quarantine, KeyRange { start: Bound::Included(&start), end }, 1)?;
-        let name = |key: &[u8]| DocumentName::new(named_key(key)?.0).ok();
-        let malformed = || StoreError::Corrupt("a quarantine key is malformed".into());
-        let held = rows.first().map(|(key, _)| name(key).ok_or_else(malformed)).transpose()?;
-        Ok(held.into_iter().chain(first_overdue(self.store(), index, prefix, after)?).min())
+        Ok(self.recent(space, name, |view, _| view.document().without_size_limit(), |_| true)?.0)
     }
 
     /// Lists a document's hidden changes that `is_selected` accepts, in causal order. The hidden changes that a selected
@@ -65,22 +65,20 @@ impl Reader {
         is_selected: impl Fn(&HiddenChange) -> bool,
     ) -> Result<Vec<HiddenChange>, ReadFault> {
         let (index, snapshot) = (self.space(space)?.index, self.store().snapshot()?);
-        let (store, prefix, mut rows) = (&*snapshot, index.document_rows(name), BTreeMap::new());
-        walk_prefix(store, Table::Quarantine, &prefix, |key, row| {
-            let row = record::<QuarantineRecord>(row, "quarantine record")
-                .ok()
-                .filter(QuarantineRecord::is_readmissible);
-            rows.extend(ChangeHash::from_slice(&key[prefix.len()..]).zip(row.map(|row| row.is_forked())));
-            Ok(())
-        })?;
-        let overdue = OverdueRecord::all(store, index, name)?.into_iter();
-        let overdue = overdue.map(|edit| HiddenChange {
-            change: edit.change,
-            author: edit.author,
-            is_cut: false,
-            is_overdue: true,
-        });
-        let mut overdue = Vec::from_iter(overdue.filter(&is_selected));
+        let (store, mut overdue, mut rows) = (&*snapshot, Vec::new(), BTreeMap::new());
+        for Hidden { change, cause, author, .. } in Hidden::all(Source { store, space: index, name })? {
+            match (cause, author) {
+                (Cause::Overdue, Some(writer)) => overdue.push(HiddenChange {
+                    change,
+                    author: writer.author,
+                    is_cut: false,
+                    is_overdue: true,
+                }),
+                (Cause::Removal | Cause::Fork, _) => drop(rows.insert(change, cause == Cause::Fork)),
+                _ => {}
+            }
+        }
+        overdue.retain(&is_selected);
         if rows.is_empty() {
             return Ok(overdue);
         }

@@ -6,29 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::{ReadFault, Reader};
+use super::{Hidden, ReadFault, Reader};
 use crate::chunk::ChangeChunk;
 use crate::codec;
 use crate::delta::Delta;
-use crate::document::{PastChange, PoisonReason};
+use crate::document::{Document, PastChange, PoisonReason};
 use crate::history::{Source, chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
 use crate::proof::{ForkProof, ProvenFork};
-use crate::store::retention::{Kind, OverdueRecord};
-use crate::store::tables::OVERDUE;
-use crate::store::tables::{
-    EvictedRecord, ForkRecord, QuarantineRecord, SpaceIndex, delta_key, evicted_key, record, walk_prefix,
-};
-use crate::store::{KeyRange, Row, StoreError, StoreRead, Table, after_prefix};
+use crate::store::tables::{ForkRecord, QuarantineRecord, SpaceIndex, delta_key, record};
+use crate::store::{KeyRange, Row, StoreError, Table, after_prefix};
 use crate::time::WallTime;
 
 /// Most changes listed per document. The rest are only counted.
 const DOCUMENT_CHANGES_MAX: usize = 1_000;
 /// Most changes per document whose descendants are counted. Each count walks the graph.
 const DESCENDANT_COUNTS_MAX: usize = 64;
-/// Most characters of values in the description of an overdue edit.
-const VALUES_CHARS_MAX: usize = 4_096;
 /// Proofs read at once: each takes up to two MiB.
 const FORK_ROWS_MAX: usize = 16;
 
@@ -122,23 +116,22 @@ impl Reader {
     /// [`ReadFault`].
     #[doc(alias = "quarantined")]
     pub fn kept_out_counts(&self, space: SpaceId) -> Result<KeptOutCounts, ReadFault> {
-        let all = self.space(space)?.index.all();
+        let index = self.space(space)?.index;
+        let all = index.all();
         let end = after_prefix(&all);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = KeyRange { start: Bound::Included(&all), end };
-        let rows_max = usize::try_from(KeptOutCounts::MOST).unwrap_or(usize::MAX);
-        let mut quarantined = self.store().rows(Table::Quarantine, range, rows_max)?;
-        quarantined.retain(|(_, row)| {
-            !record::<QuarantineRecord>(row, "quarantine record").is_ok_and(|row| row.is_overruled())
-        });
-        let diverged = quarantined.iter().filter(|(_, value)| {
-            // Unreadable rows are left for `verify` to report.
-            record::<QuarantineRecord>(value, "quarantine record")
-                .is_ok_and(|row| row.code.as_deref().is_some_and(PoisonReason::code_diverges))
-        });
-        let diverged = diverged.count() as u64;
         let forks = self.store().rows(Table::Forks, range, FORK_ROWS_MAX)?.len() as u64;
-        Ok(KeptOutCounts { quarantined: quarantined.len() as u64, diverged, forks })
+        let (mut invalid, mut diverged) = (0, 0);
+        Hidden::each_invalid(self.store(), index, |row| {
+            invalid += 1;
+            diverged += u64::from(row.code.as_deref().is_some_and(PoisonReason::code_diverges));
+        })?;
+        Ok(KeptOutCounts {
+            quarantined: KeptOutCounts::MOST.min(invalid),
+            diverged: KeptOutCounts::MOST.min(diverged),
+            forks,
+        })
     }
 
     /// Lists the quarantined changes of the named document, or of the first document after `after` that has any. `None`
@@ -157,37 +150,24 @@ impl Reader {
         let name = match document {
             Some(name) if after.is_none() => name.clone(),
             Some(_) => return Ok(None),
-            None => match first_document(self.store(), index, after)? {
+            None => match Hidden::next_document(self.store(), index, "", after)? {
                 Some(name) => name,
                 None => return Ok(None),
             },
         };
-        let mut rows: BTreeMap<ChangeHash, QuarantineRecord> = BTreeMap::new();
-        let prefix = index.document_rows(&name);
-        walk_prefix(self.store(), Table::Quarantine, &prefix, |key, value| {
-            let hash = key.get(prefix.len()..).and_then(ChangeHash::from_slice);
-            let hash = hash.ok_or_else(|| StoreError::Corrupt("a quarantine key is malformed".into()))?;
-            rows.insert(hash, record(value, "quarantine record")?);
-            Ok(())
-        })?;
-        let (mut changes, mut more) = (Vec::new(), 0_u64);
-        walk_prefix(self.store(), Table::Meta, &evicted_key(&prefix), |_, value| {
-            // Store repair does not cover these rows, so a damaged one is only counted.
-            match record::<EvictedRecord>(value, "evicted edit") {
-                Ok(edit) if rows.contains_key(&edit.change) => {}
-                Ok(edit) if changes.len() < DOCUMENT_CHANGES_MAX => changes.push(evicted(edit)),
-                _ => more += 1,
-            }
-            Ok(())
-        })?;
-        let edits = OverdueRecord::all(self.store(), index, &name)?;
-        let listed = edits.len().min(DOCUMENT_CHANGES_MAX - changes.len());
-        more += (edits.len() - listed) as u64;
-        for edit in edits.into_iter().take(listed) {
-            // A peer that has not installed the baseline may have sent the change back.
-            rows.remove(&edit.change);
-            changes.push(overdue(edit));
-        }
+        let all = Hidden::all(Source { store: self.store(), space: index, name: &name })?;
+        let (dropped, held): (Vec<_>, Vec<_>) = all.into_iter().partition(|hidden| hidden.author.is_some());
+        let rows = BTreeMap::from_iter(held.into_iter().map(|hidden| (hidden.change, hidden.row)));
+        // The edits are listed even if their document cannot be built.
+        let present = dropped
+            .iter()
+            .any(|hidden| hidden.edit.is_some())
+            .then(|| self.present(space, &name).ok())
+            .flatten();
+        let more = dropped.len().saturating_sub(DOCUMENT_CHANGES_MAX) as u64;
+        let listed = dropped.into_iter().take(DOCUMENT_CHANGES_MAX);
+        let mut changes =
+            Vec::from_iter(listed.filter_map(|hidden| describe_dropped(hidden, present.as_ref())));
         changes.sort_by_key(|kept| (kept.writer.time_seconds, kept.writer.seq));
         if rows.is_empty() {
             let has_any = more > 0 || !changes.is_empty();
@@ -307,95 +287,14 @@ impl Reader {
     }
 }
 
-/// The first document after another that has quarantined or evicted changes.
-fn first_document(
-    store: &dyn StoreRead,
-    index: SpaceIndex,
-    after: Option<&DocumentName>,
-) -> Result<Option<DocumentName>, StoreError> {
-    let (all, past) = (index.all(), after.and_then(|name| after_prefix(&index.document_rows(name))));
-    let start = past.as_deref().unwrap_or(&all);
-    let held = first_name(store, Table::Quarantine, &all, start)?;
-    let dropped = first_name(store, Table::Meta, &evicted_key(&all), &evicted_key(start))?;
-    Ok(held.into_iter().chain(dropped).chain(first_overdue(store, index, "", after)?).min())
-}
-
-/// The first document under `prefix` and after `after` that has overdue edits.
-pub(super) fn first_overdue(
-    store: &dyn StoreRead,
-    index: SpaceIndex,
-    prefix: &str,
-    after: Option<&DocumentName>,
-) -> Result<Option<DocumentName>, StoreError> {
-    let first = Kind::Overdue.key(index, prefix.as_bytes());
-    let past = after.and_then(|name| after_prefix(&OverdueRecord::prefix(index, name))).unwrap_or_default();
-    let name = first_name(store, Table::Meta, &Kind::Overdue.key(index, &[]), &first.max(past))?;
-    Ok(name.filter(|name| name.as_str().starts_with(prefix)))
-}
-
-/// The document name that follows the prefix `all` in the first key from `start` on.
-fn first_name(
-    store: &dyn StoreRead,
-    table: Table,
-    all: &[u8],
-    start: &[u8],
-) -> Result<Option<DocumentName>, StoreError> {
-    let end = after_prefix(all);
-    let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let start = Bound::Included(start);
-    let first = store.rows(table, KeyRange { start, end }, 1)?;
-    let Some((key, _)) = first.first() else { return Ok(None) };
-    let name = key.get(all.len()..).and_then(|rest| rest.split(|byte| *byte == 0).next());
-    let name =
-        name.and_then(|name| std::str::from_utf8(name).ok()).and_then(|name| DocumentName::new(name).ok());
-    name.map(Some).ok_or_else(|| StoreError::Corrupt("a quarantine key is malformed".into()))
-}
-
-/// Describes an overdue edit by the new values of the places that it changed.
-fn overdue(edit: OverdueRecord) -> KeptOut {
-    let values = edit.to.map_or_else(
-        || "it deletes the document".to_owned(),
-        |to| match to.char_indices().nth(VALUES_CHARS_MAX) {
-            Some((end, _)) => format!("it wrote {} (truncated)", &to[..end]),
-            None if to.is_empty() => "its values were erased, so it can only be dismissed".to_owned(),
-            None if to == "{}" => "it removed values".to_owned(),
-            None => format!("it wrote {to}"),
-        },
-    );
-    let cause = match edit.is_replaced_base {
-        true if edit.is_missed.is_some() => {
-            "the node that finished an erasure lacked the latest version, so check the present value"
-        }
-        true => "another keeper's version of the document replaced this one",
-        false => "the history that it needs was pruned or erased",
-    };
-    KeptOut {
-        change: edit.change,
-        reason: format!("{cause}: {values}"),
-        code: Some(OVERDUE.into()),
-        since: Some(edit.since),
-        writer: KeptOutWriter {
-            author: edit.author,
-            actor: edit.id.actor,
-            seq: edit.id.seq,
-            time_seconds: edit.time_seconds,
-        },
-        rests_on: Vec::new(),
-        holds_back: None,
-    }
-}
-
-fn evicted(edit: EvictedRecord) -> KeptOut {
-    let EvictedRecord { change, row, author, actor, seq, time_seconds } = edit;
-    KeptOut {
-        change,
-        reason: row.reason,
-        code: row.code,
-        since: row.since,
-        writer: KeptOutWriter { author, actor, seq, time_seconds },
-        rests_on: Vec::new(),
-        holds_back: None,
-    }
+/// Describes an edit that is no longer in history.
+fn describe_dropped(
+    Hidden { change, row, author, edit, .. }: Hidden,
+    present: Option<&Document>,
+) -> Option<KeptOut> {
+    let QuarantineRecord { mut reason, code, since, .. } = row;
+    reason.extend(edit.map(|edit| format!(": {}", edit.describe(present))));
+    Some(KeptOut { change, reason, code, since, writer: author?, rests_on: Vec::new(), holds_back: None })
 }
 
 /// Maps each quarantined change to its direct quarantined dependents.

@@ -1,11 +1,15 @@
 //! Concurrent writes merge as a three-way merge would.
 
 mod cases;
+mod fleet;
 mod manual;
 mod oracle;
+mod overdue;
+mod paths;
 mod random;
 mod stale;
 mod tokens;
+mod undo;
 
 use starling_crdt::document::{Commit, Conflict, Deletion, Document, Edit, Json, Pointer};
 use starling_crdt::id::{Actor, SpaceId};

@@ -62,7 +62,7 @@ fn rows(mesh: &Mesh, index: usize, table: Table) -> usize {
 }
 
 /// Returns true if any row of a node's store contains the text.
-fn holds(mesh: &Mesh, index: usize, text: &str) -> bool {
+pub(crate) fn holds(mesh: &Mesh, index: usize, text: &str) -> bool {
     let has = |bytes: &[u8]| bytes.windows(text.len()).any(|part| part == text.as_bytes());
     mesh.nodes[index].backup().iter().any(|(_, key, value)| has(key) || value.is_some_and(has))
 }
@@ -269,10 +269,12 @@ fn a_host_that_returns_after_the_grace_period_resurrects_nothing_and_can_readmit
     mesh.restart(2);
     mesh.connect_all();
     assert_eq!(mesh.quarantined(2, space, "stock").len(), 2);
-    assert_eq!((mesh.readmit_all(2, space), mesh.readmit_all(2, space)), (4, 0));
+    assert_eq!((mesh.readmit_all(2, space), mesh.readmit_all(2, space)), (2, 0));
+    mesh.assert_shown(&[2], space, "edited", None);
+    mesh.readmit_forced(2, space, "edited");
     wait(&mut mesh, 5);
     mesh.assert_shown(&[0, 1, 2], space, "stock", Some(&counter(131)));
-    mesh.assert_shown(&[0, 1, 2], space, "edited", Some(&counter(31)));
+    mesh.assert_shown(&[0, 1, 2], space, "edited", Some(r#"{"n":{"$counter":30}}"#));
     assert_settled(&mut mesh, &[0, 1, 2], space);
 }
 

@@ -286,6 +286,9 @@ pub struct Readmit {
     pub doc: String,
     /// The hash of a quarantined change. A request may give a prefix.
     pub change: String,
+    /// Let overdue edits replace the values that they clash with.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub force: bool,
 }
 
 /// Response of `GET /v1/spaces/{space}/statements`: the data needed to issue tickets with an admin key.

@@ -257,7 +257,7 @@ pub enum PatchOp {
 }
 
 /// One JSON Patch operation, with the previous value.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Difference {
     /// The kind of operation.

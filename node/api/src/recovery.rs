@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Problem;
+use crate::undo::DocumentDiff;
 
 /// Body of `POST /v1/spaces/{space}/readmissions`. Without `author` and `prefix` it selects every hidden change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +25,9 @@ pub struct ReadmitAll {
     /// Only report the effect.
     #[serde(default)]
     pub dry_run: bool,
+    /// Let overdue edits replace the values that they clash with.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub force: bool,
 }
 
 /// One author's hidden changes to one document.
@@ -41,7 +45,7 @@ pub struct Readmitted {
     pub cause: String,
     /// Number of changes that were restored, or would be.
     pub restored: u64,
-    /// Number of changes that could not be restored.
+    /// Number of changes that stay hidden, or would.
     pub remaining: u64,
     /// The reason why the document could not be written.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -55,6 +59,9 @@ pub struct Readmitted {
 pub struct ReadmitPage {
     /// Ordered by document.
     pub items: Vec<Readmitted>,
+    /// For a dry run, the documents that would change.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub differences: Vec<DocumentDiff>,
     /// Cursor to pass as `after`; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,

@@ -1,22 +1,24 @@
 //! Quarantined changes and proven forks.
 
-use std::time::Instant;
+use std::{collections::BTreeSet, time::Instant};
 
 use starling_api::{
     Code,
     evidence::{ForkItem, ForkSide, ForksPage, ForksQuery, QuarantineItem, QuarantinePage, QuarantineQuery},
+    undo::DocumentDiff,
 };
 use starling_crdt::{
     document::{PastChange, PoisonReason},
     id::{DocumentName, Hex},
+    internal::{Preview, preview_readmission},
     store::tables::{FORKED, NOT_REISSUED, OVERDUE, REISSUED, REVOKED},
     time::WallTime,
-    view::{ForkPlace, KeptFork, KeptOut},
+    view::{ForkPlace, HiddenChange, KeptFork, KeptOut},
 };
 
 use super::{
-    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, decode_cursor, encode_cursor,
-    load_problem, moment, problem,
+    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, decode_cursor,
+    differences::document_diff, encode_cursor, load_problem, moment, problem,
 };
 
 /// Code for a change that is quarantined only because a dependency is.
@@ -59,6 +61,18 @@ impl Inspector<'_> {
     fn check_exists(&self, document: Option<&DocumentName>) -> Inspected<()> {
         let known = document.map(|name| self.reader.document(self.space, name)).transpose();
         known.map(drop).map_err(|fault| load_problem(&fault))
+    }
+
+    /// The difference that readmitting these changes would make, and those that would stay hidden.
+    pub(crate) fn preview_readmission(
+        &self,
+        name: &DocumentName,
+        changes: &[HiddenChange],
+        force: bool,
+    ) -> Inspected<(DocumentDiff, BTreeSet<ChangeHash>)> {
+        let preview = preview_readmission(self.reader, (self.space, name), changes, force);
+        let Preview { values: [before, after], remaining } = preview.map_err(|fault| load_problem(&fault))?;
+        Ok((document_diff(name.as_str(), before.as_ref(), after.as_ref())?, remaining))
     }
 
     fn kept_out(&self, document: &DocumentName, kept: &KeptOut) -> QuarantineItem {
@@ -154,7 +168,8 @@ fn advice(code: &str) -> &'static str {
     } else if code == FORKED {
         "see `starling forks`; if its author does not write it again, `starling readmit DOC CHANGE` does"
     } else if code == OVERDUE {
-        "if you still want it, apply it again with `starling readmit DOC CHANGE` on this node"
+        "apply it on this node with `starling readmit DOC CHANGE`, adding --force to replace the present value; \
+         `starling dismiss hidden-changes` discards all that remain"
     } else if code == REISSUED {
         "no action needed"
     } else if code == NOT_REISSUED {

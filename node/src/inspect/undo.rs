@@ -7,7 +7,7 @@ use starling_api::{
     undo::{DiffPage, DocumentDiff, Effect, Revert, SpaceDiffQuery, Undo},
 };
 use starling_crdt::{
-    document::{Annotation, Document, Edit, Json},
+    document::{Annotation, Document, Edit, EditError, Json},
     id::{AuthorKey, ChangeHash, DocumentName},
     replica::{Condition, Write},
 };
@@ -110,6 +110,13 @@ impl Inspector<'_> {
                 let read = undo.and_then(|undo| Ok((undo, document.existing_value(None)?, document.heads())));
                 read.map_err(|error| read_problem(&error))
             })??;
+            if let Some(error) = undo.error {
+                let is_bug = matches!(error, EditError::Crash | EditError::Damaged);
+                return Err(problem(
+                    if is_bug { Code::Internal } else { Code::ChangeTooLarge },
+                    error.to_string(),
+                ));
+            }
             target.remarks.skipped = undo.skipped.iter().map(ToString::to_string).collect();
             let (wanted, annotation, is_partial) = (undo.value, undo.annotation, undo.is_partial);
             Ok(Some(Target { heads, current, wanted, annotation, is_partial, ..target }))

@@ -114,6 +114,11 @@ impl Roster {
         })
     }
 
+    /// Returns true if every current member has a feature.
+    pub(super) fn all_support(&self, feature: Feature) -> bool {
+        self.0.iter().all(|(key, report)| report.member.rights.is_empty() || self.supports(*key, feature))
+    }
+
     fn on_old_release(&self) -> impl Iterator<Item = &MemberReport> {
         self.0.values().filter(|report| {
             let heartbeat = report.last_word.as_ref();

@@ -1,7 +1,7 @@
 //! Undo, revert and diff of many documents. The inspector plans one page, and the service then writes it.
 //!
-//! Each document is one write, based on the version that was planned. A write made in between is kept, as for any put
-//! with a base. A deletion fails instead.
+//! Each document is one write, based on the version that was planned. A write made in between is kept. If it touched a
+//! place that an undo changes, or a document that is to be deleted, that document fails.
 
 use std::collections::BTreeMap;
 

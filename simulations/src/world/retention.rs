@@ -66,8 +66,11 @@ impl World {
     pub(crate) fn readmit(&mut self, node: usize, document: DocumentName) {
         let hidden = self.nodes[node].reader().map(|reader| reader.hidden(self.space, &document, |_| true));
         if let Some(hidden) = hidden.and_then(Result::ok).filter(|hidden| !hidden.is_empty()) {
-            let changes = hidden.iter().map(|hidden| hidden.change).collect();
-            self.command(node, Command::ReadmitAll { document, changes });
+            let changes = || hidden.iter().map(|hidden| hidden.change).collect();
+            self.command(node, Command::ReadmitAll { document: document.clone(), changes: changes() });
+            if hidden.iter().any(|hidden| hidden.is_overdue) {
+                self.command(node, Command::ReadmitForced { document, changes: changes() });
+            }
         }
     }
 }

@@ -69,11 +69,19 @@ impl DeletionConflict {
                     .iter()
                     .any(|deletion| scope.is_settled(Settlement::Document, &[*edit, *deletion]))
         };
-        let mut edits = Vec::new();
+        let (mut edits, mut creations) = (Vec::new(), Vec::new());
         for [first, unaware] in after_deletions(scope, &deletions) {
-            is_cleared |= first.is_some_and(|first| index.creates(first));
+            creations.extend(first.filter(|first| index.creates(*first)));
             edits.extend(unaware.filter(is_open));
         }
+        // An undo of the deletion keeps the old fields, but a concurrent creation removes them.
+        let (revivals, fresh): (Vec<_>, Vec<_>) =
+            creations.into_iter().partition(|change| index.revives(*change));
+        let is_lost = |revival: &ChangeRef| {
+            fresh.iter().any(|other| !scope.is_settled(Settlement::Document, &[*revival, *other]))
+        };
+        edits.extend(revivals.into_iter().filter(is_lost));
+        is_cleared |= !fresh.is_empty();
         for changes in [&mut deletions, &mut edits] {
             changes.sort_by_key(|change| Reverse(index.rank(*change)));
         }

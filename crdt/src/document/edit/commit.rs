@@ -8,7 +8,7 @@ use automerge::transaction::{CommitOptions, Transactable};
 use automerge::{Change, ExpandedChange, ReadDoc};
 
 use super::made::{self, RecordedOps};
-use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, steps};
+use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, Script, steps};
 use crate::chunk::ChangeChunk;
 use crate::document::annotation::carrier_message;
 use crate::document::capacity::Capacity;
@@ -35,6 +35,8 @@ pub(super) struct Start<'a> {
     pub(super) base: Option<&'a [ChangeHash]>,
     /// True if every root field is removed first.
     pub(super) clears: bool,
+    /// The writes to make in place of the edit.
+    pub(super) script: Option<&'a Script>,
 }
 
 /// Result of an edit that changes the document. `change` is `None` after a dry run.
@@ -53,7 +55,7 @@ impl Document {
         start: Start<'_>,
         finish: Finish,
     ) -> Result<Option<Outcome>, EditError> {
-        let exists = self.index.heads_count() > 0 && !self.is_deleted(None);
+        let exists = self.exists();
         let counters_left = self.counters_left();
         let capacity = self.capacity.ops_available(&self.index, matches!(edit, Edit::Remove));
         let settlements = self.dormant_settlements(edit)?;
@@ -76,7 +78,10 @@ impl Document {
             if start.clears {
                 writer.clear()?;
             }
-            steps::write(&mut writer, edit)
+            match start.script {
+                Some(script) => script.write(&mut writer),
+                None => steps::write(&mut writer, edit),
+            }
         };
         let Ok(written) = catch_unwind(AssertUnwindSafe(write)) else {
             // Dropping the transaction would roll it back, which may panic again and abort.
@@ -95,7 +100,7 @@ impl Document {
         };
         // Creating or deleting a document needs a change even if no field changes.
         let exists_after = !matches!(edit, Edit::Remove);
-        if ops == 0 && exists == exists_after && !resolves_conflict {
+        if ops == 0 && exists == exists_after && !resolves_conflict && start.script.is_none() {
             tx.rollback();
             return Ok(None);
         }
@@ -221,7 +226,7 @@ impl Document {
 
     /// Rolls back the latest changes by rebuilding the document without them. Needed only for the rare edit that turns
     /// out to be too large after automerge has encoded it.
-    pub(super) fn roll_back(&mut self, changes: &[ChangeHash]) {
+    pub(in crate::document) fn roll_back(&mut self, changes: &[ChangeHash]) {
         // A trimmed document cannot be rebuilt here, because automerge does not hold its original changes.
         self.damaged |= !changes.is_empty() && self.index.base().is_some();
         if changes.is_empty() || self.damaged {
@@ -253,7 +258,7 @@ pub(in crate::document) fn carrier(commit: Commit<'_>, index: &Index, capacity: 
         .then(|| made::build_change(Vec::new(), commit, index.heads(), index))
 }
 
-pub(super) fn hashes(changes: &[LocalChange]) -> Vec<ChangeHash> {
+pub(in crate::document) fn hashes(changes: &[LocalChange]) -> Vec<ChangeHash> {
     changes.iter().map(|change| change.chunk.hash).collect()
 }
 

@@ -34,6 +34,10 @@ pub(crate) struct Base {
     /// The height of the baseline that introduced it.
     #[n(4)]
     pub(crate) height: u64,
+    /// The document's earliest known change. A baseline that lists it and has no base has pruned the document's deletion.
+    /// Absent before 0.4.0.
+    #[n(5)]
+    pub(crate) first: Option<ChangeId>,
 }
 
 impl Snapshot {

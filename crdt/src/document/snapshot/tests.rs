@@ -265,7 +265,7 @@ fn a_base_is_valid_and_one_that_is_altered_is_refused_or_harmless(
     let snapshot = pair.snapshot.take().expect("a snapshot").into_base(|_| false);
     let floor = snapshot.floor();
     let heads = floor.tips.iter().filter(|(_, tip)| floor.heads.contains(&tip.hash));
-    let base = Base {
+    let base = Base { first: None,
         name: "d".parse().expect("a name"),
         authors: floor.tips.keys().map(|actor| (*actor, crate::id::AuthorKey([0; 32]))).collect(),
         heads: heads.map(|(actor, tip)| crate::store::retention::ChangeId { actor: *actor, seq: tip.seq, serial: None }).collect(),

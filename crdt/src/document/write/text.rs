@@ -52,7 +52,7 @@ impl Writer<'_, '_> {
 
 /// Diffs two texts and returns character ranges. Lines are compared first, so that a new line is not pieced together
 /// from old ones.
-pub(in crate::document) fn hunks(old: &[char], new: &[char]) -> Vec<Hunk> {
+fn hunks(old: &[char], new: &[char]) -> Vec<Hunk> {
     let whole = Hunk { old: 0..old.len(), new: 0..new.len() };
     let lines = refine(old, new, &whole, |text, at| text[at - 1] == '\n');
     let lines: Vec<Hunk> = lines.iter().flat_map(|hunk| pair_lines(old, new, hunk)).collect();

@@ -9,14 +9,16 @@ use std::num::NonZeroU64;
 use automerge::{ActorId, Change, ExpandedChange};
 
 use crate::chunk::DELETION_MESSAGE;
+use crate::document::OnClash;
 use crate::id::{ChangeHash, DocumentName};
 use crate::replica::authority::forks::reissue_readmitted;
-use crate::replica::authority::review::{quarantine_rows, review};
+use crate::replica::authority::review::review;
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::Refusal;
 use crate::replica::retention::readmit_overdue;
 use crate::replica::step::Step;
 use crate::store::tables::QuarantineRecord;
+use crate::view::quarantine_rows;
 
 pub(crate) fn readmit(
     writer: &mut DocumentWriter<'_>,
@@ -24,7 +26,7 @@ pub(crate) fn readmit(
     document: &DocumentName,
     change: ChangeHash,
 ) -> Result<(), Refusal> {
-    if readmit_overdue(writer, step, document, &BTreeSet::from([change]))? {
+    if readmit_overdue(writer, step, document, &BTreeSet::from([change]), OnClash::Refuse)? {
         return Ok(());
     }
     if !readmissible(writer, step, document)?.contains_key(&change) {
@@ -40,7 +42,7 @@ pub(crate) fn readmit_all(
     document: &DocumentName,
     changes: &BTreeSet<ChangeHash>,
 ) -> Result<(), Refusal> {
-    readmit_overdue(writer, step, document, changes)?;
+    readmit_overdue(writer, step, document, changes, OnClash::Refuse)?;
     let rows = readmissible(writer, step, document)?;
     let hidden = changes.iter().copied().filter(|change| rows.contains_key(change));
     let (cut, late): (BTreeSet<_>, BTreeSet<_>) = hidden.partition(|change| rows[change].is_forked());

@@ -25,8 +25,9 @@ use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::{Counted, Note, Refusal, store_error};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
-use crate::store::tables::{FORKED, QuarantineRecord, REISSUED, REVOKED, SpaceIndex, record, walk_prefix};
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::tables::{FORKED, QuarantineRecord, REISSUED, REVOKED};
+use crate::store::{StoreError, Table};
+use crate::view::quarantine_rows;
 
 /// Maximum number of quarantined changes logged per review of a document. `starling quarantine` lists them all.
 const LOGGED_MAX: usize = 8;
@@ -204,19 +205,4 @@ fn exclude(
         writer.validate_later(step, document);
     }
     if is_changed { writer.view_changed(step, document) } else { Ok(()) }
-}
-
-/// Reads a document's quarantine rows. A corrupt row is treated as a change that only depends on a quarantined one.
-pub(crate) fn quarantine_rows(
-    store: &dyn StoreRead,
-    index: SpaceIndex,
-    document: &DocumentName,
-) -> Result<BTreeMap<ChangeHash, QuarantineRecord>, StoreError> {
-    let (prefix, mut rows) = (index.document_rows(document), BTreeMap::new());
-    walk_prefix(store, Table::Quarantine, &prefix, |key, row| {
-        let row = record(row, "quarantine record").unwrap_or_else(|_| QuarantineRecord::of_what_rests(None));
-        rows.extend(ChangeHash::from_slice(&key[prefix.len()..]).map(|hash| (hash, row)));
-        Ok(())
-    })?;
-    Ok(rows)
 }

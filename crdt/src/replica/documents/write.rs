@@ -3,6 +3,7 @@
 use super::loads::WriteError;
 use super::request_ids::RequestId;
 use super::stale_base::{Made, SpareActors, stale_put};
+use super::undo;
 use crate::document::{
     Annotation, Commit, Deletion, Edit, EditError, LocalChange, fits, has_capacity, percent_used,
 };
@@ -97,7 +98,13 @@ impl Core {
         self.check_size_limit(step, write)?;
         self.load(step, write.space, &write.document)?;
         self.check_condition(write)?;
-        let written = self.apply_edit(step, write, annotation)?;
+        let written = match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit)) {
+            // Beside an older member, only a put makes the same undo on two nodes count once.
+            Some(edits) if self.space(write.space)?.counts_repeats_once() => {
+                undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?
+            }
+            _ => self.apply_edit(step, write, annotation)?,
+        };
         if let Some(id) = request {
             self.request_ids.remember(step, id, &written);
         }
@@ -126,7 +133,7 @@ impl Core {
         let history = self.loaded_history(write.space, &write.document)?;
         if !matches!(write.edit, Edit::Remove)
             && !has_capacity(history.shown())
-            && !self.limits_live_size(write)?
+            && !self.limits_live_size(write.space, &write.document)?
         {
             return Err(Refusal::Edit(EditError::Exhausted));
         }
@@ -137,13 +144,16 @@ impl Core {
     /// history may then exceed the limits of release 0.1.0.
     ///
     /// This requires a history that uses snapshots and has reached half of a limit, and no member that runs 0.1.0.
-    fn limits_live_size(&mut self, write: &Write) -> Result<bool, Refusal> {
-        let held = *self.loaded_history(write.space, &write.document)?.shown();
+    pub(crate) fn limits_live_size(
+        &mut self,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<bool, Refusal> {
+        let held = *self.loaded_history(space, document)?.shown();
         // Once the history exceeds the limits, a member of unknown version must not block writes.
         Ok(Size { changes: held.changes, bytes: held.bytes }.is_long()
             && percent_used(&held) >= 50
-            && (!fits(&held)
-                || self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()))
+            && (!fits(&held) || self.space(space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()))
     }
 
     fn check_condition(&mut self, write: &Write) -> Result<(), Refusal> {
@@ -187,7 +197,7 @@ impl Core {
         match made {
             Made::Regular(actor, edited) => {
                 for change in edited.changes {
-                    self.record_local_change(step, write, actor, change)?;
+                    self.record_local_change(step, (write.space, &write.document), actor, change)?;
                 }
             }
             Made::Concurrent(spare, edited) => {
@@ -216,11 +226,12 @@ impl Core {
         write: &Write,
         annotation: &Annotation,
     ) -> Result<Result<Made, EditError>, WriteError> {
-        let may_mark_deleted = matches!(write.edit, Edit::Remove)
-            && self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()
-            && !is_planted("delete-by-clearing");
-        let deletion = if may_mark_deleted { Deletion::Mark } else { Deletion::Clear };
-        let live_size_only = self.limits_live_size(write)?;
+        let deletion = if matches!(write.edit, Edit::Remove) {
+            self.space(write.space)?.deletion()
+        } else {
+            Deletion::Clear
+        };
+        let live_size_only = self.limits_live_size(write.space, &write.document)?;
         let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
         let mut may_renew_snapshot = live_size_only;
         loop {
@@ -309,30 +320,30 @@ impl Core {
         }
     }
 
-    fn record_local_change(
+    pub(crate) fn record_local_change(
         &mut self,
         step: &mut Step<'_>,
-        write: &Write,
+        (space, document): (SpaceId, &DocumentName),
         actor: Actor,
         change: LocalChange,
     ) -> Result<(), Refusal> {
         let chunk = &change.chunk;
-        let history = self.loaded_history(write.space, &write.document)?;
+        let history = self.loaded_history(space, document)?;
         // The document checks every change that it creates, so a failure here is a bug in Starling. History is
         // unchanged.
         if history.check(chunk).is_err() {
-            self.sign_pending(step, write.space, &write.document)?;
-            let key = self.document_key(write.space, &write.document)?;
+            self.sign_pending(step, space, document)?;
+            let key = self.document_key(space, document)?;
             self.documents.invalidate_view(&key);
             return Err(Refusal::Internal);
         }
         history.insert(chunk);
-        self.loaded_view(write.space, &write.document)?.wrote(actor, chunk.seq);
+        self.loaded_view(space, document)?.wrote(actor, chunk.seq);
         let touch = Touch { author: self.identity.key(), time: WallTime(chunk.time.saturating_mul(1_000)) };
-        step.touch(write.space, &write.document, touch);
-        let key = (write.space, write.document.clone());
+        step.touch(space, document, touch);
+        let key = (space, document.clone());
         if step.unsigned.get(&key).is_some_and(|batch| !batch.fits(actor, change.bytes.len())) {
-            self.sign_pending(step, write.space, &write.document)?;
+            self.sign_pending(step, space, document)?;
         }
         step.unsigned.entry(key).or_insert_with(|| UnsignedChanges::new(actor)).push(change);
         Ok(())
@@ -340,7 +351,7 @@ impl Core {
 
     /// Returns this process's actor in the space. Creates an incarnation at the first write and after this node's
     /// rights change.
-    fn own_actor(&mut self, step: &mut Step<'_>, space: SpaceId) -> Result<Actor, Refusal> {
+    pub(crate) fn own_actor(&mut self, step: &mut Step<'_>, space: SpaceId) -> Result<Actor, Refusal> {
         let own_key = self.identity.key();
         let rights = self.space(space)?.charter.rights_of(own_key);
         let space = self.spaces.get_mut(&space).ok_or(Refusal::UnknownSpace(space))?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use self::advance::advance_work;
 use super::keeper::{Keeper, KeeperRecord};
+use super::readmission::readmit_own;
 use super::work::{Cutting, Stage};
 use super::{Progress, Retention};
 use crate::document::{Annotation, Edit};
@@ -82,6 +83,7 @@ impl Retention {
             retry_at,
             has_news.then_some(announce_at),
             sign_at.filter(|_| is_idle),
+            self.overdue.readmission.wakeup(),
             self.keeper.as_ref().map(|keeper| keeper.check_at),
         ];
         timers.into_iter().chain(self.links.values().map(|link| link.wakeup())).flatten().min()
@@ -233,6 +235,8 @@ impl Space {
             required: if rival.is_some() { Arc::new(ledger.clone()) } else { installed.clone() },
             installed,
             rival: rival.map(|rival| rival.baseline.clone()),
+            signers: [retention.installed.as_ref(), rival.map(|rival| &rival.header)]
+                .map(|header| header.map_or(own, Signed::author)),
             unconfirmed: members.into_iter().filter(is_unconfirmed).collect(),
             erasures: retention.terms.erasures.clone(),
         };
@@ -339,6 +343,11 @@ fn tend(
     let retention = &mut writer.space_mut().retention;
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
     let is_dirty = is_dirty | retention.schedule.retry_at.take_if(|at| *at <= now).is_some();
+    if is_dirty {
+        let Space { retention, index, charter, .. } = writer.space_mut();
+        retention.overdue.discard_dismissed(step, *index, || charter.dismissed(own));
+    }
+    step.attempt(|step| readmit_own(writer, step));
     let is_cut_due = keep(writer, step)?;
 
     let space = writer.space_mut();

@@ -144,6 +144,9 @@ pub(crate) fn tick(
             let is_seed = is_seed(peer) && !(space.first_sync.withholds() && is_seed(own));
             space.first_sync.on_session(&space.charter, own, peer, theirs, is_seed);
             space.retention.on_session(step, space.index, peer);
+            if theirs == Freshness::Current {
+                space.on_current_session(step.now.monotonic, peer);
+            }
         }
     }
     let mut must_greet = Vec::new();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
 use crate::chunk::ChangeChunk;
-use crate::document::{Annotation, Run, SeqRange, Undoable};
+use crate::document::{Annotation, Annotations, Origin, SeqRange, Undoable};
 use crate::history::{Frontier, Source, Stream};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
@@ -80,9 +80,16 @@ impl Reader {
     ) -> Result<Option<Undoable>, ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
         let (tips, selects_own) = (source.shown_frontier()?, filter.is_author(own));
-        let (mut undos, mut has_match) = (Vec::new(), false);
+        let (mut undos, mut has_match, mut edits) = (Vec::new(), false, BTreeSet::new());
+        // Selecting a change selects its repeats, unless another author may have made them.
+        let edit_of = |change: &ChangeChunk| {
+            Some(Origin::parse(change.message.as_deref()).filter(|_| filter.authors.is_none())?.id)
+        };
         each_change(source, &tips, |change, annotation| {
-            has_match = has_match || filter.matches(change, annotation, witness)?;
+            if filter.matches(change, annotation, witness)? {
+                has_match = true;
+                edits.extend(edit_of(change));
+            }
             if !annotation.undone.is_empty()
                 && (selects_own || !filter.is_author(witness.author(change.actor)?))
             {
@@ -102,37 +109,22 @@ impl Reader {
                     .for_each(|range| undone.0.entry(range.actor).or_default().push((*range, undo)));
             }
         }
-        let mut skipped = BTreeSet::new();
-        let (mut runs, mut open) = (Vec::<Run>::new(), BTreeMap::<Actor, usize>::new());
+        let mut found = Undoable::default();
         each_change(source, &tips, |change, annotation| {
-            if (selects_own && !annotation.undone.is_empty())
-                || !filter.matches(change, annotation, witness)?
-            {
-                return Ok(());
+            let (is_undo, undo) = (!annotation.undone.is_empty(), undone.undo_of(change.actor, change.seq));
+            let is_selected = !(selects_own && is_undo)
+                && (filter.matches(change, annotation, witness)?
+                    || edit_of(change).is_some_and(|edit| edits.contains(&edit)));
+            match undo {
+                Some(undo) if is_selected => found.skipped.extend(undo.skipped.clone()),
+                None if is_selected => found.changes.push(change.hash),
+                _ => {}
             }
-            if let Some(undo) = undone.undo_of(change.actor, change.seq) {
-                skipped.extend(undo.skipped.clone());
-                return Ok(());
-            }
-            match open
-                .get(&change.actor)
-                .map(|run| &mut runs[*run])
-                .filter(|run| change.dependencies == [run.last])
-            {
-                Some(run) => (run.last, run.seqs.last) = (change.hash, change.seq),
-                None => {
-                    open.insert(change.actor, runs.len());
-                    let seqs = SeqRange {
-                        actor: SeqRange::short(change.actor),
-                        first: change.seq,
-                        last: change.seq,
-                    };
-                    runs.push(Run { first: change.hash, last: change.hash, seqs });
-                }
-            }
+            let is_cancelled = undo.map_or(is_selected || is_undo, |undo| undo.skipped.is_none());
+            found.cancelled.extend(is_cancelled.then_some(change.hash));
             Ok(())
         })?;
-        Ok(Some(Undoable { runs, skipped }))
+        Ok(Some(found))
     }
 }
 
@@ -148,26 +140,16 @@ impl UndoneChanges<'_> {
     }
 }
 
-/// Visits the changes up to `tips` in causal order, each with its annotation. A carrier's record of an undo belongs to
-/// its deletion only.
+/// Visits the changes up to `tips` in causal order, each with its annotation.
 fn each_change(
     source: Source<'_>,
     tips: &Frontier,
     mut visit: impl FnMut(&ChangeChunk, &Annotation) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let (mut stream, mut carried) = (Stream::new(source, &source.pruned()?, tips)?, BTreeMap::new());
+    let (mut stream, mut annotations) =
+        (Stream::new(source, &source.pruned()?, tips)?, Annotations::default());
     while let Some(group) = stream.next_group()? {
-        for change in group.into_iter().map(|change| change.chunk) {
-            let mut annotation = carried
-                .remove(&change.actor)
-                .filter(|_| change.deletes())
-                .unwrap_or_else(|| Annotation::of(&change));
-            if Annotation::is_carrier(&change) {
-                carried.insert(change.actor, annotation.clone());
-                annotation.undone.clear();
-            }
-            visit(&change, &annotation)?;
-        }
+        group.iter().try_for_each(|change| visit(&change.chunk, &annotations.next(&change.chunk)))?;
     }
     Ok(())
 }

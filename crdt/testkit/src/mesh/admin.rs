@@ -90,6 +90,14 @@ impl Mesh {
         restored
     }
 
+    /// Lets a node's overdue edits of a document replace the values that they clash with.
+    pub fn readmit_forced(&mut self, index: usize, space: SpaceId, name: &str) {
+        let document = name.parse().unwrap();
+        let hidden = self.nodes[index].reader.hidden(space, &document, |_| true).unwrap();
+        let changes = hidden.iter().map(|hidden| hidden.change).collect();
+        self.command(index, space, Command::ReadmitForced { document, changes }).unwrap();
+    }
+
     pub fn quarantined(&self, index: usize, space: SpaceId, name: &str) -> Vec<KeptOut> {
         let found = self.nodes[index].reader.kept_out(space, Some(&DocumentName::new(name).unwrap()), None);
         found.unwrap().map_or_else(Vec::new, |found| found.changes)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Role, Ticket};
-use starling_crdt::document::{Edit, Json, Pointer};
+use starling_crdt::document::{Annotation, Edit, Json, Pointer};
 use starling_crdt::exchange::Request;
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
 use starling_crdt::identity::Identity;
@@ -84,6 +84,23 @@ impl Mesh {
     pub fn command(&mut self, index: usize, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
         self.tickets += 1;
         self.nodes[index].inbox.push(Event::Command { ticket: RequestTicket(self.tickets), space, command });
+        self.step(index);
+        self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")
+    }
+
+    /// Makes a write with an annotation.
+    pub fn write_annotated(
+        &mut self,
+        index: usize,
+        write: Write,
+        annotation: Annotation,
+    ) -> Result<Reply, Refusal> {
+        self.tickets += 1;
+        self.nodes[index].inbox.push(Event::Write {
+            ticket: RequestTicket(self.tickets),
+            write: Box::new(write),
+            annotation,
+        });
         self.step(index);
         self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")
     }

@@ -6,14 +6,14 @@ use starling_testkit::mesh::Mesh;
 use super::{Node, command, heal, json, shown_document};
 
 /// One row of a table. Each field is the code spans of a cell.
-struct Row {
-    start: Vec<String>,
-    sides: [Vec<String>; 2],
-    results: Vec<String>,
-    conflicts: Vec<String>,
+pub(super) struct Row {
+    pub(super) start: Vec<String>,
+    pub(super) sides: [Vec<String>; 2],
+    pub(super) results: Vec<String>,
+    pub(super) conflicts: Vec<String>,
 }
 
-fn rows() -> Vec<Row> {
+pub(super) fn rows() -> Vec<Row> {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/merging.md"))
         .expect("the page");
     let code = |cell: &str| {
@@ -35,7 +35,7 @@ fn rows() -> Vec<Row> {
 
 impl Row {
     /// Describes how a document differs from the row's result, if it does.
-    fn mismatch(&self, document: &Document, case: &str) -> Option<String> {
+    pub(super) fn mismatch(&self, document: &Document, case: &str) -> Option<String> {
         let shown = document.existing_value(None).expect("readable");
         let listed = Vec::from_iter(
             document.conflicts().expect("readable").iter().map(|conflict| conflict.pointer.to_string()),

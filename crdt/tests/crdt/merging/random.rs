@@ -16,9 +16,13 @@ const SHOP: &str = r#"{
     "motd": {"$text": "hours 9\nphone 555\nmanager ann\n"}
 }"#;
 
+pub(super) fn seeds(default: u64) -> u64 {
+    std::env::var("MERGE_SEEDS").map_or(default, |text| text.parse().expect("a number"))
+}
+
 /// Runs a check for each seed, and names those that fail.
 pub(super) fn for_seeds(count: u64, check: fn(&mut Draws)) {
-    let count = std::env::var("MERGE_SEEDS").map_or(count, |text| text.parse().expect("a number"));
+    let count = seeds(count);
     let fails = |seed: &u64| std::panic::catch_unwind(|| check(&mut Draws(*seed))).is_err();
     assert_eq!((0..count).filter(fails).take(4).collect::<Vec<_>>(), [0; 0], "these seeds fail");
 }

@@ -218,7 +218,7 @@ fn finishing_an_erasure_without_its_latest_changes_is_reported() {
             Vec::from_iter(mesh.quarantined(index, space, name).into_iter().map(|edit| edit.reason))
         };
         assert!(reasons(&mut mesh, 0, "config")[0].contains("check the present value"), "{revokes}");
-        assert!(reasons(&mut mesh, 2, "config/new")[0].ends_with(r#"it wrote {"n":7}"#), "{revokes}");
+        assert!(reasons(&mut mesh, 2, "config/new")[0].ends_with(r#"put {"n":7}"#), "{revokes}");
         assert!([0, 2].into_iter().all(|index| reasons(&mut mesh, index, "config/same").is_empty()));
         assert_eq!(reasons(&mut mesh, 2, "config/own").len(), 1, "{revokes}");
         mesh.readmit_all(2, space);

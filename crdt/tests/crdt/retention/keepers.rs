@@ -49,9 +49,12 @@ fn keepers_merge_rival_baselines_and_list_a_document_that_both_sides_pruned() {
         panic!("no warning")
     };
     let holder = mesh.nodes.iter().position(|node| node.key == holders[0]).unwrap();
-    assert_eq!(mesh.readmit_all(holder, space), 1);
+    assert_eq!(mesh.readmit_all(holder, space), 0);
+    let listed = mesh.quarantined(holder, space, "both").remove(0).reason;
+    mesh.readmit_forced(holder, space, "both");
     wait(&mut mesh, 10);
-    mesh.assert_shown(&[0, 1, 2, 3], space, "both", Some(r#"{"a":0,"left":1,"right":1}"#));
+    let (forced, _) = mesh.document(3, space, "both").unwrap();
+    assert!(listed.contains(&format!("put {forced}, but the document is now {{")), "{listed}");
     assert_settled(&mut mesh, &[0, 1, 2, 3], space);
 }
 

@@ -10,6 +10,7 @@ use starling_api::{
     charter::Readmit,
     recovery::{ReadmitAll, ReadmitPage, Readmitted},
     space::Role,
+    undo::{DocumentDiff, Effect},
 };
 use starling_crdt::{
     charter::Charter,
@@ -23,7 +24,7 @@ use self::holders::Holders;
 use crate::service::{
     Service, ServiceError,
     access::Part,
-    backend::Backend,
+    backend::{Backend, turns::ReadTarget},
     first_sync, read,
     roster::{PREFIX_DIGITS_MIN, Roster},
 };
@@ -39,20 +40,26 @@ impl Service {
         let holders = Holders::load(node, space).await?;
         let found = node.run_blocking(move |reader| find_quarantined(reader, space, &document, &text));
         let change = found.await?.map_err(|error| holders.add_hint(error))?;
-        let selection = Selection { node, space, name: &name, authors: None, holders: &holders };
+        let selection =
+            Selection { node, space, name: &name, authors: None, holders: &holders, force: request.force };
         let mut hidden = selection.hidden().await?;
         selection.refuse_if_stale(&hidden).await?;
         let mut asked = hidden.iter().filter(|hidden| hidden.change == change);
         asked.try_for_each(|hidden| holders.check_turn(&name, hidden))?;
+        let is_overdue = hidden.iter().any(|hidden| hidden.change == change && hidden.is_overdue);
         loop {
-            node.command(space, Command::Readmit { document: name.clone(), change }).await?;
+            let command = match request.force && is_overdue {
+                true => Command::ReadmitForced { document: name.clone(), changes: [change].into() },
+                false => Command::Readmit { document: name.clone(), change },
+            };
+            node.command(space, command).await?;
             let before = std::mem::replace(&mut hidden, selection.hidden().await?).len();
             if hidden.iter().all(|hidden| hidden.change != change) {
                 request.change = change.to_string();
                 return Ok(request);
             }
             if hidden.len() >= before {
-                return Err(not_restorable());
+                return Err(selection.not_restorable(is_overdue));
             }
         }
     }
@@ -79,10 +86,19 @@ impl Service {
             Ok(names)
         });
         let (names, mut page) = (names.await??, ReadmitPage::default());
-        let selections =
-            Vec::from_iter(names.iter().map(|name| Selection { node, space, name, authors, holders }));
-        for items in join_all(selections.iter().map(|selection| selection.report(request.dry_run))).await {
+        let selections = Vec::from_iter(names.iter().map(|name| Selection {
+            node,
+            space,
+            name,
+            authors,
+            holders,
+            force: request.force,
+        }));
+        for (items, difference) in
+            join_all(selections.iter().map(|selection| selection.report(request.dry_run))).await
+        {
             page.items.extend(items);
+            page.differences.extend(difference);
         }
         page.next = names.last().filter(|_| names.len() == PAGE_DOCUMENTS).map(ToString::to_string);
         Ok(page)
@@ -117,6 +133,7 @@ struct Selection<'a> {
     name: &'a DocumentName,
     authors: Option<&'a BTreeSet<AuthorKey>>,
     holders: &'a Holders,
+    force: bool,
 }
 
 impl Selection<'_> {
@@ -145,32 +162,42 @@ impl Selection<'_> {
         self.refuse_if_stale(hidden).await?;
         while !hidden.is_empty() {
             let turn = |hidden: &HiddenChange| self.holders.check_turn(self.name, hidden);
-            let changes =
-                hidden.iter().filter(|hidden| turn(hidden).is_ok()).map(|hidden| hidden.change).collect();
+            let changes = BTreeSet::from_iter(
+                hidden.iter().filter(|hidden| turn(hidden).is_ok()).map(|hidden| hidden.change),
+            );
+            if self.force {
+                let forced = Command::ReadmitForced { document: self.name.clone(), changes: changes.clone() };
+                self.node.command(self.space, forced).await?;
+            }
             self.node
                 .command(self.space, Command::ReadmitAll { document: self.name.clone(), changes })
                 .await?;
             if std::mem::replace(hidden, self.hidden().await?).len() <= hidden.len() {
                 hidden.iter().try_for_each(turn)?;
-                return Err(not_restorable());
+                return Err(self.not_restorable(hidden.iter().any(|hidden| hidden.is_overdue)));
             }
         }
         Ok(())
     }
 
     /// Restores the changes unless this is a dry run, and describes the result by author and cause.
-    async fn report(&self, dry_run: bool) -> Vec<Readmitted> {
+    async fn report(&self, dry_run: bool) -> (Vec<Readmitted>, Option<DocumentDiff>) {
         let mut blank = Readmitted::default();
         blank.doc = self.name.to_string();
         let before = match self.hidden().await {
             Ok(hidden) => hidden,
             Err(error) => {
                 blank.error = Some(error.into_problem());
-                return vec![blank];
+                return (vec![blank], None);
             }
         };
-        let mut remaining = if dry_run { Vec::new() } else { before.clone() };
-        let error = self.restore(&mut remaining).await.err().map(ServiceError::into_problem);
+        let mut remaining = before.clone();
+        let outcome = match dry_run {
+            true => self.preview(&mut remaining).await,
+            false => self.restore(&mut remaining).await.map(|()| None),
+        };
+        let (difference, error) =
+            outcome.map_or_else(|error| (None, Some(error.into_problem())), |found| (found, None));
         let remaining = count(&remaining);
         let item = |(group @ (author, cause), changes): ((AuthorKey, &'static str), u64)| {
             let (mut item, author) = (blank.clone(), self.holders.roster.holder(author));
@@ -181,7 +208,40 @@ impl Selection<'_> {
             item.error = error.clone().filter(|_| item.remaining > 0);
             item
         };
-        count(&before).into_iter().map(item).collect()
+        (count(&before).into_iter().map(item).collect(), difference)
+    }
+
+    /// Like `restore` on a copy of the document. Returns the difference, if there is one.
+    async fn preview(&self, hidden: &mut Vec<HiddenChange>) -> Result<Option<DocumentDiff>, ServiceError> {
+        let (space, name, selected, force) = (self.space, self.name.clone(), hidden.clone(), self.force);
+        let target = ReadTarget::Historical(space, Some(name.clone()));
+        let preview = self.node.inspect(target, BTreeMap::new(), move |inspector| {
+            inspector.preview_readmission(&name, &selected, force)
+        });
+        let (difference, remaining) = preview.await?;
+        hidden.retain(|hidden| remaining.contains(&hidden.change));
+        Ok(Some(difference).filter(|difference| difference.effect != Effect::Unchanged))
+    }
+
+    fn not_restorable(&self, is_overdue: bool) -> ServiceError {
+        let (detail, hint) = match (is_overdue, self.force) {
+            (true, false) => (
+                "an overdue edit clashes with the present value, or follows one that does",
+                "compare the values in `starling quarantine`; then apply the edit with `starling readmit DOC CHANGE \
+                 --force`, or give up all that remain with `starling dismiss hidden-changes`",
+            ),
+            (true, true) => (
+                "an overdue edit alters a list element that is gone, was erased, or does not fit in the document",
+                "write what you need from `starling quarantine` by hand, then run `starling dismiss hidden-changes`",
+            ),
+            (false, _) => (
+                "a change alters values that are still hidden or gone, does not fit in the document, or is another \
+                 member's and follows this node's own fork",
+                "use `starling readmit --all` on a node that did not fork, or copy the values from \
+                 `starling get DOC --at CHANGE`",
+            ),
+        };
+        Problem::new(Code::PreconditionFailed, detail).with_hint(hint).into()
     }
 }
 
@@ -195,17 +255,6 @@ fn count(changes: &[HiddenChange]) -> BTreeMap<(AuthorKey, &'static str), u64> {
     let mut counts = BTreeMap::new();
     changes.iter().for_each(|hidden| *counts.entry((hidden.author, cause(hidden))).or_default() += 1);
     counts
-}
-
-fn not_restorable() -> ServiceError {
-    let detail = "a change alters values that are still hidden or gone, does not fit in the document, or is \
-                  another member's and follows this node's own fork";
-    Problem::new(Code::PreconditionFailed, detail)
-        .with_hint(
-            "use `starling readmit --all` on a node that did not fork, or copy the values from \
-             `starling get DOC --at CHANGE`; `starling quarantine` shows those of an overdue change",
-        )
-        .into()
 }
 
 fn find_quarantined(

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::{Source, seqs};
 use crate::history::{chunks_up_to, frontier};
 use crate::id::{Actor, ChangeHash, DocumentName};
-use crate::replica::authority::review::quarantine_rows;
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::Refusal;
 use crate::replica::space::Space;
@@ -17,6 +16,7 @@ use crate::store::Table;
 use crate::store::tables::{
     DeltaRecord, EvictedRecord, NOT_REISSUED, delta_key, evicted_key, record, walk_prefix,
 };
+use crate::view::quarantine_rows;
 
 /// Drops the cut changes of `losers` and their descendants. All of them are already quarantined. This node's own
 /// edits among them have been re-issued, or remain listed in the quarantine.

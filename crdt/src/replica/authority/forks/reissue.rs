@@ -13,18 +13,19 @@
 use std::collections::BTreeSet;
 
 use super::authorship::Authorship;
-use super::replay::{Outcome, Replay};
-use crate::document::{Commit, Document, Fit, RULES, fits};
+use super::replay::Replay;
+use crate::document::{Document, Fit, NotWritten, RULES, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
 use crate::history::{Source, seqs};
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::planted::is_planted;
-use crate::replica::authority::review::{quarantine_rows, review};
+use crate::replica::authority::review::review;
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::{Note, Refusal};
 use crate::replica::step::Step;
 use crate::store::Table;
 use crate::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED};
+use crate::view::quarantine_rows;
 
 /// Maximum number of edits that one pass re-issues, so that a step stays short.
 const PASS_CHANGES_MAX: usize = 256;
@@ -117,8 +118,7 @@ fn reissue_pass(
     let base = build(&origin, &changes, &base(history, (&origin, &changes), &lost, &authorship));
     let mut replay = Replay::new(full, base, &changes, &overwriters);
     let incarnation = writer.single_use_actor()?;
-    let commit =
-        Commit { actor: incarnation.actor(), time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
+    let mut how = writer.space().rewrite_as(incarnation.actor(), step.now);
     for change in changes.iter().filter(|change| lost.contains(&change.chunk.hash)) {
         let hash = change.chunk.hash;
         if progress.reissued == PASS_CHANGES_MAX {
@@ -126,24 +126,23 @@ fn reissue_pass(
             break;
         }
         let fit_max = if after_others.contains(&hash) { pass.fit_max } else { Fit::Partial };
-        let outcome = match may_write && is_trusted(&hash) {
-            true => replay.apply(change, writer.history(document)?, commit, fit_max),
-            false => Outcome::Failed,
-        };
+        let history = writer.history(document)?;
+        let outcome =
+            (may_write && is_trusted(&hash)).then(|| replay.apply(change, history, &mut how, fit_max));
         let code = match outcome {
-            Outcome::Written(new_changes) => {
+            Some(Ok(new_changes)) => {
                 for new in new_changes {
-                    writer.write_single_use(step, document, &incarnation, new)?;
+                    writer.write_single_use(step, document, &incarnation, new.bytes)?;
                 }
                 progress.reissued += 1;
                 REISSUED
             }
-            Outcome::Waits if fit_max == Fit::Same => {
+            Some(Err(NotWritten::Waits)) if fit_max == Fit::Same => {
                 progress.has_more = true;
                 continue;
             }
             _ if rows.get(&hash).is_some_and(|row| row.code.as_deref() != Some(FORKED)) => continue,
-            Outcome::Waits | Outcome::Failed => NOT_REISSUED,
+            _ => NOT_REISSUED,
         };
         let row = outcome_row(&replay.describe(change), code, rows.get(&hash));
         step.transaction.put(Table::Quarantine, index.quarantined(document, hash), &row);

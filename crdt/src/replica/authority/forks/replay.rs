@@ -1,32 +1,28 @@
 //! Replays changes that a fork cut off on another base.
 //!
-//! The edit of a change is the difference between the document before and after it. Places that a later cut change
-//! overwrote are left out, because that change's author writes them again.
+//! Places that a later cut change overwrote are left out, because that change's author writes them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::document::{Annotation, Commit, Deed, Document, Edit, Fit, Json, Pointer, Telling, Told, reapply};
-use crate::history::{DocumentHistory, StoredChange, reissue_message};
+use crate::chunk::ChangeChunk;
+use crate::document::{
+    Annotation, Annotations, Deed, Document, EditError, Fit, LocalChange, Matching, NotWritten, OnClash,
+    Pointer, Rewrite, SavedEdit, Telling, Told,
+};
+use crate::history::{DocumentHistory, StoredChange};
 use crate::id::ChangeHash;
-use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 
 /// Maximum length, in characters, of the values described in a quarantine row.
 const VALUES_CHARS_MAX: usize = 64 * 1024;
-
-pub(super) enum Outcome {
-    /// These new changes repeat the edit. There is at least one.
-    Written(Vec<Vec<u8>>),
-    /// The base differs too much from what the author had seen.
-    Waits,
-    /// The edit cannot be made on this base.
-    Failed,
-}
 
 pub(super) struct Replay {
     /// The document with the lost changes and their overwriters.
     full: Document,
     /// The document that the edits are made on.
     base: Document,
+    /// The changes that the base lacks.
+    missing: BTreeSet<ChangeHash>,
+    annotations: BTreeMap<ChangeHash, Annotation>,
     /// The changes that set or removed each place.
     overwriters: BTreeMap<Pointer, Vec<ChangeHash>>,
     /// The causal past of a place's overwriters, computed on first use.
@@ -48,12 +44,26 @@ impl Replay {
                 }
             }
         }
-        Self { full, base, overwriters: by_place, overwritten: BTreeMap::new() }
+        let (mut reader, mut annotations) = (Annotations::default(), BTreeMap::new());
+        for StoredChange { chunk, .. } in changes {
+            let annotation = reader.next(chunk);
+            annotations.extend((!base.contains(&chunk.hash)).then_some((chunk.hash, annotation)));
+        }
+        let missing = annotations.keys().copied().collect();
+        Self { full, base, missing, annotations, overwriters: by_place, overwritten: BTreeMap::new() }
+    }
+
+    fn save(&self, chunk: &ChangeChunk) -> Option<SavedEdit> {
+        self.full.save(chunk, self.annotations.get(&chunk.hash)?, Matching::History(&self.missing)).ok()
     }
 
     /// A human-readable description of a change's operations.
     pub(super) fn describe(&self, change: &StoredChange) -> String {
-        describe(&read_operations(&self.full, change))
+        let edit = self.save(&change.chunk);
+        edit.map_or_else(
+            || format!("{} invalid operations", change.chunk.ops),
+            |edit| edit.describe(VALUES_CHARS_MAX),
+        )
     }
 
     /// Replays a change on the base, entirely or not at all.
@@ -61,91 +71,16 @@ impl Replay {
         &mut self,
         change: &StoredChange,
         history: &DocumentHistory,
-        commit: Commit<'_>,
+        how: &mut Rewrite,
         fit_max: Fit,
-    ) -> Outcome {
-        let (edits, ends_deleted) = match self.edits(change, history) {
-            _ if change.chunk.deletes() => (Vec::new(), true),
-            _ if self.full.is_deleted(None) && self.is_overwritten(history, change, &Pointer::root()) => {
-                (Vec::new(), true)
-            }
-            Some((edits, fit)) if fit <= fit_max => {
-                let recreates = self.full.is_deleted(Some(&change.chunk.dependencies));
-                let stays_deleted = edits.is_empty() && self.base.is_deleted(None) && !recreates;
-                (edits, stays_deleted)
-            }
-            Some(_) => return Outcome::Waits,
-            None => return Outcome::Failed,
-        };
-        let earlier = history.reissues().get(&change.chunk.hash).into_iter().flatten().copied();
-        let (names, annotation) =
-            (reissue_message(earlier.chain([change.chunk.hash])), Annotation::of(&change.chunk));
-        // Keep the annotation if it fits, so that the re-issue is undone with its unit.
-        let message = |tag: &str| {
-            let annotated = format!("{names}\n{}", annotation.tagged(tag));
-            if annotated.len() <= CHANGE_MESSAGE_BYTES_MAX { annotated } else { format!("{names}\n{tag}") }
-        };
-        let before = (edits.len() != 1).then(|| self.base.clone());
-        let written = self.write(&edits, ends_deleted, commit, message);
-        if let Some(before) = before.filter(|_| written.is_none()) {
-            self.base = before;
+    ) -> Result<Vec<LocalChange>, NotWritten> {
+        let mut edit = self.save(&change.chunk).ok_or(NotWritten::Failed(EditError::Crash))?;
+        if self.full.is_deleted(None) && self.is_overwritten(history, change, &Pointer::root()) {
+            // Any other change would bring back the document that another author deletes again.
+            edit = edit.into_deletion();
         }
-        written.map_or(Outcome::Failed, Outcome::Written)
-    }
-
-    fn write(
-        &mut self,
-        edits: &[(Edit, &str)],
-        ends_deleted: bool,
-        commit: Commit<'_>,
-        message: impl Fn(&str) -> String,
-    ) -> Option<Vec<Vec<u8>>> {
-        let mut written = Vec::new();
-        for (edit, tag) in edits {
-            written.extend(
-                self.base.edit(Commit { message: Some(&message(tag)), ..commit }, edit).ok()?.changes,
-            );
-        }
-        if written.is_empty() {
-            // An empty change tells the other nodes that nothing is missing. A deletion's message cannot.
-            written.push(self.base.commit_empty(Commit { message: Some(&message("~op")), ..commit }).ok()?);
-            if ends_deleted {
-                written.extend(self.base.edit(commit, &Edit::Remove).ok()?.changes);
-            }
-        }
-        Some(written.into_iter().map(|change| change.bytes).collect())
-    }
-
-    /// Returns the edits that repeat a change on the base, each with its merge tag.
-    fn edits<'c>(
-        &mut self,
-        change: &'c StoredChange,
-        history: &DocumentHistory,
-    ) -> Option<(Vec<(Edit, &'c str)>, Fit)> {
-        let chunk = &change.chunk;
-        self.full.contains(&chunk.hash).then_some(())?;
-        // Reading only the one root field that the change touches keeps this fast in a large document.
-        let Telling { told, omitted } = read_operations(&self.full, change);
-        let fields =
-            BTreeSet::from_iter(told.iter().map(|told| told.pointer.steps().first().filter(|_| !told.gone)));
-        let field = fields.first().copied().flatten().filter(|_| fields.len() == 1 && omitted == 0);
-        let read = |document: &Document, heads: Option<&[ChangeHash]>| {
-            let is_absent =
-                heads.map_or(document.changes() == 0, <[_]>::is_empty) || document.is_deleted(heads);
-            match field {
-                _ if is_absent => Some(Json::Map(BTreeMap::new())),
-                None => document.read(None, heads).ok(),
-                Some(field) => {
-                    let value = document.read(Some(&Pointer::root().child(field)), heads).ok();
-                    Some(Json::Map(value.map(|value| (field.clone(), value)).into_iter().collect()))
-                }
-            }
-        };
-        let from = read(&self.full, Some(&chunk.dependencies))?;
-        let (to, onto) = (read(&self.full, Some(&[chunk.hash]))?, read(&self.base, None)?);
-        let tag = chunk.message.as_deref().and_then(|message| message.lines().next_back()?.split(' ').next());
-        let tag = tag.filter(|tag| tag.starts_with('~')).unwrap_or("~op");
-        reapply([&from, &to, &onto], tag, &mut |place| self.is_overwritten(history, change, place))
+        edit.skip_fields(&mut |place| self.is_overwritten(history, change, place));
+        self.base.write_saved(&edit, OnClash::Ancestor(fit_max), how)
     }
 
     fn is_overwritten(&mut self, history: &DocumentHistory, change: &StoredChange, place: &Pointer) -> bool {
@@ -165,23 +100,4 @@ fn read_operations(full_document: &Document, change: &StoredChange) -> Telling {
     let read =
         full_document.contains(&change.chunk.hash).then(|| full_document.tell(&[&change.bytes]).ok()?.pop());
     read.flatten().unwrap_or(Telling { told: Vec::new(), omitted: change.chunk.ops as usize })
-}
-
-fn describe(described: &Telling) -> String {
-    let operations = described.told.iter().map(|Told { pointer, deed, .. }| match deed {
-        Deed::Remove if pointer.is_root() => "delete the document".to_owned(),
-        Deed::Remove => format!("remove at {pointer}"),
-        Deed::Set(value) => format!("set {pointer} to {}", value.to_text()),
-        Deed::Increment(by) => format!("add {by} to {pointer}"),
-        Deed::Insert(value) => format!("insert {} into {pointer}", value.to_text()),
-        Deed::InsertText(text) => format!("insert {text:?} into {pointer}"),
-        Deed::RemoveText(count) => format!("erase {count} characters of {pointer}"),
-    });
-    let omitted = (described.omitted > 0).then(|| format!("{} more operations", described.omitted));
-    let text = Vec::from_iter(operations.chain(omitted)).join("; ");
-    match text.char_indices().nth(VALUES_CHARS_MAX) {
-        Some((end, _)) => format!("{} (truncated)", &text[..end]),
-        None if text.is_empty() => "no values".to_owned(),
-        None => text,
-    }
 }

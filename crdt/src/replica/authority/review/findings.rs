@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Exclusion, quarantine_rows};
+use super::Exclusion;
 use crate::codec::Signable;
-use crate::history::DocumentHistory;
+use crate::history::{DocumentHistory, Source};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::replica::recovery::{Affected, Incident, IncidentKind};
 use crate::replica::space::Space;
-use crate::store::tables::{EvictedRecord, evicted_key, record, walk_prefix};
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::{StoreError, StoreRead};
+use crate::view::{Cause as HiddenBy, Hidden};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
@@ -118,9 +118,18 @@ impl Space {
         excluded: &BTreeMap<ChangeHash, Exclusion>,
     ) -> Result<(), StoreError> {
         let (mut found, mut authors) = (DocumentFindings::default(), BTreeMap::new());
-        let rows =
-            if excluded.is_empty() { BTreeMap::new() } else { quarantine_rows(store, self.index, document)? };
-        for (hash, _) in rows.iter().filter(|(_, row)| row.is_readmissible()) {
+        let may_hide = !excluded.is_empty() || self.forks.affects(document);
+        let all =
+            may_hide.then(|| Hidden::all(Source { store, space: self.index, name: document })).transpose()?;
+        for Hidden { change: ref hash, cause, author, .. } in all.into_iter().flatten() {
+            match (cause, author) {
+                (HiddenBy::Removal | HiddenBy::Fork, _) => {}
+                (HiddenBy::Evicted, Some(writer)) => {
+                    found.by_cause.entry(Cause::Cut).or_default().add(writer.author, 1, *hash);
+                    continue;
+                }
+                _ => continue,
+            }
             let (Some(exclusion), Some(actor)) = (excluded.get(hash), history.actor_of(hash)) else {
                 continue;
             };
@@ -137,14 +146,6 @@ impl Space {
             };
             authors.insert(actor, author);
             found.by_cause.entry(cause).or_default().add(author, 1, *hash);
-        }
-        if self.forks.affects(document) {
-            walk_prefix(store, Table::Meta, &evicted_key(&self.index.document_rows(document)), |_, row| {
-                if let Ok(edit) = record::<EvictedRecord>(row, "evicted edit") {
-                    found.by_cause.entry(Cause::Cut).or_default().add(edit.author, 1, edit.change);
-                }
-                Ok(())
-            })?;
         }
         self.find_kept(store, document, history, &mut found)?;
         self.review.findings.set(document, found);

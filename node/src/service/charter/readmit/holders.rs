@@ -1,8 +1,10 @@
-//! Decides which member readmits an overdue edit. If two did so at once, it would apply twice.
+//! Decides which member readmits an overdue edit. While a member runs a release before 0.4.0, it would apply twice if two
+//! did so at once.
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
     charter::{Prefix, Role, covers},
+    feature::Feature,
     id::{AuthorKey, DocumentName, SpaceId},
     replica::{IncidentKind, MemberReport},
     view::HiddenChange,
@@ -18,6 +20,7 @@ pub(super) struct Holders {
     pub(super) roster: Roster,
     /// The other members that report overdue edits which were not dismissed.
     others: Vec<AuthorKey>,
+    takes_turns: bool,
 }
 
 impl Holders {
@@ -29,12 +32,14 @@ impl Holders {
             }
         }
         others.retain(|key| roster.get(*key).is_some_and(|report| !report.this_node));
-        Ok(Self { roster, others })
+        Ok(Self { takes_turns: !roster.all_support(Feature::RELEASE_0_4), roster, others })
     }
 
     /// Refuses an overdue edit that a live member may hold too, if that member goes first.
     pub(super) fn check_turn(&self, name: &DocumentName, hidden: &HiddenChange) -> Result<(), ServiceError> {
-        let Some(own) = self.roster.this_node().filter(|_| hidden.is_overdue) else { return Ok(()) };
+        let Some(own) = self.roster.this_node().filter(|_| hidden.is_overdue && self.takes_turns) else {
+            return Ok(());
+        };
         let scope = Prefix::new(name.as_str()).ok();
         let may_write = |report: &&MemberReport| covers(&report.member.rights, Role::Writer, scope.as_ref());
         // The author goes first, then admins, then the lowest key.

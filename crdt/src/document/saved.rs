@@ -1,0 +1,307 @@
+//! Saved edits: what a change did, in a form that can be written again without its history.
+//!
+//! Fork recovery, overdue edits and undo all use them. `record` makes one from a change. `locate` finds its targets in
+//! another version of the document, and decides whether it can be written there. `write` makes the change.
+//!
+//! A saved edit holds the values that its author wrote, and only digests of those that it replaced. It *clashes* where
+//! it meets a write that its author had not seen, unless the merge rules would keep both. See
+//! `docs/decisions/0086-saved-edits.md`.
+
+mod describe;
+mod elements;
+mod from_values;
+mod locate;
+mod record;
+mod waiting;
+mod write;
+
+use std::collections::BTreeMap;
+
+use automerge::Automerge;
+use minicbor::{Decode, Encode};
+use sha2::{Digest, Sha256};
+
+use super::origin::EditId;
+use super::read::{Crashed, Entry, Node, View};
+use super::tag::Intent;
+use super::{Json, Pointer, digest};
+use crate::id::ChangeHash;
+
+use elements::Span;
+pub(crate) use locate::Fit;
+pub(super) use locate::{Later, Located, Rule};
+pub(crate) use record::Matching;
+pub(crate) use waiting::Waiting;
+pub(crate) use write::{NotWritten, OnClash, Rewrite};
+
+type Version<'a> = View<'a, Automerge>;
+
+/// One edit, with its unit and message.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct SavedEdit {
+    #[n(0)]
+    pub(super) id: EditId,
+    /// The changes that it supersedes, oldest first. Empty for an undo.
+    #[n(1)]
+    pub(super) originals: Vec<ChangeHash>,
+    /// The annotation, as a commit message.
+    #[n(2)]
+    pub(super) annotation: Option<String>,
+    #[n(3)]
+    intent: Intent,
+    #[n(4)]
+    target: Target,
+    #[n(5)]
+    body: Body,
+}
+
+/// The document that an edit was made to.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+enum Target {
+    /// The edit created it.
+    #[n(0)]
+    New,
+    /// One that exists.
+    #[n(1)]
+    Existing,
+    /// One that has not been created again since these edits created it.
+    #[n(2)]
+    CreatedBy(#[n(0)] Vec<EditId>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+enum Body {
+    /// Those inside a list's elements come before that on the list, so that positions stay valid.
+    #[n(0)]
+    Operations(#[n(0)] Vec<Operation>),
+    #[n(1)]
+    Delete(#[n(0)] Seen),
+    /// Brings back a document that does not exist.
+    #[n(2)]
+    Restore(#[n(0)] Value),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+struct Operation {
+    /// The objects that lead to the place, each with the edit that must have made it.
+    #[n(0)]
+    parents: Vec<(Key, Option<EditId>)>,
+    #[n(1)]
+    key: Key,
+    #[n(2)]
+    action: Action,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+enum Key {
+    #[n(0)]
+    Field(#[n(0)] String),
+    #[n(1)]
+    Element(#[n(0)] Span),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+enum Action {
+    #[n(0)]
+    Set(#[n(0)] Set),
+    #[n(1)]
+    Remove(#[n(0)] Seen),
+    #[n(2)]
+    Increment(#[n(0)] i64),
+    /// Changes the list or text that this edit made.
+    #[n(3)]
+    Splice(#[n(0)] Option<EditId>, #[n(1)] Vec<Hunk>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+struct Set {
+    #[n(0)]
+    value: Value,
+    /// `None` if the place was empty.
+    #[n(1)]
+    replaced: Option<Seen>,
+    /// The amount by which a counter moved, so that increments which the author had not seen still count.
+    #[n(2)]
+    moved_by: Option<i64>,
+    /// For a list element, as [`Hunk::similar`].
+    #[n(3)]
+    similar: Option<usize>,
+}
+
+/// Replaces adjacent elements of a list or text.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+struct Hunk {
+    /// Its position in the author's version.
+    #[n(0)]
+    position: usize,
+    /// The element before it, then some earlier ones in case that is gone. Empty at the start.
+    #[n(1)]
+    previous: Vec<Span>,
+    /// The element after it; `None` at the end.
+    #[n(2)]
+    next: Option<Span>,
+    #[n(3)]
+    removed: Vec<Span>,
+    /// The value of each removed list element.
+    #[n(4)]
+    seen: Vec<Seen>,
+    /// A list or a text.
+    #[n(5)]
+    inserted: Value,
+    /// Number of elements like the inserted ones that the list had. If it has more, another write has added them too.
+    #[n(6)]
+    similar: Option<usize>,
+}
+
+/// Digests of a value that an edit replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+struct Seen {
+    /// `None` if release 0.3.0 saved the edit without it.
+    #[n(0)]
+    value: Option<u64>,
+    /// From [`writers_digest`]. `None` if only values are compared.
+    #[n(1)]
+    writers: Option<u64>,
+}
+
+/// A value, stored as JSON text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Value(Json);
+
+impl<C> Encode<C> for Value {
+    fn encode<W: minicbor::encode::Write>(
+        &self,
+        encoder: &mut minicbor::Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), minicbor::encode::Error<W::Error>> {
+        encoder.str(&self.0.to_text())?.ok()
+    }
+}
+
+impl<'b, C> Decode<'b, C> for Value {
+    fn decode(decoder: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
+        Json::parse(decoder.str()?).map(Self).map_err(minicbor::decode::Error::message)
+    }
+}
+
+impl SavedEdit {
+    /// Returns true if it was saved from a re-issue or an undo. Several such edits can have one ID.
+    fn is_derived(&self) -> bool {
+        self.originals.last().is_some_and(|change| self.id != EditId::of(*change))
+    }
+
+    /// Returns true if it changes nothing, like a change that only joins branches.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.target != Target::New && self.body == Body::Operations(Vec::new())
+    }
+
+    /// Returns true if it is itself a re-issue or an undo, and would count twice beside another node's.
+    pub(crate) fn may_count_twice(&self) -> bool {
+        let accumulates =
+            |operation: &Operation| matches!(operation.action, Action::Increment(_) | Action::Splice(..));
+        self.is_derived() && self.operations().iter().any(accumulates)
+    }
+
+    /// Leaves out the fields for which `is_skipped` returns true. The root pointer stands for all of them.
+    pub(crate) fn skip_fields(&mut self, is_skipped: &mut dyn FnMut(&Pointer) -> bool) {
+        let Body::Operations(operations) = &mut self.body else { return };
+        operations.retain_mut(|operation| {
+            let mut pointer = Pointer::root();
+            let mut is_kept = !is_skipped(&pointer);
+            for field in operation.fields() {
+                pointer.push_step(field.clone());
+                is_kept &= !is_skipped(&pointer);
+            }
+            if let Action::Set(Set { value: Value(Json::Map(members)), .. }) = &mut operation.action
+                && pointer.steps().len() > operation.parents.len()
+            {
+                skip_members(&pointer, members, is_skipped);
+            }
+            is_kept
+        });
+    }
+
+    /// Returns true if it deletes the document or removes a field.
+    pub(super) fn removes(&self) -> bool {
+        matches!(self.body, Body::Delete(_))
+            || self.operations().iter().any(|operation| matches!(operation.action, Action::Remove(_)))
+    }
+
+    /// The edit that subtracts this one's increments, and does nothing else.
+    pub(super) fn negated(self) -> Self {
+        let negate = |operation: &Operation| match operation.action {
+            Action::Increment(by) => {
+                Some(Operation { action: Action::Increment(by.wrapping_neg()), ..operation.clone() })
+            }
+            _ => None,
+        };
+        let body = Body::Operations(self.operations().iter().filter_map(negate).collect());
+        Self { body, intent: Intent::Explicit, target: Target::Existing, ..self }
+    }
+
+    fn operations(&self) -> &[Operation] {
+        if let Body::Operations(operations) = &self.body { operations } else { &[] }
+    }
+}
+
+impl Operation {
+    fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.parents.iter().map(|(key, _)| key).chain([&self.key])
+    }
+
+    /// The path of its place, up to the first list.
+    fn fields(&self) -> impl Iterator<Item = &String> {
+        self.keys().map_while(|key| if let Key::Field(name) = key { Some(name) } else { None })
+    }
+}
+
+impl Hunk {
+    fn inserts(&self) -> bool {
+        !self.items().is_empty() || self.text().is_some_and(|text| !text.is_empty())
+    }
+
+    fn items(&self) -> &[Json] {
+        if let Json::List(items) = &self.inserted.0 { items } else { &[] }
+    }
+
+    fn text(&self) -> Option<&str> {
+        if let Json::Text(text) = &self.inserted.0 { Some(text) } else { None }
+    }
+}
+
+/// Recursion is bounded by the document depth limit.
+fn skip_members(
+    map: &Pointer,
+    members: &mut BTreeMap<String, Json>,
+    is_skipped: &mut dyn FnMut(&Pointer) -> bool,
+) {
+    members.retain(|key, value| {
+        if let Json::Map(inner) = value {
+            skip_members(&map.child(key), inner, is_skipped);
+        }
+        !is_skipped(&map.child(key))
+    });
+}
+
+/// A one-way digest, because the value may have been erased. Those of `digest` can be inverted.
+pub(super) fn value_digest(value: &Json) -> u64 {
+    let hash = Sha256::digest(value.to_text());
+    u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
+}
+
+/// A digest of the edits that wrote a value, its rivals and its contents. It tells a value that nobody has touched from
+/// an equal one that was written later. Recursion is bounded by the document depth limit.
+fn writers_digest(version: &Version<'_>, entry: &Entry) -> Result<u64, Crashed> {
+    let scope = version.scope;
+    let ids = entry.rivals.iter().map(|(_, id)| id).chain([&entry.id]).filter_map(|id| scope.op(id));
+    let writers = std::collections::BTreeSet::from_iter(ids.map(|op| scope.edit_id(op).0));
+    let inner = match &entry.node {
+        Node::Map(maps) => version.members(maps)?.into_values().collect(),
+        Node::List(lists) => version.elements(lists)?,
+        Node::Scalar(_) | Node::Text(_) => Vec::new(),
+    };
+    inner.iter().try_fold(writers.into_iter().fold(0, digest::fold), |all, entry| {
+        Ok(digest::fold(all, writers_digest(version, entry)?))
+    })
+}

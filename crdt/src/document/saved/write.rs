@@ -1,0 +1,199 @@
+//! Writes a saved edit.
+
+use super::SavedEdit;
+use super::locate::{Fit, Located, Rule, Write};
+use crate::chunk::Serial;
+use crate::document::annotation::{PENDING_INTENT, carrier_message, with_intent};
+use crate::document::edit::{Script, Step, hashes};
+use crate::document::tag::Intent;
+use crate::document::{Commit, Deletion, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError};
+use crate::history::reissue_message;
+use crate::id::Actor;
+use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
+use crate::planted::is_planted;
+
+/// The treatment of the values that an edit's author had not seen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OnClash {
+    /// They stay, and nothing is written.
+    Refuse,
+    /// The edit replaces them.
+    Overwrite,
+    /// There are none: the document is part of the author's version. The edit waits if it fits worse than this.
+    Ancestor(Fit),
+}
+
+/// The author and the format of the changes that write an edit again.
+#[derive(Clone, Copy)]
+pub(crate) struct Rewrite {
+    pub(crate) actor: Actor,
+    pub(crate) time_seconds: i64,
+    /// The serial number of the next edit.
+    pub(crate) serial: Option<Serial>,
+    pub(crate) deletion: Deletion,
+    /// True if every member counts repeats once.
+    pub(crate) counts_once: bool,
+}
+
+impl Rewrite {
+    /// For a copy of a document that is never stored.
+    pub(crate) const TRIAL: Self = Self {
+        actor: Actor([0; 16]),
+        time_seconds: 0,
+        serial: None,
+        deletion: Deletion::Mark,
+        counts_once: true,
+    };
+}
+
+/// The reason why a saved edit was not written.
+#[derive(Debug)]
+pub(crate) enum NotWritten {
+    Clashes,
+    /// It fits worse than [`OnClash::Ancestor`] allows.
+    Waits,
+    Failed(EditError),
+}
+
+impl From<ReadError> for NotWritten {
+    fn from(error: ReadError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl SavedEdit {
+    /// The commit message. If it is too long, it loses the user's message first, and then the rest of the annotation.
+    fn message(&self, how: Rewrite) -> String {
+        let names =
+            (!self.originals.is_empty()).then(|| reissue_message(self.originals.iter().copied()) + "\n");
+        let mut words = String::from_iter(how.counts_once.then(|| format!(" {}", self.id)));
+        words.extend(how.serial.map(|serial| format!(" {serial}")));
+        let message =
+            |annotation: &str| format!("{}{annotation}{words}", names.as_deref().unwrap_or_default());
+        let annotations = self
+            .annotation
+            .iter()
+            .flat_map(|text| [text.as_str()].into_iter().chain(text.lines().next_back()));
+        annotations
+            .map(message)
+            .find(|text| text.len() <= CHANGE_MESSAGE_BYTES_MAX)
+            .unwrap_or_else(|| message(PENDING_INTENT))
+    }
+}
+
+impl Document {
+    /// Writes a saved edit, entirely or not at all. There is a change even if the edit has no effect, so that other
+    /// nodes learn that it is done. There is none if the document has the edit already.
+    pub(crate) fn write_saved(
+        &mut self,
+        edit: &SavedEdit,
+        on_clash: OnClash,
+        how: &mut Rewrite,
+    ) -> Result<Vec<LocalChange>, NotWritten> {
+        let (rule, fit_max) = match on_clash {
+            OnClash::Ancestor(fit_max) => (Rule::Ancestor, fit_max),
+            _ if !edit.is_derived() && self.index.writes_of(edit.id).next().is_some() => {
+                return Ok(Vec::new());
+            }
+            OnClash::Refuse => (Rule::Digests, Fit::Partial),
+            OnClash::Overwrite => (Rule::Overwrite, Fit::Partial),
+        };
+        let located = self.locate(edit, rule)?;
+        if !located.clashes.is_empty() {
+            return Err(NotWritten::Clashes);
+        }
+        if located.fit > fit_max {
+            return Err(NotWritten::Waits);
+        }
+        let mut changes = self.write_located(located, edit, *how).map_err(NotWritten::Failed)?;
+        if is_planted("readmit-twice") && on_clash == OnClash::Refuse {
+            changes.extend(self.write_located(self.locate(edit, rule)?, edit, *how).unwrap_or_default());
+        }
+        how.serial = how.serial.map(|serial| Serial { number: serial.number + 1, baseline: None });
+        Ok(changes)
+    }
+
+    pub(in crate::document) fn write_located(
+        &mut self,
+        located: Located,
+        edit: &SavedEdit,
+        how: Rewrite,
+    ) -> Result<Vec<LocalChange>, EditError> {
+        let (message, mut changes) = (edit.message(how), Vec::new());
+        let commit = Commit { actor: how.actor, time_seconds: how.time_seconds, message: Some(&message) };
+        self.write_changes(located, commit, how.deletion, &mut changes)
+            .inspect_err(|_| self.roll_back(&hashes(&changes)))?;
+        Ok(changes)
+    }
+
+    fn write_changes(
+        &mut self,
+        located: Located,
+        commit: Commit<'_>,
+        deletion: Deletion,
+        changes: &mut Vec<LocalChange>,
+    ) -> Result<(), EditError> {
+        if !located.parents.is_empty() {
+            // In a change of their own, they merge with the equal ones that other nodes create.
+            let steps = located.parents.into_iter().map(|(pointer, value)| Step::Replace { pointer, value });
+            changes
+                .extend(self.run(commit, &Script { steps: steps.collect(), intent: Intent::Set })?.changes);
+        }
+        let edited = match located.write {
+            Write::Script(script) => self.run(commit, &script)?,
+            Write::Restore(value) => return self.write_restored(commit, value, changes),
+            Write::Delete => self.edit_with(commit, &Edit::Remove, deletion)?,
+            Write::Nothing if self.exists() => self.run(commit, &Script::default())?,
+            Write::Nothing => {
+                changes.push(self.commit_empty(Commit {
+                    message: carrier_message(commit.message).as_deref(),
+                    ..commit
+                })?);
+                let serial = Serial::of(commit.message).map(|serial| format!("{PENDING_INTENT} {serial}"));
+                self.edit_with(Commit { message: serial.as_deref(), ..commit }, &Edit::Remove, deletion)?
+            }
+        };
+        changes.extend(edited.changes);
+        Ok(())
+    }
+
+    /// Brings back the fields that a deletion left in place, so that concurrent edits of them still apply. Counters are
+    /// set again instead: that keeps concurrent increments, and also those that create the document again.
+    fn write_restored(
+        &mut self,
+        commit: Commit<'_>,
+        value: Json,
+        changes: &mut Vec<LocalChange>,
+    ) -> Result<(), EditError> {
+        let Json::Map(members) = &value else { return Err(EditError::RootNotObject) };
+        let counters = members.iter().filter(|(_, value)| matches!(value, Json::Counter(_)));
+        let mut steps = Vec::from_iter(counters.map(|(name, value)| Step::Replace {
+            pointer: Pointer::root().child(name),
+            value: value.clone(),
+        }));
+        if self.is_deleted(None) && steps.len() < members.len() {
+            changes.push(
+                self.commit_empty(Commit {
+                    message: with_intent(commit.message, "~op").as_deref(),
+                    ..commit
+                })?,
+            );
+            if steps.is_empty() && self.read(None, None)? == value {
+                return Ok(());
+            }
+        }
+        steps.push(Step::Edit(Edit::Put { value, base: None }));
+        changes.extend(self.run(commit, &Script { steps, intent: Intent::Set })?.changes);
+        Ok(())
+    }
+}
+
+impl Located {
+    pub(in crate::document) fn writes(&self) -> bool {
+        !matches!(self.write, Write::Nothing)
+    }
+
+    pub(in crate::document) fn restores(&self) -> bool {
+        matches!(self.write, Write::Restore(_))
+    }
+}

@@ -1,0 +1,32 @@
+//! Writes the edits of an undo, which a reader has planned on an earlier commit.
+
+use super::loads::WriteError;
+use crate::document::{NotWritten, OnClash, SavedEdit};
+use crate::id::DocumentName;
+use crate::replica::document_writer::DocumentWriter;
+use crate::replica::effect::{Refusal, Written};
+use crate::replica::step::Step;
+
+/// Stops at an edit whose place was written meanwhile. Those before it stay, each with its record, so a second undo
+/// continues there.
+pub(super) fn write(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    edits: &[SavedEdit],
+) -> Result<Written, WriteError> {
+    let mut failure = None;
+    let written = writer.write_saved(step, name, |document, how| {
+        let write = |edit| {
+            document.write_saved(edit, OnClash::Refuse, how).map_err(|error| failure = Some(error)).ok()
+        };
+        edits.iter().map_while(write).flatten().collect()
+    })?;
+    match failure {
+        None => Ok(written),
+        Some(NotWritten::Failed(error)) => Err(Refusal::Edit(error).into()),
+        Some(NotWritten::Clashes | NotWritten::Waits) => {
+            Err(Refusal::Precondition { heads: written.heads }.into())
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Writes overdue edits again: those that a person selects, and this node's own after a sync with a current member.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Progress;
+use crate::document::OnClash;
+use crate::id::{AuthorKey, ChangeHash, DocumentName};
+use crate::replica::document_writer::DocumentWriter;
+use crate::replica::documents::loads::WriteError;
+use crate::replica::effect::Refusal;
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::store::StoreError;
+use crate::store::retention::OverdueRecord;
+use crate::time::Moment;
+use crate::view::write_overdue;
+
+/// Most edits written in one step.
+const WRITTEN_MAX: usize = 128;
+/// Most documents visited in one step.
+const DOCUMENTS_MAX: usize = 16;
+/// Time between the sync and the first write, in which the other neighbours can bring a rival baseline or a dismissal.
+const DELAY: Duration = Duration::from_secs(3);
+
+/// The documents in which this node may have edits to write by itself. After a start, it tries all of them once.
+#[derive(Default)]
+pub(super) struct Readmission {
+    /// They wait for the next complete sync.
+    untried: BTreeSet<DocumentName>,
+    due: BTreeSet<DocumentName>,
+    at: Moment,
+}
+
+impl Readmission {
+    pub(super) fn add(&mut self, name: &DocumentName) {
+        self.due.remove(name);
+        self.untried.insert(name.clone());
+    }
+
+    pub(super) fn forget(&mut self, name: &DocumentName) {
+        self.due.remove(name);
+        self.untried.remove(name);
+    }
+
+    pub(super) fn wakeup(&self) -> Option<Moment> {
+        (!self.due.is_empty()).then_some(self.at)
+    }
+}
+
+impl Space {
+    /// Handles a complete sync with a member that does not await one itself.
+    pub(crate) fn on_current_session(&mut self, now: Moment, peer: AuthorKey) {
+        if !self.retention.overdue.readmission.untried.is_empty()
+            && self.retention.agrees_with(peer)
+            && self.may_readmit()
+        {
+            let Readmission { untried, due, at } = &mut self.retention.overdue.readmission;
+            if due.is_empty() {
+                *at = now + DELAY;
+            }
+            due.append(untried);
+        }
+    }
+
+    /// Returns true if no baseline or erasure is about to replace the documents, and a repeat would count once.
+    fn may_readmit(&self) -> bool {
+        let retention = &self.retention;
+        retention.progress == Progress::Complete
+            && retention.rivals.is_empty()
+            && retention.pending_erasures().next().is_none()
+            && !self.first_sync.is_awaited()
+            && self.counts_repeats_once()
+    }
+}
+
+/// Writes some of this node's own edits, if they are due. Whatever cannot be tried now waits for another sync.
+pub(super) fn readmit_own(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
+    let mut count = 0;
+    for _ in 0..DOCUMENTS_MAX {
+        let (own, space) = (writer.own_key(), writer.space_mut());
+        let queue = &space.retention.overdue.readmission;
+        let Some(name) =
+            queue.due.first().filter(|_| queue.at <= step.now.monotonic && count < WRITTEN_MAX).cloned()
+        else {
+            break;
+        };
+        space.retention.overdue.readmission.add(&name);
+        if !space.may_readmit() {
+            continue;
+        }
+        let keys = space.charter.lineage(own);
+        let is_own = |record: &OverdueRecord| record.is_automatic.is_some() && keys.contains(&record.author);
+        let written =
+            match write(writer, step, &name, is_own, OnClash::Refuse).map_err(WriteError::into_refusal) {
+                Ok(written) => written,
+                Err(Refusal::Store(error)) => return Err(error),
+                // The document is loading, the space is full, or this node may not write it. The warning stays.
+                Err(_) => continue,
+            };
+        count += written;
+        let queue = &mut writer.space_mut().retention.overdue.readmission;
+        queue.forget(&name);
+        queue.due.extend((written == WRITTEN_MAX).then_some(name));
+    }
+    Ok(())
+}
+
+/// Writes some of a document's overdue edits again. Returns false if none of `changes` is overdue.
+pub(crate) fn readmit_overdue(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    changes: &BTreeSet<ChangeHash>,
+    on_clash: OnClash,
+) -> Result<bool, Refusal> {
+    let is_overdue = changes.iter().any(|change| writer.space().retention.overdue.contains(name, change));
+    if is_overdue {
+        write(writer, step, name, |record| changes.contains(&record.change), on_clash)
+            .map_err(WriteError::into_refusal)?;
+    }
+    Ok(is_overdue)
+}
+
+/// Returns the number of edits written.
+fn write(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    is_selected: impl Fn(&OverdueRecord) -> bool,
+    on_clash: OnClash,
+) -> Result<usize, WriteError> {
+    let index = writer.space().index;
+    let mut records = OverdueRecord::all(&step.transaction, index, name)?;
+    if !records.iter().any(&is_selected) {
+        return Ok(0);
+    }
+    // A later baseline may have let an original apply, or another node may have readmitted it.
+    writer.load_history_for(step, name, &Vec::from_iter(records.iter().map(|record| record.change)))?;
+    let history = writer.history(name)?;
+    let shown = history.reissues().iter().filter(|(hash, _)| history.shows(hash));
+    let repeated = BTreeSet::from_iter(shown.flat_map(|(_, originals)| originals));
+    let is_done =
+        |record: &mut OverdueRecord| repeated.contains(&record.change) || history.shows(&record.change);
+    let mut done = Vec::from_iter(records.extract_if(.., is_done).map(|record| record.change));
+    let mut written = Vec::new();
+    writer.write_saved(step, name, |document, how| {
+        let edits = write_overdue(document, &records, is_selected, (on_clash, how)).take(WRITTEN_MAX);
+        edits.inspect(|(original, _)| written.push(*original)).flat_map(|(_, changes)| changes).collect()
+    })?;
+    done.extend(&written);
+    let retention = &mut writer.space_mut().retention;
+    retention.overdue.remove(step, index, name, &done);
+    retention.schedule.wake();
+    Ok(written.len())
+}

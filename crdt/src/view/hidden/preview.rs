@@ -1,0 +1,92 @@
+//! Shows what a readmission would do, on a copy of the document.
+
+use std::collections::BTreeSet;
+
+use super::{Hidden, HiddenChange, write_overdue};
+use crate::document::{Annotation, Document, Json, Matching, OnClash, Rewrite};
+use crate::history::{Source, changes_up_to, seqs};
+use crate::id::{ChangeHash, DocumentName, SpaceId};
+use crate::store::StoreError;
+use crate::view::{ReadFault, Reader};
+
+/// The effect of a readmission on one document.
+pub struct Preview {
+    /// The value before and after it; `None` where the document does not exist.
+    pub values: [Option<Json>; 2],
+    /// The changes that would stay hidden.
+    pub remaining: BTreeSet<ChangeHash>,
+}
+
+/// Tries a readmission of changes from [`Reader::hidden`]. Where a cut change would open a conflict, its value is shown.
+///
+/// # Errors
+/// [`ReadFault`].
+pub fn preview_readmission(
+    reader: &Reader,
+    (space, name): (SpaceId, &DocumentName),
+    changes: &[HiddenChange],
+    is_forced: bool,
+) -> Result<Preview, ReadFault> {
+    let store = reader.store().snapshot()?;
+    let source = Source { store: &*store, space: reader.space(space)?.index, name };
+    let value = |document: &Document| {
+        document.existing_value(None).map_err(|error| StoreError::Corrupt(error.to_string()))
+    };
+    let selected = BTreeSet::from_iter(changes.iter().map(|hidden| hidden.change));
+    let (hidden, mut document) = (Hidden::all(source)?, reader.present(space, name)?);
+    let (before, mut done) = (value(&document)?, BTreeSet::new());
+    if changes.iter().any(|hidden| !hidden.is_overdue) {
+        document = with_quarantined(source, &hidden, changes, &mut done)?;
+    }
+    let records = Vec::from_iter(hidden.into_iter().filter_map(|hidden| hidden.edit));
+    let (on_clash, mut how) = (if is_forced { OnClash::Overwrite } else { OnClash::Refuse }, Rewrite::TRIAL);
+    let written = write_overdue(
+        &mut document,
+        &records,
+        |record| selected.contains(&record.change),
+        (on_clash, &mut how),
+    );
+    done.extend(written.map(|(change, _)| change));
+    Ok(Preview { values: [before, value(&document)?], remaining: &selected - &done })
+}
+
+/// Builds the document with the selected late changes, and writes the selected cut ones again.
+fn with_quarantined(
+    source: Source<'_>,
+    hidden: &[Hidden],
+    selected: &[HiddenChange],
+    done: &mut BTreeSet<ChangeHash>,
+) -> Result<Document, StoreError> {
+    let [cut, late] = [true, false].map(|is_cut| {
+        BTreeSet::from_iter(
+            selected.iter().filter(|one| !one.is_overdue && one.is_cut == is_cut).map(|one| one.change),
+        )
+    });
+    let missing = &BTreeSet::from_iter(hidden.iter().map(|hidden| hidden.change)) - &late;
+    let (mut full, Source { store, space, name }) = (source.origin()?, source);
+    let changes = changes_up_to(store, space, name, &source.frontier()?, &seqs(&full.tips()), &|hash| {
+        full.can_follow(hash)
+    })?;
+    let (left_out, shown): (Vec<_>, Vec<_>) =
+        changes.iter().partition(|change| missing.contains(&change.chunk.hash));
+    if let Some(poison) = full
+        .apply(&Vec::from_iter(shown.iter().map(|change| change.bytes.as_slice())))
+        .iter()
+        .find(|poison| poison.reason.diverges())
+    {
+        return Err(StoreError::Corrupt(format!("a change of {name:?} {}", poison.reason)));
+    }
+    done.extend(late);
+    let mut document = full.without_size_limit();
+    full.apply(&Vec::from_iter(
+        left_out.iter().filter(|_| !cut.is_empty()).map(|change| change.bytes.as_slice()),
+    ));
+    for chunk in left_out.iter().map(|change| &change.chunk).filter(|chunk| cut.contains(&chunk.hash)) {
+        let edit = full.save(chunk, &Annotation::default(), Matching::History(&missing));
+        let is_written = edit.is_ok_and(|edit| {
+            document.write_saved(&edit, OnClash::Overwrite, &mut { Rewrite::TRIAL }).is_ok()
+        });
+        done.extend(is_written.then_some(chunk.hash));
+    }
+    Ok(document)
+}

@@ -1,0 +1,122 @@
+//! A mesh of nodes on the current release, driven by the commands of `docs/merging.md`.
+
+use std::time::Duration;
+
+use starling_crdt::document::{Annotation, Document, Edit, Json};
+use starling_crdt::feature::VERSION;
+use starling_crdt::id::{ChangeHash, SpaceId};
+use starling_crdt::replica::{Condition, Reply, Write};
+use starling_crdt::view::ChangeFilter;
+use starling_testkit::mesh::Mesh;
+
+use super::command;
+
+/// The period and the grace period of a retention, in seconds.
+const RETENTION: [u64; 2] = [20, 40];
+
+pub(super) struct Fleet {
+    pub(super) mesh: Mesh,
+    pub(super) space: SpaceId,
+}
+
+impl Fleet {
+    pub(super) fn new(nodes: u8) -> Self {
+        let mut mesh = Mesh::new(nodes, 1);
+        (0..nodes).for_each(|node| mesh.restart_as(node.into(), VERSION));
+        let mut fleet = Self { space: mesh.shared_space(), mesh };
+        fleet.heal();
+        fleet
+    }
+
+    pub(super) fn with_keepers(nodes: u8, keepers: &[usize]) -> Self {
+        let mut fleet = Self::new(nodes);
+        fleet.mesh.set_retention(fleet.space, RETENTION, keepers);
+        fleet.wait(1);
+        fleet
+    }
+
+    pub(super) fn wait(&mut self, seconds: u64) {
+        self.mesh.run(Duration::from_secs(seconds));
+    }
+
+    pub(super) fn wait_for_prune(&mut self) {
+        self.wait(5 * RETENTION[1]);
+    }
+
+    /// Delivers the writes so far, then cuts every link.
+    pub(super) fn split(&mut self) {
+        self.wait(1);
+        (1..self.mesh.nodes.len()).for_each(|node| self.mesh.partition(&Vec::from_iter(0..node), &[node]));
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.mesh.heal();
+        self.mesh.connect_all();
+        self.wait(15);
+    }
+
+    pub(super) fn write(
+        &mut self,
+        node: usize,
+        name: &str,
+        edit: Edit,
+        annotation: Annotation,
+    ) -> ChangeHash {
+        let (space, document) = (self.space, name.parse().unwrap());
+        let write = Write { space, document, edit, condition: Condition::default(), request_id: None };
+        match self.mesh.write_annotated(node, write, annotation) {
+            Ok(Reply::Written(written)) => written.heads[0],
+            other => panic!("{name}: {other:?}"),
+        }
+    }
+
+    pub(super) fn run(&mut self, node: usize, name: &str, text: &str) -> ChangeHash {
+        self.write(node, name, command(text), Annotation::default())
+    }
+
+    pub(super) fn document(&self, node: usize, name: &str) -> Document {
+        let view = self.mesh.nodes[node]
+            .reader
+            .view(self.space, &name.parse().unwrap(), |view, _| view.document().clone());
+        view.map(|(document, _)| document).unwrap_or_default()
+    }
+
+    pub(super) fn value(&self, node: usize, name: &str) -> Option<Json> {
+        self.document(node, name).existing_value(None).unwrap()
+    }
+
+    /// The value that all nodes show, or `none`.
+    #[track_caller]
+    pub(super) fn shown(&self, name: &str) -> String {
+        let value = self.value(0, name);
+        (1..self.mesh.nodes.len())
+            .for_each(|node| assert_eq!(self.value(node, name), value, "{name} on {node}"));
+        value.map_or_else(|| "none".to_owned(), |value| value.to_text())
+    }
+
+    pub(super) fn quarantined(&self, node: usize, name: &str) -> Vec<String> {
+        self.mesh.quarantined(node, self.space, name).into_iter().map(|change| change.reason).collect()
+    }
+
+    /// Undoes changes as the service does, in the unit with this ID. Returns the places that were left alone.
+    pub(super) fn undo(&mut self, node: usize, name: &str, filter: &ChangeFilter, unit: &str) -> Vec<String> {
+        let (reader, own) = (&self.mesh.nodes[node].reader, self.mesh.nodes[node].key);
+        let selected = reader.undoable(
+            self.space,
+            &name.parse().unwrap(),
+            (filter, own),
+            &mut reader.witness(self.space).unwrap(),
+        );
+        let (document, annotation) =
+            (self.document(node, name), Annotation::default().with_unit(unit).unwrap());
+        let undo = document.undo(&selected.unwrap().expect("a change matches"), Some(&annotation)).unwrap();
+        if undo.value != document.existing_value(None).unwrap() {
+            let edit =
+                undo.value.map_or(Edit::Remove, |value| Edit::Put { value, base: Some(document.heads()) });
+            self.write(node, name, edit, undo.annotation);
+        }
+        let mut skipped = Vec::from_iter(undo.skipped.iter().map(ToString::to_string));
+        skipped.extend(undo.is_partial.then(|| self.undo(node, name, filter, unit)).into_iter().flatten());
+        skipped
+    }
+}

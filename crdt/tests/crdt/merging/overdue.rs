@@ -1,0 +1,197 @@
+//! Overdue edits: who writes them again, and what a person can do with the rest. Node 0 is the keeper.
+
+use starling_crdt::document::Annotation;
+use starling_crdt::feature::VERSION;
+use starling_crdt::internal::preview_readmission;
+use starling_crdt::replica::Command;
+use starling_crdt::view::ChangeFilter;
+use starling_testkit::draws::Draws;
+
+use super::command;
+use super::fleet::Fleet;
+use super::undo::counters;
+
+const START: &str = r#"put {"a":"secret","l":[{"id":1}],"n":#10,"t":{"$text":"80"}}"#;
+
+/// Node 1 writes the second list of commands while the keeper writes the first and prunes.
+fn diverge(fleet: &mut Fleet, name: &str, sides: [&str; 2]) {
+    fleet.run(0, name, &counters(START));
+    fleet.split();
+    (0..2)
+        .for_each(|node| counters(sides[node]).split("; ").for_each(|text| _ = fleet.run(node, name, text)));
+    fleet.wait_for_prune();
+}
+
+fn field(fleet: &Fleet, name: &str, pointer: &str) -> String {
+    fleet.shown(name);
+    fleet.document(0, name).read(Some(&super::pointer(pointer)), None).unwrap().to_text()
+}
+
+#[test]
+fn a_clashing_edit_shows_both_values_and_can_be_forced_as_previewed() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    let rows = r#"
+        set /a 3 | set /a 2 | set /a to 2, but /a is now 3 | /a | 2
+        set /a 3; set /a "secret" | set /a 2 | but /a is now "secret" | /a | 2
+        set /n #5; inc /n 1 | set /n #7; inc /n 2 | set /n to #7, but /n is now #8 | /n | #10
+        set /t {"$text":"81"} | set /t {"$text":"90"} | insert "90" into /t, but /t is now {"$text":"81"} | /t | {"$text":"90"}
+        set /l/0/b 1 | rm /l/0 | remove at /l/0, but /l/0 is now {"b":1,"id":1} | /l | []
+        set /a 3 | rm; inc /n 2 | delete the document, but the document is now {"a":3 | | {"n":#2}
+        rm | inc /n 2; insert /l/- 5 | add 2 to /n, but the document is now deleted | | {"l":[5],"n":#2}
+        rm; inc /n 1 | inc /n 2 | add 2 to /n, but the document is now {"n":#1} | | {"n":#3}"#;
+    for (rank, row) in counters(rows).lines().skip(1).enumerate() {
+        let (name, cells) = (format!("d{rank}"), Vec::from_iter(row.split('|').map(str::trim)));
+        diverge(&mut fleet, &name, [cells[0], cells[1]]);
+        fleet.heal();
+        let listed = fleet.quarantined(1, &name).concat();
+        assert!(listed.contains(cells[2]), "{row}: {listed}");
+        let (reader, document) = (&fleet.mesh.nodes[1].reader, name.parse().unwrap());
+        let hidden = reader.hidden(fleet.space, &document, |_| true).unwrap();
+        let [plain, forced] = [false, true]
+            .map(|force| preview_readmission(reader, (fleet.space, &document), &hidden, force).unwrap());
+        assert_eq!(
+            (plain.remaining.len(), &plain.values[1]),
+            (hidden.len(), &fleet.value(1, &name)),
+            "{row}"
+        );
+        fleet
+            .mesh
+            .command(1, fleet.space, Command::ReadmitForced { document, changes: plain.remaining })
+            .unwrap();
+        fleet.wait(1);
+        assert_eq!(
+            (field(&fleet, &name, cells[3]).as_str(), fleet.quarantined(1, &name)),
+            (cells[4], vec![]),
+            "{row}"
+        );
+        assert_eq!(forced.values[1], fleet.value(1, &name), "{row}");
+    }
+}
+
+#[test]
+fn a_saved_edit_holds_no_earlier_value_and_a_dismissal_discards_it() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    diverge(&mut fleet, "doc", ["rm", r#"set /a "mine""#]);
+    fleet.heal();
+    let holds = |fleet: &Fleet| ["secret", "mine"].map(|text| crate::retention::holds(&fleet.mesh, 1, text));
+    assert_eq!(holds(&fleet), [false, true]);
+    let incidents = fleet.mesh.recovery(0, fleet.space).incidents;
+    fleet
+        .mesh
+        .administer(0, fleet.space, |planner| planner.dismiss(incidents.iter().map(|incident| incident.id)))
+        .unwrap();
+    fleet.wait(5);
+    assert_eq!((holds(&fleet), fleet.quarantined(1, "doc")), ([false, false], vec![]));
+}
+
+#[test]
+fn edits_wait_until_every_member_is_upgraded_and_keep_their_unit() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    fleet.mesh.restart_as(0, "0.3.0");
+    fleet.heal();
+    diverge(&mut fleet, "doc", ["inc /n 3", "inc /n 1; set /n #0; inc /n 1; set /n #0"]);
+    fleet.write(1, "doc", command("inc /n 50"), Annotation::default().with_unit("u000000000001").unwrap());
+    fleet.heal();
+    assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc").len()), (counters("#13"), 5));
+    fleet.mesh.set_retention(fleet.space, [10_000, 10_000], &[0]);
+    fleet.mesh.restart_as(0, VERSION);
+    fleet.heal();
+    fleet.wait(300);
+    assert_eq!(field(&fleet, "doc", "/n"), counters("#53"));
+    let mut filter = ChangeFilter::default();
+    filter.unit = Some("u000000000001".to_owned());
+    fleet.undo(0, "doc", &filter, "u000000000002");
+    fleet.wait(1);
+    assert_eq!(field(&fleet, "doc", "/n"), counters("#3"));
+}
+
+#[test]
+fn edits_that_two_holders_write_again_while_apart_count_once() {
+    let mut fleet = Fleet::with_keepers(4, &[0]);
+    diverge(
+        &mut fleet,
+        "doc",
+        ["inc /n 3", "inc /n 1; inc /m 2; insert /l/- 7; insert /l/- 7; splice /t 2 0 !!; splice /t 2 1 ?"],
+    );
+    fleet.mesh.heal();
+    fleet.mesh.partition(&[0], &[1, 2, 3]);
+    (2..4).for_each(|node| fleet.mesh.connect(1, node));
+    fleet.wait(5);
+    fleet.mesh.heal();
+    fleet.mesh.partition(&[1], &[0, 2, 3]);
+    (2..4).for_each(|node| fleet.mesh.connect(0, node));
+    fleet.wait(10);
+    fleet.split();
+    (2..4).for_each(|node| {
+        assert_eq!(fleet.mesh.readmit_all(node, fleet.space), 6, "only its author writes by itself")
+    });
+    for _ in 0..2 {
+        fleet.heal();
+        assert_eq!(
+            fleet.shown("doc"),
+            counters(r#"{"a":"secret","l":[{"id":1},7,7],"m":#2,"n":#14,"t":{"$text":"80?!"}}"#)
+        );
+        assert_eq!(fleet.mesh.recovery(0, fleet.space).incidents, []);
+        fleet.wait_for_prune();
+    }
+}
+
+#[test]
+fn an_overdue_undo_is_not_added_to_the_same_undo_that_was_pruned() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    fleet.run(0, "doc", &counters(START));
+    let mut filter = ChangeFilter::default();
+    filter.hashes.push(fleet.run(0, "doc", "inc /n -1").to_string());
+    fleet.split();
+    (0..2).for_each(|node| _ = fleet.undo(node, "doc", &filter, "u000000000001"));
+    fleet.run(0, "doc", "inc /n 5");
+    fleet.wait_for_prune();
+    fleet.heal();
+    assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc").len()), (counters("#15"), 1));
+}
+
+#[test]
+fn edits_of_an_erased_document_wait_for_a_person() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    diverge(
+        &mut fleet,
+        "doc",
+        ["insert /l/- 5", "inc /n 1; set /a 2; set /l/0/b 3; insert /l/- 4; splice /t 1 1 1"],
+    );
+    fleet.mesh.erase(0, fleet.space, "doc");
+    fleet.heal();
+    assert_eq!(fleet.mesh.readmit_all(1, fleet.space), 5);
+    fleet.wait(1);
+    assert_eq!(
+        fleet.shown("doc"),
+        counters(r#"{"a":2,"l":[{"b":3,"id":1},4,5],"n":#11,"t":{"$text":"81"}}"#)
+    );
+}
+
+#[test]
+fn any_chain_of_edits_returns_whole_if_the_keeper_wrote_elsewhere() {
+    let (mut fleet, mut expected) = (Fleet::with_keepers(2, &[0]), Vec::new());
+    let names = Vec::from_iter((0..super::random::seeds(16)).map(|seed| format!("d{seed}")));
+    names.iter().for_each(|name| _ = fleet.run(0, name, &counters(START)));
+    fleet.split();
+    for (name, seed) in names.iter().zip(0..) {
+        let mut draws = Draws(seed);
+        fleet.run(0, name, "set /hub 1");
+        for _ in 0..if seed == 0 { 200 } else { 30 } {
+            let [x, y] = [draws.below(3), draws.below(3)];
+            let texts = counters(&format!(
+                r#"inc /n {x}; set /n #{x}; rm /n; set /a {x}; rm /a; set /a {{"l":[{x}]}}; insert /a/l/- {y}; rm /l/{x}; insert /l/{x} {y}; insert /l/- {{"id":{x},"c":#0}}; inc /l/{x}/c 1; set /l/{x} {y}; set /l [{x},{{"id":{y}}},{y}]; splice /t {x} {y} a b; set /t {{"$text":"{x} a {y}"}}"#
+            ));
+            let texts = Vec::from_iter(texts.split("; "));
+            // An edit of a place that does not exist is refused.
+            _ = fleet.mesh.write(1, fleet.space, name, command(texts[draws.below(texts.len())]));
+        }
+        fleet.run(1, name, "set /hub 1");
+        expected.push(fleet.value(1, name).unwrap().to_text());
+    }
+    fleet.wait_for_prune();
+    fleet.heal();
+    for (name, expected) in names.iter().zip(expected) {
+        assert_eq!((fleet.shown(name), fleet.quarantined(1, name)), (expected, vec![]), "{name}");
+    }
+}

@@ -1,0 +1,209 @@
+//! Undo decides by history. Different undos add up, and the same undo counts once.
+
+use starling_crdt::document::Annotation;
+use starling_crdt::view::ChangeFilter;
+use starling_testkit::draws::Draws;
+
+use super::fleet::Fleet;
+use super::{Node, command};
+
+/// The start, the steps, the result, and then the places left alone and those in conflict (`!`). A step is `split`,
+/// `heal`, or a node and its command. Commands are numbered from 1, for `undo`.
+const STORIES: &str = r#"
+{"n":#10} | 0 inc /n -1; 1 inc /n -1; split; 0 undo 1; 1 undo 2 | {"n":#10} |
+{"n":#10} | 0 inc /n -1; split; 0 undo 1; 1 inc /n 5; 1 undo 1; 2 undo 1 | {"n":#15} |
+{"n":#10} | 0 inc /n -1; split; 0 undo 1; 1 undo 1; heal; 2 undo 2; 2 undo 3 | {"n":#9} |
+{"n":#10} | 0 inc /n -1; split; 0 undo 1; 0 undo 2; 0 undo 1; 1 undo 1 | {"n":#10} |
+{"n":#10} | 0 inc /n -1; split; 0 undo 1; 0 set /n #40; 1 undo 1 | {"n":#40} |
+{"n":#10} | 0 inc /n -5; 1 set /n #40; 0 undo 1 | {"n":#40} | '/n'
+{"n":#10} | 0 inc /n -5; 1 set /n #40; 0 undo 2; 0 undo 1 | {"n":#10} |
+{"n":#100} | 0 set /n #1000; 1 set /n #100; 0 undo 1 | {"n":#100} | '/n'
+{"n":#100} | 0 set /n #1000; split; 0 inc /n -1; 1 inc /n -1; 2 inc /n -7; 0 undo 1; 1 undo 1; 2 undo 1 | {"n":#91} |
+{} | 0 inc /n 500; 1 inc /n 2; 0 undo 1 | {"n":#2} |
+{} | 0 inc /n 500; 0 undo 1 | {} |
+{} | split; 0 inc /n 500; 1 inc /n 2; heal; 0 undo 1 | {"n":#2} |
+{} | split; 0 inc /n 500; 1 inc /n 2; 0 undo 1 | {"n":#2} |
+{} | 0 inc /n 500; split; 1 inc /n 2; 0 undo 1 | {} | !'/n'
+{"n":#1} | 0 rm; 0 inc /n 500; 1 inc /n 2; 0 undo 2 | {"n":#2} |
+{"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2 | none |
+{"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2; 0 undo 1 | {"n":#1} |
+{"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"n":#102} |
+{"a":1,"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"n":#102} | !''
+{"a":1,"l":[1],"n":#1} | 0 rm; split; 0 undo 1; 1 undo 1 | {"a":1,"l":[1],"n":#1} |
+{"a":1,"l":[1],"n":#1} | split; 0 rm; 0 undo 1; 1 set /a 2; 1 insert /l/- 2; 2 inc /n 1 | {"a":2,"l":[1,2],"n":#2} | !''
+{"a":1} | 0 rm; 1 put {"a":2}; 1 rm; 0 undo 1 | none | ''
+{"a":1} | 0 rm; 0 undo 1; 1 undo 2 | none |
+{"a":1} | 0 set /a 2; 1 rm; 0 undo 1 | none | ''
+{"a":1} | 0 set /a 2; 1 set /a 1; 1 set /a 2; 0 undo 1 | {"a":2} | '/a'
+{"a":1} | 0 set /a 2; 1 set /a 3; 0 undo 2; 0 undo 1 | {"a":1} |
+{"a":1} | 0 rm /a; 1 set /a 3; 1 rm /a; 0 undo 1 | {} | '/a'
+{"a":1,"b":1} | 0 put {"a":2,"b":2}; 1 set /a 3; 0 undo 1 | {"a":3,"b":1} | '/a'
+{} | 0 set /m {"a":1}; 1 set /m/a 2; 1 set /m/a 1; 0 undo 1 | {"m":{"a":1}} | '/m'
+{"m":{"l":[1]}} | 0 insert /m/l/- 2; 0 rm /m; 0 undo 2; 1 insert /m/l/0 2; 0 undo 1 | {"m":{"l":[2,1]}} |
+{"l":[]} | 0 insert /l/- 7; 1 insert /l/- 7; split; 0 undo 1; 1 undo 2 | {"l":[]} |
+{"l":[]} | 0 insert /l/- 7; 1 insert /l/- 7; split; 0 undo 1; 1 undo 1 | {"l":[7]} |
+{"l":[]} | 0 insert /l/- 7; 1 rm /l/0; 1 insert /l/- 7; 0 undo 1 | {"l":[7]} |
+{"l":[]} | 0 insert /l/- 7; 0 undo 1; 1 insert /l/- 8; 0 undo 2; 0 undo 1 | {"l":[8]} |
+{"l":[7,7]} | 0 rm /l/0; 1 rm /l/0; split; 0 undo 1; 1 undo 2 | {"l":[7,7]} |
+{"l":[1,{"a":[2]},3]} | 0 rm /l/1; split; 0 undo 1; 1 undo 1; 1 set /l/1/b 4; 2 undo 1 | {"l":[1,{"a":[2],"b":4},3]} |
+{"l":[1,2]} | 0 rm /l/1; split; 0 undo 1; 1 undo 1; heal; 2 rm /l/1 | {"l":[1]} |
+{"l":[1,2,3]} | 0 set /l [1,3]; 1 set /l [1,2,3,4]; 0 undo 1 | {"l":[1,2,3,4]} |
+{"l":[1,2,3,4]} | 0 set /l [1,5,6,4]; 1 set /l/2 9; 0 undo 1 | {"l":[1,2,9,4]} | '/l/2'
+{"l":[1,2,3]} | 0 set /l [2,3,1]; 1 rm /l/2; 0 undo 1 | {"l":[2,3]} | '/l'
+{"l":[1,2,3]} | 0 set /l [2,3,1]; split; 0 undo 1; 1 undo 1 | {"l":[1,2,3]} |
+{"l":[{"id":1,"p":1}]} | 0 set /l/0/p 2; 1 set /l/0 {"id":2,"p":2}; 0 undo 1 | {"l":[{"id":2,"p":2}]} | '/l/0'
+{"l":[]} | 0 insert /l/- {"id":2}; 1 set /l/0/a 1; 0 undo 1 | {"l":[{"a":1,"id":2}]} | '/l/0'
+{"l":[{"id":1},7]} | 0 rm /l/0; 1 insert /l/- {"id":1,"a":1}; 0 undo 1 | {"l":[7,{"a":1,"id":1}]} | '/l'
+{"t":{"$text":"a b c"}} | 0 set /t {"$text":"a x y"}; 1 set /t {"$text":"a x w"}; 0 undo 1 | {"t":{"$text":"a b w"}} | '/t'
+{"t":{"$text":"a b c"}} | 0 set /t {"$text":"a c"}; split; 0 undo 1; 1 splice /t 0 0 z; 1 undo 1 | {"t":{"$text":"za b c"}} |
+{"t":{"$text":"a b"}} | 0 set /t {"$text":"a xx"}; 0 set /t {"$text":"a y"}; 0 undo 2; 0 undo 1 | {"t":{"$text":"a b"}} |"#;
+
+/// Expands `#5` to a counter.
+pub(super) fn counters(text: &str) -> String {
+    let mut parts = text.split('#');
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |all, part| {
+        let (number, rest) = part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len()));
+        format!(r#"{all}{{"$counter":{number}}}{rest}"#)
+    })
+}
+
+fn unit(number: usize) -> String {
+    format!("u{number:012}")
+}
+
+/// Returns the places that the undos left alone.
+fn play(fleet: &mut Fleet, name: &str, steps: &str) -> Vec<String> {
+    let (mut skipped, mut number) = (Vec::new(), 0);
+    for step in steps.split("; ") {
+        fleet.wait(1);
+        let Some((node, text)) = step.split_once(' ').map(|(node, text)| (node.parse().unwrap(), text))
+        else {
+            if step == "split" {
+                fleet.split()
+            } else {
+                fleet.heal()
+            }
+            continue;
+        };
+        number += 1;
+        if let Some(undone) = text.strip_prefix("undo ") {
+            let mut filter = ChangeFilter::default();
+            filter.unit = Some(unit(undone.parse().unwrap()));
+            skipped.extend(
+                fleet.undo(node, name, &filter, &unit(number)).iter().map(|place| format!("'{place}'")),
+            );
+        } else {
+            fleet.write(node, name, command(text), Annotation::default().with_unit(&unit(number)).unwrap());
+        }
+    }
+    fleet.heal();
+    skipped
+}
+
+#[test]
+fn each_story_ends_as_told_and_a_prune_changes_nothing() {
+    let (mut fleet, mut wrong) = (Fleet::new(3), Vec::new());
+    for (rank, story) in counters(STORIES).lines().skip(1).enumerate() {
+        let (name, cells) = (format!("d{rank}"), Vec::from_iter(story.split('|').map(str::trim)));
+        fleet.run(0, &name, &format!("put {}", cells[0]));
+        let mut places = play(&mut fleet, &name, cells[1]);
+        places.extend(
+            fleet.document(0, &name).conflicts().unwrap().iter().map(|open| format!("!'{}'", open.pointer)),
+        );
+        let found = [fleet.shown(&name), places.join(" ")];
+        wrong.extend((found != cells[2..]).then(|| format!("{story} gives {}", found.join(" | "))));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert_survives_prune(&mut fleet);
+}
+
+fn assert_survives_prune(fleet: &mut Fleet) {
+    let before = fleet.mesh.contents(0, fleet.space);
+    fleet.mesh.set_retention(fleet.space, [10, 100], &[0]);
+    fleet.wait(60);
+    assert!(fleet.mesh.retention(1, fleet.space).last_prune.is_some());
+    assert_eq!(fleet.mesh.contents(1, fleet.space), before);
+}
+
+#[test]
+fn beside_an_older_member_an_undo_is_a_put_and_still_counts_once() {
+    let mut fleet = Fleet::new(3);
+    fleet.mesh.restart_as(2, "0.3.0");
+    play(&mut fleet, "doc", &counters(r#"heal; 0 put {"n":#10}; 0 inc /n -1; split; 0 undo 2; 1 undo 2"#));
+    assert_eq!(fleet.shown("doc"), counters(r#"{"n":#10}"#));
+    // Automerge alone knows nothing of repeats.
+    let plain = automerge::Automerge::load(&fleet.document(2, "doc").to_automerge_file()).unwrap();
+    let (count, _) = automerge::ReadDoc::get(&plain, automerge::ROOT, "n").unwrap().unwrap();
+    assert_eq!(count.as_i64(), Some(10));
+}
+
+#[test]
+fn an_undo_of_more_changes_than_one_write_takes_is_exact_across_a_snapshot() {
+    let mut fleet = Fleet::new(2);
+    fleet.run(0, "doc", &counters(r#"put {"n":#5}"#));
+    let mut filter = ChangeFilter::default();
+    filter.hashes = (0..300).map(|_| fleet.run(0, "doc", "inc /n 1").to_string()).collect();
+    fleet.split();
+    (0..2).for_each(|node| assert_eq!(fleet.undo(node, "doc", &filter, &unit(node)), [""; 0]));
+    fleet.heal();
+    fleet.run(1, "doc", "inc /n 1");
+    fleet.wait(1);
+    assert_eq!(fleet.shown("doc"), counters(r#"{"n":#6}"#));
+    assert_survives_prune(&mut fleet);
+}
+
+#[test]
+fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them() {
+    let mut fleet = Fleet::new(3);
+    for seed in 0..super::random::seeds(16) {
+        let (name, mut draws, mut twin) = (format!("d{seed}"), Draws(seed), Node::new(1));
+        let fields = String::from_iter((0..12).map(|rank| format!(r#","f{rank}":{{"a":0}}"#)));
+        let numbers = Vec::from_iter(0..24);
+        let start = counters(&format!(
+            r#"put {{"n":#9,"log":[],"l":{numbers:?},"t":{{"$text":"{}"}}{fields}}}"#,
+            "ab".repeat(12)
+        ));
+        fleet.run(0, &name, &start);
+        twin.run(&start);
+        let mut undone = Vec::new();
+        // From back to front, so that no edit moves the place of a later one.
+        for rank in (0..12).rev() {
+            let text = match draws.below(9) {
+                0 | 1 => format!("inc /n {}", 1 + draws.below(2)),
+                2 => format!("insert /log/- {}", draws.below(2)),
+                3 => format!("set /f{rank}/a 1"),
+                4 => format!("rm /f{rank}"),
+                5 => format!("rm /l/{}", 2 * rank),
+                6 => format!("set /l/{} 99", 2 * rank),
+                7 => format!("splice /t {} 1 {}", 2 * rank, "b".repeat(draws.below(3))),
+                _ => format!("inc /c{rank} 3"),
+            };
+            fleet.wait(1);
+            let change = fleet.run(draws.below(3), &name, &text);
+            match draws.below(3) {
+                0 => twin.run(&text),
+                _ => undone.push((change, 1 + draws.below(63))),
+            }
+        }
+        // Each bit of the mask stands for one undo: three nodes undo twice each.
+        for undo in 0..6 {
+            if draws.below(6) == 0 {
+                fleet.heal()
+            } else {
+                fleet.split()
+            }
+            let mut filter = ChangeFilter::default();
+            filter.hashes.extend(
+                undone.iter().filter(|(_, mask)| mask >> undo & 1 == 1).map(|(change, _)| change.to_string()),
+            );
+            if !filter.hashes.is_empty() {
+                assert_eq!(fleet.undo(undo % 3, &name, &filter, &unit(undo)), [""; 0], "seed {seed}");
+            }
+        }
+        fleet.heal();
+        assert_eq!(fleet.shown(&name), twin.value().to_text(), "seed {seed}");
+        assert_eq!(fleet.document(0, &name).conflicts().unwrap(), [], "seed {seed}");
+    }
+    assert_survives_prune(&mut fleet);
+}
