@@ -59,6 +59,9 @@ pub(crate) struct BatchArgs {
     /// you may fix or append lines, but not insert or remove any.
     #[arg(long, value_name = "ID", conflicts_with = "dry_run")]
     request_id: Option<String>,
+    /// Record each set line even if this node already has its value, as `set --always` does.
+    #[arg(long)]
+    always: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -79,6 +82,9 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         return tally.end();
     }
     let mut session = Session::open_to_write(global, &args.message)?;
+    if args.always {
+        session.client = session.client.with_always_set();
+    }
     let space = session.space().await?;
     tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
     tally.unit.announce(out);

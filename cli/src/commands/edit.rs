@@ -68,7 +68,10 @@ pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Ou
     };
     let edited = edit(&session, &space, &args.doc, &options, file.path(), &before).await;
     match edited {
-        Ok(Some(written)) => write::end(out, &args.doc, &written),
+        Ok(Some(written)) => {
+            write::note_unchanged(&written, &args.message, args.confirm);
+            write::end(out, &args.doc, &written)
+        }
         Ok(None) => {
             note("nothing changed");
             Ok(Exit::Done)

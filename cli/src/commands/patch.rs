@@ -48,7 +48,8 @@ pub(crate) async fn run(global: &Global, args: PatchArgs, out: &mut Output) -> O
     };
     let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
-    let written = session.client.patch(&space, &args.doc, patch, kind, &args.write.into()).await?;
+    let written = session.client.patch(&space, &args.doc, patch, kind, &args.write.clone().into()).await?;
+    write::note_unchanged(&written, &args.write.message, args.write.confirm);
     write::end(out, &args.doc, &written)
 }
 

@@ -43,10 +43,11 @@ pub(crate) async fn run(global: &Global, args: PutArgs, out: &mut Output) -> Out
     let json = input::argument(args.json.as_deref())?;
     let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
-    let options = WriteOptions { base: args.base, ..args.write.into() };
+    let options = WriteOptions { base: args.base, ..args.write.clone().into() };
     let written = match args.ttl {
         Some(ttl) => session.client.put_entry(&space, &args.doc, json, ttl).await?,
         None => session.client.put(&space, &args.doc, json, &options).await?,
     };
+    write::note_unchanged(&written, &args.write.message, args.write.confirm);
     write::end(out, &args.doc, &written)
 }

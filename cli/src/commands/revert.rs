@@ -68,9 +68,10 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
         diff::print_all(&found, out)?;
         return Ok(Exit::Done);
     }
-    let (operation, options) = (Operation::Revert { to: args.to }, args.write.into());
+    let (operation, options) = (Operation::Revert { to: args.to }, args.write.clone().into());
     let written = session.client.operate(&space, doc, &operation, &options).await?;
     warn();
+    write::note_unchanged(&written, &args.write.message, args.write.confirm);
     write::end(out, doc, &written)
 }
 

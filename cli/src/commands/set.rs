@@ -5,6 +5,7 @@ use starling_api::document::Operation;
 
 use crate::args::{Global, WriteArgs};
 use crate::commands::{input, write};
+use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
@@ -18,6 +19,10 @@ pub(crate) struct SetArgs {
     /// The value as JSON (a string needs its quotes), `@FILE`, or `-` for standard input.
     #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
     json: String,
+    /// Record the write even if this node already has the value, so that it conflicts with a concurrent write. A list
+    /// or text is replaced whole.
+    #[arg(long)]
+    always: bool,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -26,6 +31,10 @@ pub(crate) async fn run(global: &Global, args: SetArgs, out: &mut Output) -> Out
     let usage = format!("starling set {} {} '\"text\"'", args.doc, args.pointer);
     let value = input::value(&args.json, &usage)?;
     let operation = Operation::Set { pointer: args.pointer, value };
-    let written = write::operate(global, &args.doc, &operation, args.write).await?;
+    let mut session = Session::open_to_write(global, &args.write.message)?;
+    if args.always {
+        session.client = session.client.with_always_set();
+    }
+    let written = write::operate_in(&session, &args.doc, &operation, args.write).await?;
     write::end(out, &args.doc, &written)
 }

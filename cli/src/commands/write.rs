@@ -7,7 +7,7 @@ use starling_api::client::{Confirm, WriteOptions};
 use starling_api::document::{Confirmed, Operation, WriteResponse, Written};
 use starling_api::member::{Holder, Nodes, Wait};
 
-use crate::args::{ConfirmArgs, Global, WriteArgs};
+use crate::args::{ConfirmArgs, Global, MessageArg, WriteArgs};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
@@ -42,8 +42,30 @@ pub(crate) async fn operate(
     args: WriteArgs,
 ) -> Result<Written, Failure> {
     let session = Session::open_to_write(global, &args.message)?;
+    operate_in(&session, document, operation, args).await
+}
+
+/// Like [`operate`], in an open session.
+pub(crate) async fn operate_in(
+    session: &Session,
+    document: &str,
+    operation: &Operation,
+    args: WriteArgs,
+) -> Result<Written, Failure> {
     let space = session.space().await?;
-    Ok(session.client.operate(&space, document, operation, &args.into()).await?)
+    let written = session.client.operate(&space, document, operation, &args.clone().into()).await?;
+    note_unchanged(&written, &args.message, args.confirm);
+    Ok(written)
+}
+
+/// Warns if a write changed nothing although its message or confirmation suggests that a change was expected.
+pub(crate) fn note_unchanged(written: &Written, message: &MessageArg, confirm: ConfirmArgs) {
+    if !written.changed && (message.message.is_some() || confirm.confirm.is_some()) {
+        note(
+            "warning: nothing was written, because the write changes no value on this node; use `starling set --always` \
+             to record a value anyway",
+        );
+    }
 }
 
 /// Prints a write's new heads, with a status on a terminal. Fails if the requested confirmation was not reached.

@@ -12,6 +12,30 @@ use crate::node_with_shop;
 use crate::support::{run_with_input, until, wait_for};
 
 #[test]
+fn a_repeated_set_is_recorded_only_with_always() {
+    let (home, node) = node_with_shop("a");
+    let run = |line: &str| node.run(&Vec::from_iter(line.split(' ')));
+    run(r#"put d {"on":false}"#).expect(0);
+    assert_eq!(run("set d /on false --request-id first").expect(0).stderr, "");
+    for line in ["set d /on false -m why", "set d /on false --confirm all", r#"put d {"on":false} -m why"#] {
+        assert!(run(line).expect(0).stderr.contains("set --always"), "{line}");
+    }
+    assert!(run("set d /on false --always --request-id first").stderr.contains("first"));
+    assert_eq!(run("history d").expect(0).stdout.lines().count(), 1);
+
+    assert_eq!(run("set d /on false --always -m incident").expect(0).stderr, "");
+    let file = home.path().join("batch");
+    let lines = [
+        r#"{"op":"set","doc":"d","pointer":"/on","value":false}"#,
+        r#"{"op":"put","doc":"d","value":{"on":false}}"#,
+    ];
+    fs::write(&file, lines.join("\n")).expect("a file");
+    node.run(&["batch", "--always", file.to_str().expect("UTF-8")]).expect(0);
+    let history = run("history d").expect(0).stdout;
+    assert!(history.lines().count() == 3 && history.contains("incident"), "{history}");
+}
+
+#[test]
 fn patch_types_are_inferred_and_patches_are_atomic() {
     let (directory, node) = node_with_shop("one");
     node.run(&["put", "a", r#"{"port":80,"hosts":["x","z"],"old":1}"#]).expect(0);

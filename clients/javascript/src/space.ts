@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { Refused } from "./errors.js";
 import { Follower } from "./follower.js";
-import { encode, encodeRevision, type JsonObject } from "./json.js";
+import { encode, encodeRevision, type Json, type JsonObject } from "./json.js";
 import { register, type Registration } from "./registration.js";
 import { type Options, type Request, Transport } from "./transport.js";
 
@@ -116,6 +116,12 @@ export class Space {
   async patch(name: string, steps: JsonObject[], options: WriteOptions = {}): Promise<Written> {
     const headers = { "Content-Type": "application/json-patch+json" };
     return this.#write({ method: "PATCH", path: this.#route("docs", name), headers, body: encode(steps) }, options);
+  }
+
+  /** Replaces one value. With `always`, the write is recorded even if the node already has that value. */
+  async set(name: string, pointer: string, value: Json, { always, ...options }: WriteOptions & { always?: boolean } = {}): Promise<Written> {
+    const body = encode({ op: "set", pointer, value });
+    return this.#write({ method: "POST", path: this.#route("ops", name), query: { always }, body }, options);
   }
 
   /** Adds to a counter, and creates it if it is absent. */

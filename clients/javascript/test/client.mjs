@@ -59,6 +59,13 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     await assert.rejects(space.put("large", { ids: new Set([1]) }), TypeError);
   });
 
+  it("records a repeated set only with always", async (test) => {
+    const { space } = await shop(test);
+    await space.put("d", { on: false });
+    assert(!(await space.set("d", "/on", false)).changed);
+    assert((await space.set("d", "/on", false, { always: true })).changed);
+  });
+
   it("keeps later changes in a write from a base", async (test) => {
     const { space } = await shop(test);
     await space.put("d", { a: 0, b: 0 });

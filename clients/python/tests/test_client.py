@@ -64,6 +64,11 @@ class Requests(NodeTest):
         self.assertIsNone(space.get(name))
         self.assertEqual(self.refused(Space(self.address, "other").get, name).code, "unknown-space")
 
+    def test_a_repeated_set_is_recorded_only_with_always(self):
+        self.space.put("d", {"on": False})
+        self.assertFalse(self.space.set("d", "/on", False).changed)
+        self.assertTrue(self.space.set("d", "/on", False, always=True).changed)
+
     def test_a_write_from_a_base_keeps_later_changes(self):
         self.space.put("d", {"a": 0, "b": 0})
         base = self.space.get("d").heads

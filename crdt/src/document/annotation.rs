@@ -15,8 +15,8 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::Pointer;
 use super::undo::Inverse;
+use super::{Edit, Pointer};
 use crate::chunk::{ChangeChunk, Serial};
 use crate::id::Actor;
 
@@ -38,6 +38,8 @@ pub struct Annotation {
     message: Option<String>,
     unit: Option<String>,
     token: Option<String>,
+    /// True for a set that also writes the values that are already there.
+    pub(crate) always: bool,
     pub(crate) undone: Vec<SeqRange>,
     /// A pointer that encloses the places which the undo left alone.
     pub(crate) skipped: Option<String>,
@@ -121,6 +123,13 @@ impl Annotation {
         Ok(Self { token: Some(name.to_owned()), ..self })
     }
 
+    /// Makes `edit`, if it is a set, also write the values that are already there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_always(self, edit: &Edit) -> Self {
+        Self { always: matches!(edit, Edit::Set { .. }), ..self }
+    }
+
     /// The user's message.
     pub fn message(&self) -> Option<&str> {
         self.message.as_deref()
@@ -143,6 +152,7 @@ impl Annotation {
         let words = || tag.split(' ').skip(1);
         Self {
             message: lines.find_map(|line| line.strip_prefix(MESSAGE_PREFIX)).map(str::to_owned),
+            always: is_always(Some(tag)),
             unit: words().find(|word| is_unit(word)).map(str::to_owned),
             token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
             undone: words().filter_map(SeqRange::parse).collect(),
@@ -200,6 +210,7 @@ impl Annotation {
         let mut text =
             self.message.as_ref().map_or_else(String::new, |message| format!("{MESSAGE_PREFIX}{message}\n"));
         text += intent;
+        text.extend(self.always.then_some(" a"));
         text.extend(self.unit.iter().map(|unit| format!(" {unit}")));
         text.extend(self.token.iter().map(|token| format!(" t{token}")));
         text.extend(self.skipped.iter().map(|pointer| format!(" s{pointer}")));
@@ -225,6 +236,12 @@ impl Annotations {
         }
         annotation
     }
+}
+
+/// Returns true if a commit message is that of a set from [`Annotation::with_always`].
+pub(super) fn is_always(message: Option<&str>) -> bool {
+    let tag = message.and_then(|message| message.lines().next_back());
+    tag.is_some_and(|tag| tag.starts_with('~') && tag.split(' ').any(|word| word == "a"))
 }
 
 fn is_unit(text: &str) -> bool {

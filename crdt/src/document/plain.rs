@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use automerge::legacy::{ObjectId, OpId};
 
+use super::annotation::is_always;
 use super::capacity::Capacity;
 use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
@@ -150,7 +151,7 @@ impl PlainDocument {
                 draft.change_members(&ObjectId::Root, &mut self.members, wanted)?;
                 false
             }
-            Edit::Set { pointer, value } => {
+            Edit::Set { pointer, value } if !is_always(commit.message) => {
                 self.set(&mut draft, pointer, value)?;
                 false
             }

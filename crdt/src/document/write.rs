@@ -77,6 +77,8 @@ pub(super) struct Writer<'a, 'd> {
     pub(super) tag: Tag,
     /// Set when the edit resolves a conflict, which needs a change even if there are no operations.
     pub(super) resolves_conflict: bool,
+    /// Set when every value other than a map is replaced, even by an equal one, so that it conflicts with concurrent writes.
+    pub(super) always: bool,
 }
 
 impl<'d> Writer<'_, 'd> {
@@ -171,6 +173,7 @@ impl<'d> Writer<'_, 'd> {
                 self.change_map(Some(&read), &maps, members)
             }
             (Json::Map(members), _, Some(Node::Map(maps))) => self.change_map(None, &maps, members),
+            _ if self.always => self.replace(slot, wanted),
             (Json::List(items), Some(Node::List(read)), Some(Node::List(list)))
                 if self.can_apply_diff(&read, &list)? =>
             {

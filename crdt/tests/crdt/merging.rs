@@ -1,5 +1,6 @@
 //! Concurrent writes merge as a three-way merge would.
 
+mod always;
 mod cases;
 mod fleet;
 mod manual;

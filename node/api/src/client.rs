@@ -65,6 +65,7 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 /// A client for one node. It is cheap to create and connects on its first request. A clone has its own connections.
 #[derive(Clone)]
 pub struct Client {
+    always_sets: bool,
     annotation: Option<Box<AnnotationQuery>>,
     authorization: Option<header::HeaderValue>,
     /// Precedes every route; empty unless a proxy serves the node below a path.
@@ -78,6 +79,7 @@ impl Client {
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
         Self {
+            always_sets: false,
             annotation: None,
             authorization: None,
             base_path: String::new(),
@@ -437,7 +439,8 @@ impl Client {
         name: Option<&BatchName>,
     ) -> Result<Request<RequestBody>, ClientError> {
         let first = name.map(|name| name.first.to_string());
-        let path = self.annotate(&route::with_query(&route::batch(space), &[("first", first.as_deref())]));
+        let parameters = [("first", first.as_deref()), ("always", self.always_sets.then_some("true"))];
+        let path = self.annotate(&route::with_query(&route::batch(space), &parameters));
         let mut request = self.request(Method::POST, &path)?;
         let headers = request.headers_mut();
         headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(NDJSON_MEDIA_TYPE));

@@ -21,13 +21,15 @@ use super::{
 };
 use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
 
-/// The fields of `BatchQuery` and `AnnotationQuery`.
+/// The fields of `BatchQuery` and `AnnotationQuery`, and `always` for sets.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
     first: Option<u64>,
     message: Option<String>,
     unit: Option<String>,
+    #[serde(default)]
+    always: bool,
 }
 
 pub(super) async fn run(
@@ -38,7 +40,12 @@ pub(super) async fn run(
 ) -> Result<Response, ServiceError> {
     let (parts, body) = request.into_parts();
     let annotation = input::annotation(query.message, query.unit)?;
-    let options = BatchOptions { request_id: input::request_id(&parts)?, first: query.first, annotation };
+    let options = BatchOptions {
+        request_id: input::request_id(&parts)?,
+        first: query.first,
+        annotation,
+        always: query.always,
+    };
     let lines = Lines::new(body.into_data_stream(), service.stopping()).into_stream();
     let batch = service.batch(&space, options, lines.map(decode))?;
     let results = stream::unfold(batch, |mut batch| async move {

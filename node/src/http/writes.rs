@@ -24,7 +24,7 @@ use super::{
 };
 use crate::service::{Confirm, Service, ServiceError, WriteOptions, WriteOutcome, refused, report};
 
-/// The fields of [`WriteQuery`] and `AnnotationQuery`, and the TTL and holder of an expiring entry.
+/// The fields of [`WriteQuery`] and `AnnotationQuery`, `always` for a set, and the TTL and holder of an expiring entry.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
@@ -36,19 +36,23 @@ pub(super) struct Query {
     holder: Option<u64>,
     message: Option<String>,
     unit: Option<String>,
+    #[serde(default)]
+    always: bool,
 }
 
 impl Query {
-    /// Separates the annotation. A put must take its `ttl` first.
-    fn split(self) -> Result<(WriteQuery, Annotation), ServiceError> {
-        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit } = self;
+    /// Separates the options that [`WriteQuery`] lacks. A put must take its `ttl` first.
+    fn split(self) -> Result<(WriteQuery, WriteOptions), ServiceError> {
+        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit, always } = self;
         if ttl.is_some() {
             return Err(refused(Code::BadRequest, "ttl is only valid with PUT"));
         }
         if holder.is_some() {
             return Err(refused(Code::BadRequest, "holder is only valid with ttl"));
         }
-        Ok((WriteQuery { base, if_heads, confirm, timeout }, input::annotation(message, unit)?))
+        let options =
+            WriteOptions { annotation: input::annotation(message, unit)?, always, ..WriteOptions::default() };
+        Ok((WriteQuery { base, if_heads, confirm, timeout }, options))
     }
 }
 
@@ -62,15 +66,15 @@ pub(super) async fn put(
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
     let ttl = query.ttl.take();
     let holder = query.holder.take_if(|_| ttl.is_some());
-    let (query, annotation) = query.split()?;
+    let (query, options) = query.split()?;
     if let Some(ttl) = ttl {
-        if !can_apply_to_entry(&query, &parts)? {
+        if options.always || !can_apply_to_entry(&query, &parts)? {
             return Err(refused(
                 Code::BadRequest,
-                "ttl cannot be combined with base, confirm or a precondition",
+                "ttl cannot be combined with always, base, confirm or a precondition",
             ));
         }
-        if annotation != Annotation::default() {
+        if options.annotation != Annotation::default() {
             return Err(refused(
                 Code::BadRequest,
                 "an expiring entry has no history, so it takes no message or unit",
@@ -82,7 +86,7 @@ pub(super) async fn put(
         return Ok(JsonResponse(status, written).into_response());
     }
     let base = input::heads(query.base.as_deref())?;
-    write(&service, place, (&query, annotation), &parts, Edit::Put { value, base }).await
+    write(&service, place, (&query, options), &parts, Edit::Put { value, base }).await
 }
 
 pub(super) async fn patch(
@@ -92,14 +96,14 @@ pub(super) async fn patch(
     parts: Parts,
     BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
-    let (query, annotation) = query.split()?;
+    let (query, options) = query.split()?;
     input::without_base(&query)?;
     let edit = match PatchKind::of(&parts)? {
         PatchKind::Merge => body::merge_patch(&sent),
         PatchKind::Json => body::json_patch(&sent),
     };
     let edit = edit.map_err(input::wrong_body)?;
-    write(&service, place, (&query, annotation), &parts, edit).await
+    write(&service, place, (&query, options), &parts, edit).await
 }
 
 pub(super) async fn delete(
@@ -108,14 +112,15 @@ pub(super) async fn delete(
     QueryParams(query): QueryParams<Query>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
-    let (query, annotation) = query.split()?;
+    let (query, options) = query.split()?;
     input::without_base(&query)?;
-    if can_apply_to_entry(&query, &parts)?
+    if !options.always
+        && can_apply_to_entry(&query, &parts)?
         && let Some(written) = service.remove_entry(&place.0, &place.1).await?
     {
         return Ok(JsonResponse(StatusCode::OK, written).into_response());
     }
-    write(&service, place, (&query, annotation), &parts, Edit::Remove).await
+    write(&service, place, (&query, options), &parts, Edit::Remove).await
 }
 
 pub(super) async fn operate(
@@ -125,19 +130,19 @@ pub(super) async fn operate(
     parts: Parts,
     BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
-    let (query, annotation) = query.split()?;
+    let (query, options) = query.split()?;
     input::without_base(&query)?;
     let edit = match body::operation(&sent).map_err(input::wrong_body)? {
         Operation::Edit(edit) => edit,
         Operation::Revert { to } => Edit::Revert { to: service.revert_target(&place.0, &place.1, to).await? },
     };
-    write(&service, place, (&query, annotation), &parts, edit).await
+    write(&service, place, (&query, options), &parts, edit).await
 }
 
 async fn write(
     service: &Service,
     (space, name): (String, String),
-    (query, annotation): (&WriteQuery, Annotation),
+    (query, options): (&WriteQuery, WriteOptions),
     parts: &Parts,
     edit: Edit,
 ) -> Result<Response, ServiceError> {
@@ -145,7 +150,7 @@ async fn write(
         confirm: Confirm::from_query(query)?,
         condition: input::condition(parts, query)?,
         request_id: input::request_id(parts)?,
-        annotation,
+        ..options
     };
     let unseen = may_include_unseen_changes(&edit, &options.condition);
     let WriteOutcome { written, confirmed } = service.write(&space, &name, edit, options).await?;

@@ -82,6 +82,8 @@ pub struct BatchOptions {
     pub first: Option<u64>,
     /// The message and unit of every change. The service adds the name of the caller's token.
     pub annotation: Annotation,
+    /// Records each [`Edit::Set`] even if it repeats this node's value. Other lines are not affected.
+    pub always: bool,
 }
 
 impl BatchOptions {
@@ -235,7 +237,10 @@ impl Batch {
                 yield_to_ready_tasks().await;
             }
             let doc = Some(write.document.as_str().to_owned());
-            match submit(&self.service, write, &self.options.annotation, self.submit_timeout).await {
+            let always =
+                self.options.always.then(|| self.options.annotation.clone().with_always(&write.edit));
+            let annotation = always.as_ref().unwrap_or(&self.options.annotation);
+            match submit(&self.service, write, annotation, self.submit_timeout).await {
                 Ok(pending) => {
                     self.in_flight.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
                 }

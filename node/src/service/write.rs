@@ -1,12 +1,12 @@
 //! Writes to one document.
 
-use starling_api::{document::Confirmed, space::Role};
+use starling_api::{Code, document::Confirmed, space::Role};
 use starling_crdt::{
     document::{Annotation, Edit},
     replica::{Condition, Write, Written},
 };
 
-use super::{Confirm, Service, ServiceError, confirm};
+use super::{Confirm, Service, ServiceError, confirm, refused};
 
 /// Options of a write. The default is unconditional and waits for no other node.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +20,9 @@ pub struct WriteOptions {
     pub confirm: Option<Confirm>,
     /// The message and unit of the change. The service adds the name of the caller's token.
     pub annotation: Annotation,
+    /// Records an [`Edit::Set`] even if it repeats this node's value, so that it conflicts with concurrent writes. Any
+    /// other edit is refused.
+    pub always: bool,
 }
 
 /// A write that is durable on this node.
@@ -42,7 +45,11 @@ impl Service {
         options: WriteOptions,
     ) -> Result<WriteOutcome, ServiceError> {
         let (node, space, document) = self.authorize_document(Role::Writer, space, name)?;
-        let WriteOptions { condition, request_id, confirm, annotation } = options;
+        let WriteOptions { condition, request_id, confirm, annotation, always } = options;
+        if always && !matches!(edit, Edit::Set { .. }) {
+            return Err(refused(Code::BadRequest, "always is only valid with the set operation"));
+        }
+        let annotation = if always { annotation.with_always(&edit) } else { annotation };
         let write = Write { space, document: document.clone(), edit, condition, request_id };
         let written = node.write(write, self.with_token_name(annotation)).await?;
         let confirmed = match confirm {

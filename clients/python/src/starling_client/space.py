@@ -136,6 +136,13 @@ class Space:
         kind = {"Content-Type": "application/json-patch+json"}
         return self._write(Request("PATCH", self._route("docs", name), body=steps, headers=kind), options)
 
+    def set(
+        self, name: str, pointer: str, value: object, *, always: bool = False, **options: "Unpack[WriteOptions]"
+    ) -> Written:
+        """Replaces one value. With `always`, the write is recorded even if the node already has that value."""
+        operation = {"op": "set", "pointer": pointer, "value": value}
+        return self._write(Request("POST", self._route("ops", name), {"always": always}, operation), options)
+
     def increment(self, name: str, pointer: str, by: int = 1, **options: "Unpack[WriteOptions]") -> Written:
         """Adds to a counter, and creates it if it is absent."""
         operation = {"op": "increment", "pointer": pointer, "by": by}

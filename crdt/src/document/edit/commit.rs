@@ -10,7 +10,7 @@ use automerge::{Change, ExpandedChange, ReadDoc};
 use super::made::{self, RecordedOps};
 use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, Script, steps};
 use crate::chunk::ChangeChunk;
-use crate::document::annotation::carrier_message;
+use crate::document::annotation::{carrier_message, is_always};
 use crate::document::capacity::Capacity;
 use crate::document::index::Index;
 use crate::document::merge::Scope;
@@ -73,6 +73,7 @@ impl Document {
             made: RecordedOps::default(),
             tag: Tag { intent: Intent::of(edit, false), settlements },
             resolves_conflict: false,
+            always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
         };
         let write = || {
             if start.clears {
@@ -89,7 +90,7 @@ impl Document {
             self.damaged = true;
             return Err(EditError::Crash);
         };
-        let Writer { made, mut tag, resolves_conflict, .. } = writer;
+        let Writer { made, mut tag, resolves_conflict, always, .. } = writer;
         let ops = tx.pending_ops();
         let created = match written {
             Ok(created) if (ops as u64) < counters_left => created,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use self::clock::Clocks;
 use crate::codec;
+use crate::document::Annotation;
 use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::planted::is_planted;
 use crate::replica::effect::{Note, Refusal, Written};
@@ -36,13 +37,18 @@ pub(crate) struct RequestId<'a> {
 
 impl<'a> RequestId<'a> {
     /// Returns `None` if the write has no ID.
-    pub(crate) fn of(write: &'a Write, space: SpaceIndex) -> Result<Option<Self>, Refusal> {
+    pub(crate) fn of(
+        write: &'a Write,
+        annotation: &Annotation,
+        space: SpaceIndex,
+    ) -> Result<Option<Self>, Refusal> {
         let Some(text) = write.request_id.as_deref() else { return Ok(None) };
         if text.is_empty() || text.len() > REQUEST_ID_BYTES_MAX {
             return Err(Refusal::TooMany { what: "bytes in the request id, or none" });
         }
         let key = [space.all().as_slice(), text.as_bytes()].concat();
-        Ok(Some(Self { text, key, digest: digest::digest(write) }))
+        let digest = if annotation.always { digest::always(write) } else { digest::digest(write) };
+        Ok(Some(Self { text, key, digest }))
     }
 }
 

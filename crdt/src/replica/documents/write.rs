@@ -80,7 +80,7 @@ impl Core {
         annotation: &Annotation,
     ) -> Result<Written, WriteError> {
         self.check_write_permission(write.space, &write.document)?;
-        let request = RequestId::of(write, self.space(write.space)?.index)?;
+        let request = RequestId::of(write, annotation, self.space(write.space)?.index)?;
         if let Some(id) = &request
             && let Some(first_reply) = self.request_ids.lookup(step, id)?
         {

@@ -188,6 +188,25 @@ impl Mesh {
         }
     }
 
+    /// Like [`Self::write`], with an annotation and an optional request ID.
+    pub fn write_annotated(
+        &mut self,
+        index: usize,
+        (space, name): (SpaceId, &str),
+        (edit, annotation): (Edit, Annotation),
+        request_id: Option<&str>,
+    ) -> Result<Written, Refusal> {
+        let (document, request_id) = (DocumentName::new(name).unwrap(), request_id.map(str::to_owned));
+        let write = Box::new(Write { space, document, edit, condition: Condition::default(), request_id });
+        self.tickets += 1;
+        self.nodes[index].inbox.push(Event::Write { ticket: RequestTicket(self.tickets), write, annotation });
+        self.step(index);
+        match self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")? {
+            Reply::Written(written) => Ok(written),
+            other => panic!("{other:?}"),
+        }
+    }
+
     pub fn put(&mut self, index: usize, space: SpaceId, name: &str, json: &str) -> Written {
         let value = Json::parse(json).unwrap();
         self.write(index, space, name, Edit::Put { value, base: None }).unwrap()

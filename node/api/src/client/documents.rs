@@ -74,6 +74,13 @@ pub enum PatchKind {
 }
 
 impl Client {
+    /// Makes the node record each `set` of this client, alone or in a batch, even if it repeats the node's value. It then
+    /// conflicts with concurrent writes. A node before 0.4.0 rejects those sets and all batches.
+    #[must_use]
+    pub fn with_always_set(self) -> Self {
+        Self { always_sets: true, ..self }
+    }
+
     /// One page of a space's documents.
     ///
     /// # Errors
@@ -201,8 +208,10 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Written, ClientError> {
         let body = to_json(operation)?;
-        let request =
-            self.write_request(Method::POST, &route::operations(space, name), Some(body), options)?;
+        let always = self.always_sets && matches!(operation, Operation::Set { .. });
+        let path =
+            route::with_query(&route::operations(space, name), &[("always", always.then_some("true"))]);
+        let request = self.write_request(Method::POST, &path, Some(body), options)?;
         self.written(request, options).await
     }
 

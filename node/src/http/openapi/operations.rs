@@ -342,6 +342,13 @@ fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operati
         .refuses(&[SPACE, INBOX, WRITE])
 }
 
+fn always() -> serde_json::Value {
+    json!({
+        "name": "always", "in": "query", "required": false, "schema": { "type": "boolean" },
+        "description": "Record a `set` even if it repeats this node's value, so that it conflicts with concurrent writes.",
+    })
+}
+
 fn writes(to: &mut Writer) {
     let ttl = json!({
         "name": "ttl", "in": "query", "required": false, "schema": { "type": "string" },
@@ -364,12 +371,10 @@ fn writes(to: &mut Writer) {
         .refuses(&[&[Code::UnknownDocument]]);
     to.operation(route::DOCUMENT, "delete", delete);
     let body = to.schema::<DocumentOperation>();
-    let operate = write_of(to, "operate", "Apply one operation to a document.").body(body).refuses(&[
-        BODY,
-        VALUE,
-        STATE,
-        &[Code::UnknownDocument],
-    ]);
+    let operate = write_of(to, "operate", "Apply one operation to a document.")
+        .parameters(vec![always()])
+        .body(body)
+        .refuses(&[BODY, VALUE, STATE, &[Code::UnknownDocument]]);
     to.operation(route::OPERATIONS, "post", operate);
 }
 
@@ -397,7 +402,7 @@ fn undo(to: &mut Writer) {
 
 fn streams(to: &mut Writer) {
     let (line, result) = (to.schema::<BatchLine>(), to.schema::<BatchResult>());
-    let query = [to.query::<BatchQuery>(), to.query::<AnnotationQuery>()].concat();
+    let query = [to.query::<BatchQuery>(), to.query::<AnnotationQuery>(), vec![always()]].concat();
     let operation = Operation::new("batch", "Apply many independent writes, one per line.")
         .parameters(query)
         .header(

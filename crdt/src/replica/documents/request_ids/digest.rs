@@ -13,6 +13,11 @@ pub(super) fn digest(write: &Write) -> [u8; 32] {
     with_condition(with_edit(start, &write.edit), &write.condition).hash()
 }
 
+/// The digest of a set that is always recorded. The reply to a plain set, which may have written nothing, must not answer it.
+pub(super) fn always(write: &Write) -> [u8; 32] {
+    Signable::new("starling/request-always").bytes(&digest(write)).hash()
+}
+
 fn with_edit(fields: Signable, edit: &Edit) -> Signable {
     let named = |kind: u64, pointer: &crate::document::Pointer| {
         fields.clone().number(kind).bytes(pointer.to_string().as_bytes())
