@@ -89,6 +89,7 @@ pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
 pub(crate) use saved::{Fit, Matching, NotWritten, OnClash, Rewrite, SavedEdit, Waiting};
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
+pub(crate) use stale::merged_put;
 pub use timeline::{HeadsFault, PastChange};
 pub use undo::{Undo, Undoable};
 

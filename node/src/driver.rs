@@ -24,7 +24,7 @@ use starling_crdt::replica::{Effect, Event, Input, Replica};
 use starling_crdt::store::{Store, StoreError};
 
 pub(crate) use effects::{Intake, Outlet, Shared};
-pub(crate) use inbox::Inbox;
+pub(crate) use inbox::{Caller, Inbox};
 pub(crate) use screening::Screening;
 pub(crate) use timed::TimedStore;
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use starling_crdt::document::Annotation;
-use starling_crdt::id::{AuthorKey, SpaceId};
+use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::clock::Clock;
-use crate::driver::{Inbox, Shared};
+use crate::driver::{Caller, Inbox, Shared};
 use crate::entries::LiveEntries;
 use crate::metrics::Metrics;
 use crate::network::{Link, PeerBytes, TrafficByPeer};
@@ -128,17 +128,18 @@ impl NodeHandle {
         &self,
         request: LocalRequest,
     ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
-        self.submit_annotated(request, Annotation::default())
+        self.submit_annotated(request, Annotation::default(), None)
     }
 
-    /// Like [`NodeHandle::submit`], with an annotation if the request is a write.
+    /// Like [`NodeHandle::submit`], with an annotation and a channel for the next base if the request is a write.
     pub(crate) fn submit_annotated(
         &self,
         request: LocalRequest,
         annotation: Annotation,
+        next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
     ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
         let (reply, replied) = oneshot::channel();
-        self.inbox.push_annotated(request, annotation, reply)?;
+        self.inbox.push_annotated(request, annotation, Caller { reply, next_base })?;
         Ok(replied)
     }
 

@@ -18,8 +18,8 @@ use crate::output::Output;
 /// comments and trailing commas. In a pipe, the command prints the document's new heads (its version).
 ///
 /// With --base, the result is the same as on a second node that held that version: an edit that clashes with a later
-/// change becomes a conflict. The new heads may include changes by others. Read the document again before you use them
-/// as the next base, or the next put will undo those changes.
+/// change becomes a conflict. The new heads may include changes by others. As the next base they would undo those
+/// changes, so use the `base` that a terminal and --output json show. If there is none, read the document again.
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
     /// The document's name, such as config/web/prod.
@@ -44,10 +44,10 @@ pub(crate) async fn run(global: &Global, args: PutArgs, out: &mut Output) -> Out
     let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
     let options = WriteOptions { base: args.base, ..args.write.clone().into() };
-    let written = match args.ttl {
-        Some(ttl) => session.client.put_entry(&space, &args.doc, json, ttl).await?,
-        None => session.client.put(&space, &args.doc, json, &options).await?,
+    let response = match args.ttl {
+        Some(ttl) => session.client.put_entry(&space, &args.doc, json, ttl).await?.into(),
+        None => session.client.save(&space, &args.doc, json, &options).await?,
     };
-    write::note_unchanged(&written, &args.write.message, args.write.confirm);
-    write::end(out, &args.doc, &written)
+    write::note_unchanged(&response.written, &args.write.message, args.write.confirm);
+    write::end_with(out, &args.doc, &response)
 }

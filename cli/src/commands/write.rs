@@ -70,7 +70,13 @@ pub(crate) fn note_unchanged(written: &Written, message: &MessageArg, confirm: C
 
 /// Prints a write's new heads, with a status on a terminal. Fails if the requested confirmation was not reached.
 pub(crate) fn end(out: &mut Output, document: &str, written: &Written) -> Outcome {
-    print(out, document, written)?;
+    end_with(out, document, &written.clone().into())
+}
+
+/// Like [`end`], with the next base if the response has one.
+pub(crate) fn end_with(out: &mut Output, document: &str, response: &WriteResponse) -> Outcome {
+    let written = &response.written;
+    print(out, document, response)?;
     if written.opened_conflict() {
         out.flush()?;
         note(&format!(
@@ -87,9 +93,10 @@ pub(crate) fn end(out: &mut Output, document: &str, written: &Written) -> Outcom
     }
 }
 
-fn print(out: &mut Output, document: &str, written: &Written) -> std::io::Result<()> {
+fn print(out: &mut Output, document: &str, response: &WriteResponse) -> std::io::Result<()> {
+    let written = &response.written;
     if out.is_json() {
-        return out.json(&WriteResponse::from(written.clone()));
+        return out.json(response);
     }
     if !out.is_terminal() {
         return out.line(&written.heads.to_string());
@@ -103,6 +110,9 @@ fn print(out: &mut Output, document: &str, written: &Written) -> std::io::Result
         return out.line(&format!("{document}: {what}"));
     }
     out.line(&format!("{document}: {what}, heads {}", written.heads))?;
+    if let Some(base) = &response.base {
+        out.line(&format!("base for the next put: {base}"))?;
+    }
     if let Some(confirmed) = written.confirmed.as_ref().filter(|confirmed| confirmed.satisfied) {
         match confirmed.holders.as_slice() {
             [] => out.line("no other node to wait for")?,

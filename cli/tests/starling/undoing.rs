@@ -228,6 +228,23 @@ fn a_revert_names_what_is_ambiguous_or_not_its_authors() {
 }
 
 #[test]
+fn a_save_from_the_returned_base_keeps_other_writes_and_is_undone_by_its_heads() {
+    let (_home, node) = node_with_shop("a");
+    let opened = ok(&node, r#"put d {"a":0}"#);
+    ok(&node, "set d /b 1");
+    let save = format!(r#"--output json put d {{"a":1}} --base {opened} --request-id one --confirm all"#);
+    let first = run(&node, &save).expect(0).json();
+    fits("written", &first);
+    assert_eq!(run(&node, &save).expect(0).json(), first);
+    let heads =
+        ok(&node, &format!(r#"put d {{"a":2}} --base {}"#, first["base"][0].as_str().expect("a base")));
+    assert_eq!((values(&node), ok(&node, "conflicts")), (json!({"d": {"a": 2, "b": 1}}), String::new()));
+    assert_eq!(heads, ok(&node, "get d --heads"));
+    ok(&node, &format!("undo {heads}"));
+    assert_eq!(values(&node), json!({"d": {"a": 1, "b": 1}}));
+}
+
+#[test]
 fn a_token_is_named_in_the_history_and_undoes_only_under_its_prefix() {
     let home = tempfile::tempdir().expect("a directory");
     let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0", "--behind-proxy"]);

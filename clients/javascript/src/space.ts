@@ -57,6 +57,8 @@ export interface Written {
   conflict: boolean;
   /** False if `confirm` timed out, and undefined without `confirm`. */
   confirmed?: boolean;
+  /** After a put with a base: the base for the same editor's next put. If it is absent, read the document again. */
+  base?: string[];
 }
 
 interface Page {
@@ -177,15 +179,15 @@ export class Space {
     const [unknown] = Object.keys(rest);
     if (unknown) throw new TypeError(`unknown write option "${unknown}": see WriteOptions`);
     const confirming = confirm !== undefined;
-    type Response = Pick<Written, "heads" | "changed"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
+    type Response = Pick<Written, "heads" | "changed" | "base"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
     const { body } = await this.#transport.call<Response>({
       ...request,
       query: { ...request.query, if_heads: ifHeads?.join(), message, confirm, timeout: confirming && duration(confirmMs) },
       headers: { ...request.headers, "Idempotency-Key": requestId, ...(ifAbsent && { "If-None-Match": "*" }) },
       waitMs: confirming ? confirmMs : 0,
     });
-    const { heads, changed, created = false, conflict = false, confirmed } = body;
-    return { heads, changed, created, conflict, confirmed: confirmed?.satisfied };
+    const { heads, changed, created = false, conflict = false, confirmed, base } = body;
+    return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }) };
   }
 }
 

@@ -76,6 +76,16 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     assert((await space.put("d", { a: 3, b: 0 }, { base })).conflict);
   });
 
+  it("saves again from the returned base", async (test) => {
+    const { space } = await shop(test);
+    let base = (await space.put("d", { a: 0, b: 0 })).heads;
+    for (const n of [1, 2, 3]) {
+      await space.merge("d", { a: n });
+      ({ base } = await space.put("d", { a: 0, b: n }, { base }));
+      assert.deepEqual((await space.get("d")).value, { a: n, b: n });
+    }
+  });
+
   it("does not edit a float without a fraction by writing it back", async (test) => {
     const { node, space } = await shop(test);
     node.run("put", "d", '{"price": 10.0, "n": 10, "lines": [{"p": 3.0}, {"p": 3}, {"p": -0.0}], "tags": [1.0], "s": "\\"2.0"}');

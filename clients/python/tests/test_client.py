@@ -77,6 +77,13 @@ class Requests(NodeTest):
         self.assertEqual(self.space.get("d").value, {"a": 1, "b": 2})
         self.assertTrue(self.space.put("d", {"a": 3, "b": 0}, base=base).conflict)
 
+    def test_an_editor_saves_again_from_the_returned_base(self):
+        base = self.space.put("d", {"a": 0, "b": 0}).heads
+        for n in range(1, 4):
+            self.space.merge("d", {"a": n})
+            base = self.space.put("d", {"a": 0, "b": n}, base=base).base
+            self.assertEqual(self.space.get("d").value, {"a": n, "b": n})
+
     def test_a_listing_crosses_pages(self):
         lines = (json.dumps({"op": "put", "doc": f"d/{n}", "value": {"text": "x" * 900_000, "n": n}}) for n in range(6))
         self.node.run("batch", stdin="\n".join(lines))

@@ -40,6 +40,8 @@ pub struct Annotation {
     token: Option<String>,
     /// True for a set that also writes the values that are already there.
     pub(crate) always: bool,
+    /// True for a put whose author needs a base for its next one. The change does not record this.
+    pub(crate) wants_base: bool,
     pub(crate) undone: Vec<SeqRange>,
     /// A pointer that encloses the places which the undo left alone.
     pub(crate) skipped: Option<String>,
@@ -130,6 +132,13 @@ impl Annotation {
         Self { always: matches!(edit, Edit::Set { .. }), ..self }
     }
 
+    /// Asks for [`Action::NextBase`](crate::replica::Action::NextBase) if `edit` is a put with a base.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_next_base(self, edit: &Edit) -> Self {
+        Self { wants_base: matches!(edit, Edit::Put { base: Some(_), .. }), ..self }
+    }
+
     /// The user's message.
     pub fn message(&self) -> Option<&str> {
         self.message.as_deref()
@@ -153,6 +162,7 @@ impl Annotation {
         Self {
             message: lines.find_map(|line| line.strip_prefix(MESSAGE_PREFIX)).map(str::to_owned),
             always: is_always(Some(tag)),
+            wants_base: false,
             unit: words().find(|word| is_unit(word)).map(str::to_owned),
             token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
             undone: words().filter_map(SeqRange::parse).collect(),

@@ -3,15 +3,56 @@
 //! Such a put must give what it would have given on a second node that held the base. If it touches nothing that has
 //! changed since, applying its difference to the current version does that. Otherwise the replica makes the change on
 //! the base, and this module decides whether an ordinary change can stand in for that concurrent one.
+//!
+//! If the concurrent change is kept although it opens no conflict, an empty *merge change* follows it, because several
+//! heads after a write mean a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use automerge::{Automerge, ObjId};
 
+use super::edit::MERGED_HEADS_MAX;
 use super::index::Clock;
 use super::read::{Crashed, Node, View};
 use super::{Commit, Document, Edit, EditError, Json, LocalChange, Pointer, PoisonReason, ReadError};
+use crate::chunk::{ChangeChunk, Serial};
 use crate::id::ChangeHash;
+
+/// Starts the message of a merge change. The first digits of the put's hash follow.
+const MERGE_TAG: &str = "~op m";
+const MERGE_TAG_DIGITS: usize = 12;
+
+/// A put on its base that opens no conflict when it is merged.
+pub(crate) struct CleanMerge {
+    /// An ordinary put that gives the same value and conflicts.
+    pub(crate) put: Edit,
+    merged: Document,
+    has_conflicts: bool,
+}
+
+impl CleanMerge {
+    /// Returns true if the client that sent `body` knows all of the result, which then has no hidden values either.
+    pub(crate) fn equals(&self, body: &Json) -> bool {
+        !self.has_conflicts && matches!(&self.put, Edit::Put { value, .. } if value == body)
+    }
+
+    /// Makes the merge change for the change `put`. Returns `None` if the document is full or has too many heads.
+    pub(crate) fn merge_change(&mut self, put: ChangeHash, commit: Commit<'_>) -> Option<LocalChange> {
+        if self.merged.index.heads_count() > MERGED_HEADS_MAX {
+            return None;
+        }
+        let mut message = format!("{MERGE_TAG}{:.MERGE_TAG_DIGITS$}", put.to_string());
+        message.extend(Serial::of(commit.message).map(|serial| format!(" {serial}")));
+        self.merged.commit_empty(Commit { message: Some(&message), ..commit }).ok()
+    }
+}
+
+/// If `change` is a merge change, returns the put that it merges.
+pub(crate) fn merged_put(change: &ChangeChunk) -> Option<ChangeHash> {
+    let message = change.message.as_deref().filter(|_| change.ops == 0)?;
+    let digits = message.strip_prefix(MERGE_TAG)?.get(..MERGE_TAG_DIGITS)?;
+    change.dependencies.iter().copied().find(|hash| hash.to_string().starts_with(digits))
+}
 
 impl Document {
     /// Returns true if the difference between the version at `base` and `wanted` may touch something that has changed
@@ -30,12 +71,12 @@ impl Document {
         })
     }
 
-    /// Returns an ordinary put that gives the same value and conflicts as merging `concurrent`, if there is one.
-    pub(crate) fn equivalent_put(
+    /// Merges `concurrent` into a copy. Returns `None` unless an ordinary put gives the same value and conflicts.
+    pub(crate) fn clean_merge(
         &self,
         concurrent: &[LocalChange],
         commit: Commit<'_>,
-    ) -> Result<Option<Edit>, EditError> {
+    ) -> Result<Option<CleanMerge>, EditError> {
         let mut merged = self.clone();
         let changes = Vec::from_iter(concurrent.iter().map(|change| change.bytes.as_slice()));
         match merged.apply(&changes).first().map(|poison| poison.reason) {
@@ -48,12 +89,12 @@ impl Document {
         let put = Edit::Put { value: merged.read(None, None)?, base: None };
         let conflicts = merged.conflicting_values()?;
         if conflicts.is_empty() && self.conflicting_values()?.is_empty() {
-            return Ok(Some(put));
+            return Ok(Some(CleanMerge { put, merged, has_conflicts: false }));
         }
         let mut ordinary = self.clone();
         let is_equivalent =
             ordinary.edit(commit, &put).is_ok() && ordinary.conflicting_values()? == conflicts;
-        Ok(is_equivalent.then_some(put))
+        Ok(is_equivalent.then_some(CleanMerge { put, merged, has_conflicts: !conflicts.is_empty() }))
     }
 
     /// The values of all conflicts, regardless of their authors and of which is shown.

@@ -12,7 +12,7 @@ use crate::exchange::MessageError;
 use crate::exchange::retention::RetentionAnswer;
 use crate::gossip::ScreenedAnswer;
 use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
-use crate::id::{AuthorKey, DocumentName, SpaceId, Topic};
+use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, Topic};
 
 /// An input to a step.
 #[derive(Debug)]
@@ -195,6 +195,10 @@ pub enum Action {
     Reroute(AuthorKey),
     /// The result of [`Command::SaveEntries`].
     SavedEntries(SpaceId, Vec<crate::entry::Saved>),
+    /// The version whose value is the body of a put, if [`Annotation::with_next_base`] asked for it. It is valid if the
+    /// reply in the same step reports success.
+    #[doc(hidden)]
+    NextBase(RequestTicket, Vec<ChangeHash>),
 }
 
 impl Action {

@@ -222,6 +222,7 @@ impl Mesh {
                 }
                 Action::Entry { name, .. } => _ = self.nodes[index].entries.remove(name.as_str()),
                 Action::Synced(space) => _ = self.nodes[index].synced.insert(*space),
+                Action::NextBase(_, base) => self.nodes[index].next_base = Some(base.clone()),
                 Action::Recovery(_, report) => self.nodes[index].recovery = report.clone(),
                 Action::Retention(_, status) => self.nodes[index].retention = (**status).clone(),
                 _ => {}

@@ -8,6 +8,7 @@ mod oracle;
 mod overdue;
 mod paths;
 mod random;
+mod saves;
 mod stale;
 mod tokens;
 mod undo;

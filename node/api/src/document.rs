@@ -150,8 +150,8 @@ pub struct Document {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Written {
-    /// Heads of the document after the write. After a put with a base they may include concurrent changes, so read the
-    /// document again before using them as a base.
+    /// Heads of the document after the write. After a put with a base they may include concurrent changes, so they
+    /// are not the base for the next put.
     pub heads: Heads,
     /// The store position after the write.
     pub position: Position,
@@ -175,7 +175,7 @@ impl Written {
 }
 
 /// The JSON response to a write.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Written"))]
 #[non_exhaustive]
 pub struct WriteResponse {
@@ -185,11 +185,15 @@ pub struct WriteResponse {
     /// True if the write was a put with a base, and conflicts with a change made since.
     #[serde(skip_serializing_if = "is_false", default)]
     pub conflict: bool,
+    /// After a put with a base: the base for the same editor's next put, a version whose value is the body. If it is
+    /// absent, read the document again first.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub base: Option<Heads>,
 }
 
 impl From<Written> for WriteResponse {
     fn from(written: Written) -> Self {
-        Self { conflict: written.opened_conflict(), written }
+        Self { conflict: written.opened_conflict(), written, base: None }
     }
 }
 

@@ -87,6 +87,7 @@ impl Outlet {
                     self.handle.entries().on_synced(space);
                     self.handle.recovery().set_synced(space);
                 }
+                Action::NextBase(ticket, base) => self.inbox.send_next_base(ticket, base),
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
                 Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),
                 Action::Pruned(space, prune) => {

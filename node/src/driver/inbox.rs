@@ -11,7 +11,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use starling_crdt::document::Annotation;
-use starling_crdt::id::SpaceId;
+use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::limits::STEP_BYTES_MAX;
 use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
@@ -21,6 +21,19 @@ use super::precedence::{Precedence, Throttle};
 use crate::handle::AskError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
+
+/// The channels on which a caller waits.
+pub(crate) struct Caller {
+    pub(crate) reply: ReplySender,
+    /// Receives the next base of a put, if there is one, before the reply.
+    pub(crate) next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
+}
+
+impl From<ReplySender> for Caller {
+    fn from(reply: ReplySender) -> Self {
+        Self { reply, next_base: None }
+    }
+}
 
 /// The replica's inbox.
 #[derive(Default)]
@@ -37,7 +50,7 @@ struct State {
     local: Lanes,
     remote: Lanes,
     precedence: Precedence,
-    replies: BTreeMap<RequestTicket, ReplySender>,
+    replies: BTreeMap<RequestTicket, Caller>,
     /// Unanswered writes that were not part of a flood. Each gives its space priority if it succeeds.
     occasional_writes: BTreeMap<RequestTicket, SpaceId>,
     last_ticket: u64,
@@ -53,10 +66,10 @@ impl State {
         self.local.is_empty() && self.remote.is_empty()
     }
 
-    fn register(&mut self, reply: ReplySender) -> RequestTicket {
+    fn register(&mut self, reply: impl Into<Caller>) -> RequestTicket {
         self.last_ticket += 1;
         let ticket = RequestTicket(self.last_ticket);
-        self.replies.insert(ticket, reply);
+        self.replies.insert(ticket, reply.into());
         ticket
     }
 
@@ -64,7 +77,7 @@ impl State {
         &mut self,
         (request, annotation): (LocalRequest, Annotation),
         bytes: usize,
-        reply: ReplySender,
+        reply: impl Into<Caller>,
         now: Instant,
     ) -> RequestTicket {
         let ticket = self.register(reply);
@@ -141,7 +154,7 @@ impl Inbox {
         &self,
         request: LocalRequest,
         annotation: Annotation,
-        reply: ReplySender,
+        reply: impl Into<Caller>,
     ) -> Result<RequestTicket, AskError> {
         let mut state = self.state();
         if state.closed {
@@ -260,6 +273,14 @@ impl Inbox {
         (inputs, closed)
     }
 
+    /// Delivers the next base of a put, if its caller is still waiting.
+    pub(crate) fn send_next_base(&self, ticket: RequestTicket, base: Vec<ChangeHash>) {
+        let waiting = self.state().replies.get_mut(&ticket).and_then(|caller| caller.next_base.take());
+        if let Some(waiting) = waiting {
+            waiting.send(base).ok();
+        }
+    }
+
     /// Delivers each reply to its caller, if the caller is still waiting.
     pub(crate) fn reply(&self, replies: Vec<(RequestTicket, Result<Reply, Refusal>)>) {
         if replies.is_empty() {
@@ -273,7 +294,7 @@ impl Inbox {
         drop(state);
         for (waiting, reply) in waiting {
             if let Some(waiting) = waiting {
-                waiting.send(reply).ok();
+                waiting.reply.send(reply).ok();
             }
         }
     }

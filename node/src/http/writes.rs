@@ -153,13 +153,14 @@ async fn write(
         ..options
     };
     let unseen = may_include_unseen_changes(&edit, &options.condition);
-    let WriteOutcome { written, confirmed } = service.write(&space, &name, edit, options).await?;
+    let WriteOutcome { written, confirmed, base } = service.write(&space, &name, edit, options).await?;
     let status = match &confirmed {
         Some(confirmed) if !confirmed.satisfied => StatusCode::ACCEPTED,
         _ if written.created => StatusCode::CREATED,
         _ => StatusCode::OK,
     };
-    let answer = WriteResponse::from(Written { confirmed, ..report::written(&written) });
+    let mut answer = WriteResponse::from(Written { confirmed, ..report::written(&written) });
+    answer.base = base.as_deref().map(report::heads);
     let mut headers = heads_headers(&written.heads);
     if unseen {
         headers.remove(header::ETAG);

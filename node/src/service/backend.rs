@@ -19,7 +19,7 @@ use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
     document::Annotation,
-    id::{AuthorKey, DocumentName, SpaceId},
+    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX},
     replica::{
         Command, Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply,
@@ -269,7 +269,7 @@ impl Backend {
         let give_up = Instant::now() + submit_timeout;
         loop {
             let (request, annotation) = request();
-            match self.handle.submit_annotated(request, annotation) {
+            match self.handle.submit_annotated(request, annotation, None) {
                 Ok(answer) => return Ok(answer),
                 Err(AskError::Busy) if Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
@@ -284,17 +284,22 @@ impl Backend {
         }
     }
 
+    /// Makes a write. Also returns the next base of a put from a base, if there is one.
     pub(super) async fn write(
         &self,
         mut write: Write,
         annotation: Annotation,
-    ) -> Result<Written, ServiceError> {
+    ) -> Result<(Written, Option<Vec<ChangeHash>>), ServiceError> {
         let (space, name) = (write.space, write.document.clone());
         let (given_id, permits) = self.admit(&mut write, SUBMIT_TIME_MAX).await?;
+        let annotation = annotation.with_next_base(&write.edit);
+        let (sender, mut next_base) = oneshot::channel();
         let request = LocalRequest::Write(Box::new(write));
-        let reply = self.handle.submit_annotated(request, annotation).map_err(to_service_error)?;
+        let reply =
+            self.handle.submit_annotated(request, annotation, Some(sender)).map_err(to_service_error)?;
         let written = PendingWrite { reply, given_id }.holding(permits).written().await;
-        written.map_err(|error| self.explain_write(space, &name, error))
+        let written = written.map_err(|error| self.explain_write(space, &name, error))?;
+        Ok((written, next_base.try_recv().ok()))
     }
 
     /// Adds what the replica's refusal lacks: the oldest available version, or that the join is unfinished.

@@ -3,6 +3,7 @@
 use starling_api::{Code, document::Confirmed, space::Role};
 use starling_crdt::{
     document::{Annotation, Edit},
+    id::ChangeHash,
     replica::{Condition, Write, Written},
 };
 
@@ -33,6 +34,9 @@ pub struct WriteOutcome {
     pub written: Written,
     /// The confirmation, if requested. A timeout is reported here, not as an error.
     pub confirmed: Option<Confirmed>,
+    /// After a put with a base: the base for the same editor's next put, a version whose value is the body. If it is
+    /// absent, read the document again first.
+    pub base: Option<Vec<ChangeHash>>,
 }
 
 impl Service {
@@ -51,11 +55,11 @@ impl Service {
         }
         let annotation = if always { annotation.with_always(&edit) } else { annotation };
         let write = Write { space, document: document.clone(), edit, condition, request_id };
-        let written = node.write(write, self.with_token_name(annotation)).await?;
+        let (written, base) = node.write(write, self.with_token_name(annotation)).await?;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, space, document, confirm).await),
             None => None,
         };
-        Ok(WriteOutcome { written, confirmed })
+        Ok(WriteOutcome { written, confirmed, base })
     }
 }

@@ -50,6 +50,8 @@ class Written:
     conflict: bool
     # False if `confirm` timed out, and None without `confirm`.
     confirmed: bool | None
+    # After a put with a base: the base for the same editor's next put. If it is None, read the document again.
+    base: list[str] | None = None
 
 
 class WriteOptions(TypedDict, total=False):
@@ -189,6 +191,7 @@ class Space:
             answer.get("created", False),
             answer.get("conflict", False),
             answer.get("confirmed", {}).get("satisfied"),
+            answer.get("base"),
         )
 
 

@@ -4,16 +4,17 @@
 
 mod clock;
 mod digest;
+mod reply;
 
 use std::ops::Bound;
 use std::time::Duration;
 
 use self::clock::Clocks;
-use crate::codec;
+use super::write::WriteOutcome;
 use crate::document::Annotation;
 use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::planted::is_planted;
-use crate::replica::effect::{Note, Refusal, Written};
+use crate::replica::effect::{Note, Refusal};
 use crate::replica::input::Write;
 use crate::replica::step::Step;
 use crate::store::tables::{RequestRecord, SpaceIndex, record};
@@ -70,7 +71,11 @@ impl RequestIds {
     }
 
     /// Returns the reply to an earlier write with this ID.
-    pub(crate) fn lookup(&mut self, step: &Step<'_>, id: &RequestId<'_>) -> Result<Option<Written>, Refusal> {
+    pub(crate) fn lookup(
+        &mut self,
+        step: &Step<'_>,
+        id: &RequestId<'_>,
+    ) -> Result<Option<WriteOutcome>, Refusal> {
         let Some(value) = step.transaction.value(Table::Requests, &id.key)? else {
             return Ok(None);
         };
@@ -81,12 +86,12 @@ impl RequestIds {
         if known.digest != id.digest {
             return Err(Refusal::RequestIdReused(id.text.to_owned()));
         }
-        Ok(Some(record(&known.reply, "request reply")?))
+        Ok(Some(reply::decode(&known.reply)?))
     }
 
-    pub(crate) fn remember(&mut self, step: &mut Step<'_>, id: RequestId<'_>, reply: &Written) {
+    pub(crate) fn remember(&mut self, step: &mut Step<'_>, id: RequestId<'_>, outcome: &WriteOutcome) {
         let expires = WallTime(step.now.wall.0.saturating_add(REQUEST_MEMORY.as_millis() as i64));
-        let row = RequestRecord { digest: id.digest, expires, reply: codec::encode(reply) };
+        let row = RequestRecord { digest: id.digest, expires, reply: reply::encode(outcome) };
         step.transaction.put(Table::Requests, id.key, &row);
         // The running scan may already be past this row.
         self.first_expiry.get_or_insert(expires);

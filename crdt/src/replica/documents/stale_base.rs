@@ -3,9 +3,14 @@
 //! The put is made on a copy of the base version. If merging it opens no conflict, the merged value is written as an
 //! ordinary change. Otherwise the change on the base is kept, concurrent with the later ones. An actor's changes form a
 //! chain, so that takes a *spare actor*: one whose last change to the document, if any, is part of the base.
+//!
+//! An editor that saves again needs a version whose value is the body that it sent. If the result differs from the body,
+//! only the change on the base is such a version. So for an editor it is kept even without a conflict.
 
 use super::loads::WriteError;
-use crate::document::{Commit, Document, Edit, EditError, Edited, Json};
+use crate::chunk::Serial;
+use crate::document::{Annotation, Commit, Document, Edit, EditError, Edited, Json, LocalChange};
+use crate::feature::Feature;
 use crate::history::{ItemKey, Source};
 use crate::id::{Actor, ChangeHash};
 use crate::incarnation::VerifiedIncarnation;
@@ -15,97 +20,201 @@ use crate::replica::input::Write;
 use crate::replica::step::Step;
 use crate::view::BuiltView;
 
-/// Maximum spare actors per incarnation. All documents share them, so this is also the number of conflicting puts that
-/// one document accepts from one base.
-const SPARE_ACTORS_MAX: usize = 64;
+/// Maximum spare actors per incarnation. All documents share them, so this is also the most conflicting puts that one
+/// document accepts from one base.
+const SPARE_ACTORS_MAX: usize = 96;
+
+/// Spare actors that puts without a conflict may use. Further ones get no next base, which leaves 64 for conflicts.
+const CLEAN_SPARE_ACTORS_MAX: usize = 32;
 
 /// The spare actors that have written, in the order of their first use.
 #[derive(Default)]
-pub(crate) struct SpareActors(Vec<VerifiedIncarnation>);
+pub(crate) struct SpareActors(Vec<SpareActor>);
+
+#[derive(Clone)]
+struct SpareActor {
+    incarnation: VerifiedIncarnation,
+    /// Its next serial number. Consecutive numbers take one range in the ledger.
+    writes: u64,
+}
 
 impl SpareActors {
-    /// Adds an actor unless it is known. Returns false if there is no capacity for it.
-    fn reserve(&mut self, spare: &VerifiedIncarnation) -> bool {
-        if self.0.iter().any(|known| known.actor() == spare.actor()) {
-            return true;
+    /// Counts a write by an actor, and adds the actor if it is new. Returns false unless it is among the first `limit`.
+    fn reserve(&mut self, spare: &SpareActor, limit: usize) -> bool {
+        let known = self.0.iter().position(|known| known.incarnation.actor() == spare.incarnation.actor());
+        let rank = known.unwrap_or(self.0.len());
+        if rank < limit {
+            self.0.extend(known.is_none().then(|| spare.clone()));
+            self.0[rank].writes += 1;
         }
-        let has_capacity = self.0.len() < SPARE_ACTORS_MAX;
-        self.0.extend(has_capacity.then(|| spare.clone()));
-        has_capacity
+        rank < limit
     }
 }
 
 /// The changes that an edit made.
 pub(super) enum Made {
     /// Changes by the regular actor, which the view already contains.
-    Regular(Actor, Edited),
-    /// Changes on a stale base, which must be admitted like remote ones.
-    Concurrent(Box<VerifiedIncarnation>, Edited),
+    Regular(Actor, Edited, NextBase),
+    /// Changes on a stale base, which must be admitted like remote ones, and their merge change unless they conflict.
+    Concurrent(Box<VerifiedIncarnation>, Edited, Option<Box<LocalChange>>),
+}
+
+/// The version whose value is the body of a put.
+pub(super) enum NextBase {
+    /// The version after the write.
+    Heads,
+    Version(Vec<ChangeHash>),
+    Unavailable,
+}
+
+/// A put from a stale base.
+#[derive(Clone, Copy)]
+pub(super) struct StalePut<'a> {
+    pub(super) base: &'a [ChangeHash],
+    pub(super) body: &'a Json,
+    pub(super) annotation: &'a Annotation,
+    /// True if it may touch something that has changed since the base.
+    pub(super) overlaps: bool,
+    pub(super) live_size_only: bool,
 }
 
 impl Core {
-    /// Makes a put on its `base`. The loaded view must be a built document that can read that version.
+    /// Makes a put from a stale base. The loaded view must be a built document that can read that version.
+    ///
+    /// Returns `None` if the caller is to apply the difference to the current version. That is right for every put that
+    /// does not overlap, so such a put is never refused for the sake of its next base.
     pub(super) fn put_on_base(
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-        base: &[ChangeHash],
+        put: StalePut<'_>,
         commit: Commit<'_>,
-        live_size_only: bool,
-    ) -> Result<Result<Made, EditError>, WriteError> {
-        let mut version = self.version(step, write, base)?;
-        version.limit_live_size(live_size_only);
-        let spare = self.spare_actor(write, &version)?;
-        let concurrent = match version.edit(Commit { actor: spare.actor(), ..commit }, &write.edit) {
-            Ok(edited) if !edited.changes.is_empty() => edited,
-            unchanged => return Ok(unchanged.map(|edited| Made::Regular(commit.actor, edited))),
+    ) -> Result<Option<Result<Made, EditError>>, WriteError> {
+        if !put.overlaps && !put.annotation.wants_base {
+            return Ok(None);
+        }
+        let Some(mut version) = self.version(step, write, put.base)? else {
+            return if put.overlaps { Err(Refusal::Internal.into()) } else { Ok(None) };
         };
-        let current =
-            self.loaded_view(write.space, &write.document)?.document_mut().ok_or(Refusal::Internal)?;
-        match current.equivalent_put(&concurrent.changes, commit) {
-            Ok(None) => {}
-            Ok(Some(put)) => {
-                return Ok(current.edit(commit, &put).map(|edited| Made::Regular(commit.actor, edited)));
-            }
-            Err(error) => return Ok(Err(error)),
-        }
-        let heads = current.heads();
-        let own = self.spaces.get_mut(&write.space).and_then(|space| space.own.as_mut());
-        if !own.ok_or(Refusal::Internal)?.spares.reserve(&spare) {
-            return Err(Refusal::Precondition { heads }.into());
-        }
-        Ok(Ok(Made::Concurrent(Box::new(spare), concurrent)))
+        version.limit_live_size(put.live_size_only);
+        let spare = self.spare_actor(write, &version)?;
+        let numbered = Serial::of(commit.message)
+            .map(|serial| put.annotation.numbered_message(Serial { number: spare.writes, ..serial }));
+        let message = numbered.as_deref().or(commit.message);
+        let made =
+            match version.edit(Commit { actor: spare.incarnation.actor(), message, ..commit }, &write.edit) {
+                Ok(edited) if edited.changes.is_empty() => {
+                    Some(Ok(Made::Regular(commit.actor, edited, NextBase::Version(put.base.to_vec()))))
+                }
+                Ok(edited) => self.merge_put(write, put, commit, (spare, edited))?,
+                Err(error) => put.overlaps.then_some(Err(error)),
+            };
+        Ok(made)
     }
 
-    /// Builds the document as it was at `base`.
+    /// Chooses between the change that a spare actor made on the base and an ordinary one.
+    fn merge_put(
+        &mut self,
+        write: &Write,
+        put: StalePut<'_>,
+        commit: Commit<'_>,
+        (spare, concurrent): (SpareActor, Edited),
+    ) -> Result<Option<Result<Made, EditError>>, Refusal> {
+        let mut clean = match self.built_document(write)?.clean_merge(&concurrent.changes, commit) {
+            Ok(Some(clean)) => clean,
+            _ if !put.overlaps => return Ok(None),
+            Ok(None) if self.spare_actors(write)?.reserve(&spare, SPARE_ACTORS_MAX) => {
+                return Ok(Some(Ok(Made::Concurrent(Box::new(spare.incarnation), concurrent, None))));
+            }
+            Ok(None) => return Err(Refusal::Precondition { heads: self.built_document(write)?.heads() }),
+            Err(error) => return Ok(Some(Err(error))),
+        };
+        // Release 0.1.0 lacks the merge rules, so it would show overlapping changes differently.
+        let is_understood =
+            !put.overlaps || self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none();
+        let next_base = if clean.equals(put.body) {
+            NextBase::Heads
+        } else if put.annotation.wants_base
+            && is_understood
+            && let Some(merge) =
+                concurrent.changes.last().and_then(|last| clean.merge_change(last.chunk.hash, commit))
+            && self.spare_actors(write)?.reserve(&spare, CLEAN_SPARE_ACTORS_MAX)
+        {
+            return Ok(Some(Ok(Made::Concurrent(
+                Box::new(spare.incarnation),
+                concurrent,
+                Some(Box::new(merge)),
+            ))));
+        } else if put.overlaps {
+            NextBase::Unavailable
+        } else {
+            return Ok(None);
+        };
+        let edited = self.built_document(write)?.edit(commit, &clean.put);
+        Ok(Some(edited.map(|edited| Made::Regular(commit.actor, edited, next_base))))
+    }
+
+    /// Stores the parts of [`Made::Concurrent`].
+    pub(super) fn record_concurrent(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        (spare, changes): (&VerifiedIncarnation, &[LocalChange]),
+        merge: Option<Box<LocalChange>>,
+    ) -> Result<NextBase, Refusal> {
+        let last = &changes.last().ok_or(Refusal::Internal)?.chunk;
+        for change in changes {
+            self.write_single_use(step, write.document.clone(), spare, change.bytes.clone())?;
+        }
+        if let Some(merge) = merge {
+            // Loading could defer the rest of the write, so update the view directly. A copy has accepted these changes.
+            let all = Vec::from_iter(changes.iter().chain([&*merge]).map(|change| change.bytes.as_slice()));
+            if !self.built_document(write)?.apply(&all).is_empty() {
+                return Err(Refusal::Internal);
+            }
+            self.loaded_view(write.space, &write.document)?.wrote(last.actor, last.seq);
+            self.record_local_change(step, (write.space, &write.document), merge.chunk.actor, *merge)?;
+        }
+        Ok(NextBase::Version(vec![last.hash]))
+    }
+
+    /// Builds the document as it was at `base`, if that is possible.
     fn version(
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
         base: &[ChangeHash],
-    ) -> Result<Document, Refusal> {
+    ) -> Result<Option<Document>, Refusal> {
         if base.is_empty() {
-            return Ok(Document::new());
+            return Ok(Some(Document::new()));
         }
         self.sign_pending(step, write.space, &write.document)?;
-        let current = self.loaded_view(write.space, &write.document)?.document_mut();
-        let tips = current.and_then(|current| current.tips_below(base)).ok_or(Refusal::Internal)?;
+        let Some(tips) = self.built_document(write)?.tips_below(base) else { return Ok(None) };
         let source =
             Source { store: &step.transaction, space: self.space(write.space)?.index, name: &write.document };
-        BuiltView::version(source, tips)?.ok_or(Refusal::Internal)
+        Ok(BuiltView::version(source, tips)?)
+    }
+
+    fn built_document(&mut self, write: &Write) -> Result<&mut Document, Refusal> {
+        self.loaded_view(write.space, &write.document)?.document_mut().ok_or(Refusal::Internal)
+    }
+
+    fn spare_actors(&mut self, write: &Write) -> Result<&mut SpareActors, Refusal> {
+        Ok(&mut self.spaces.require_mut(write.space)?.own.as_mut().ok_or(Refusal::Internal)?.spares)
     }
 
     /// Returns a spare actor that can write on `version`, or a new one.
-    fn spare_actor(&mut self, write: &Write, version: &Document) -> Result<VerifiedIncarnation, Refusal> {
+    fn spare_actor(&mut self, write: &Write, version: &Document) -> Result<SpareActor, Refusal> {
         let (space, tips) = (self.space(write.space)?, version.tips());
         // Compare with the stored history. The view lacks quarantined changes, and ignoring one would be a fork.
-        let is_free = |spare: &&VerifiedIncarnation| {
-            let stored = space.items.item(ItemKey::of(&write.document, spare.actor()));
-            stored.map(|item| item.tip.seq) == tips.get(&spare.actor()).map(|tip| tip.seq)
+        let is_free = |spare: &&SpareActor| {
+            let actor = spare.incarnation.actor();
+            let stored = space.items.item(ItemKey::of(&write.document, actor));
+            stored.map(|item| item.tip.seq) == tips.get(&actor).map(|tip| tip.seq)
         };
         match space.own.iter().flat_map(|own| &own.spares.0).find(is_free) {
             Some(spare) => Ok(spare.clone()),
-            None => self.single_use_actor(write.space),
+            None => Ok(SpareActor { incarnation: self.single_use_actor(write.space)?, writes: 0 }),
         }
     }
 }

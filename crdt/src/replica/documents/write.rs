@@ -2,20 +2,21 @@
 
 use super::loads::WriteError;
 use super::request_ids::RequestId;
-use super::stale_base::{Made, SpareActors, stale_put};
+use super::stale_base::{Made, NextBase, SpareActors, StalePut, stale_put};
 use super::undo;
 use crate::document::{
     Annotation, Commit, Deletion, Edit, EditError, LocalChange, fits, has_capacity, percent_used,
 };
 use crate::feature::Feature;
 use crate::history::Source;
-use crate::id::{Actor, DocumentName, SpaceId};
+use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::DOCUMENT_OBJECTS_ADVISED;
 use crate::planted::is_planted;
 use crate::replica::cause::RefusalCause;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Refusal, Reply, Written};
+use crate::replica::event::Action;
 use crate::replica::input::{Condition, EntityTag, RequestTicket, Write};
 use crate::replica::retention;
 use crate::replica::space::OwnIncarnation;
@@ -23,6 +24,14 @@ use crate::replica::step::{Step, Touch, UnsignedChanges};
 use crate::store::Table;
 use crate::time::WallTime;
 use crate::view::Size;
+
+/// The result of a write.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct WriteOutcome {
+    pub(super) written: Written,
+    /// See [`Action::NextBase`].
+    pub(super) next_base: Option<Vec<ChangeHash>>,
+}
 
 impl Core {
     /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
@@ -33,7 +42,10 @@ impl Core {
         write: &Write,
         annotation: &Annotation,
     ) {
-        let reply = self.try_write(step, write, annotation);
+        let reply = self.try_write(step, write, annotation).map(|WriteOutcome { written, next_base }| {
+            step.actions.extend(next_base.map(|base| Action::NextBase(ticket, base)));
+            written
+        });
         let is_queued = matches!(reply, Err(WriteError::Loading))
             && self
                 .document_key(write.space, &write.document)
@@ -53,7 +65,7 @@ impl Core {
     ) {
         if let [(first, _), rest @ ..] = requests
             && !rest.is_empty()
-            && let Ok(written) = self.try_write(step, &write, annotation)
+            && let Ok(WriteOutcome { written, .. }) = self.try_write(step, &write, annotation)
         {
             let mut later = written.clone();
             later.created = false;
@@ -78,7 +90,7 @@ impl Core {
         step: &mut Step<'_>,
         write: &Write,
         annotation: &Annotation,
-    ) -> Result<Written, WriteError> {
+    ) -> Result<WriteOutcome, WriteError> {
         self.check_write_permission(write.space, &write.document)?;
         let request = RequestId::of(write, annotation, self.space(write.space)?.index)?;
         if let Some(id) = &request
@@ -98,17 +110,19 @@ impl Core {
         self.check_size_limit(step, write)?;
         self.load(step, write.space, &write.document)?;
         self.check_condition(write)?;
-        let written = match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit)) {
+        let outcome = match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit)) {
             // Beside an older member, only a put makes the same undo on two nodes count once.
             Some(edits) if self.space(write.space)?.counts_repeats_once() => {
-                undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?
+                let written =
+                    undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?;
+                WriteOutcome { written, next_base: None }
             }
             _ => self.apply_edit(step, write, annotation)?,
         };
         if let Some(id) = request {
-            self.request_ids.remember(step, id, &written);
+            self.request_ids.remember(step, id, &outcome);
         }
-        Ok(written)
+        Ok(outcome)
     }
 
     pub(crate) fn check_write_permission(
@@ -183,7 +197,7 @@ impl Core {
         step: &mut Step<'_>,
         write: &Write,
         annotation: &Annotation,
-    ) -> Result<Written, WriteError> {
+    ) -> Result<WriteOutcome, WriteError> {
         let existed = {
             let history = self.loaded_history(write.space, &write.document)?;
             !history.view_heads().is_empty() && !history.deleted()
@@ -191,21 +205,20 @@ impl Core {
         let made =
             self.edit(step, write, annotation)?.map_err(|error| self.edit_failed(step, write, error))?;
         let objects = self.loaded_view(write.space, &write.document)?.objects();
-        let (Made::Regular(_, edited) | Made::Concurrent(_, edited)) = &made;
+        let (Made::Regular(_, edited, _) | Made::Concurrent(_, edited, _)) = &made;
         let (changed, created) = (!edited.changes.is_empty(), edited.created);
         self.spaces.require_mut(write.space)?.own.iter_mut().for_each(|own| own.writes += u64::from(changed));
-        match made {
-            Made::Regular(actor, edited) => {
+        let next_base = match made {
+            Made::Regular(actor, edited, next_base) => {
                 for change in edited.changes {
                     self.record_local_change(step, (write.space, &write.document), actor, change)?;
                 }
+                next_base
             }
-            Made::Concurrent(spare, edited) => {
-                for change in edited.changes {
-                    self.write_single_use(step, write.document.clone(), &spare, change.bytes)?;
-                }
+            Made::Concurrent(spare, edited, merge) => {
+                self.record_concurrent(step, write, (&spare, &edited.changes), merge)?
             }
-        }
+        };
         step.count(Counted::Written, u64::from(changed));
         if objects > DOCUMENT_OBJECTS_ADVISED {
             self.documents.record_object_count(&self.document_key(write.space, &write.document)?, objects);
@@ -213,7 +226,15 @@ impl Core {
         let heads = self.loaded_history(write.space, &write.document)?.view_heads();
         let created = created || (changed && !existed && !matches!(write.edit, Edit::Remove));
         let commit = if changed { step.commit } else { step.commit - 1 };
-        Ok(Written { heads, position: self.position(commit), changed, created })
+        let next_base = match next_base {
+            NextBase::Heads if annotation.wants_base => Some(heads.clone()),
+            NextBase::Version(version) if annotation.wants_base => Some(version),
+            _ => None,
+        };
+        Ok(WriteOutcome {
+            written: Written { heads, position: self.position(commit), changed, created },
+            next_base,
+        })
     }
 
     /// Makes the changes for an edit.
@@ -249,14 +270,24 @@ impl Core {
             let view = self.loaded_view(write.space, &write.document)?;
             view.limit_live_size(live_size_only);
             let snapshot_changes = view.extent().changes;
+            let reach = view.reach();
             let may_use_older_snapshot =
-                snapshot_changes > 1 && view.reach().is_none_or(|reach| snapshot_changes < reach);
-            let edited = match stale_put(&write.edit, &view.heads()) {
-                Some((base, value)) => {
-                    match view.document_mut().map(|current| current.overlaps_since(base, value)) {
-                        Some(Ok(true)) => return self.put_on_base(step, write, base, commit, live_size_only),
+                snapshot_changes > 1 && reach.is_none_or(|reach| snapshot_changes < reach);
+            let stale = stale_put(&write.edit, &view.heads());
+            let next_base = if stale.is_some() { NextBase::Unavailable } else { NextBase::Heads };
+            let edited = match stale {
+                Some((base, body)) => {
+                    match view.document_mut().map(|current| current.overlaps_since(base, body)) {
+                        Some(Ok(overlaps)) => {
+                            let put = StalePut { base, body, annotation, overlaps, live_size_only };
+                            if let Some(made) = self.put_on_base(step, write, put, commit)? {
+                                return Ok(made);
+                            }
+                            self.loaded_view(write.space, &write.document)?
+                                .edit_with(commit, &write.edit, deletion)
+                                .transpose()
+                        }
                         Some(Err(error)) => Some(Err(error.into())),
-                        Some(Ok(false)) => view.edit_with(commit, &write.edit, deletion).transpose(),
                         None => None,
                     }
                 }
@@ -284,12 +315,12 @@ impl Core {
                 }
                 // Changes since the snapshot count towards the limit until a rebuild folds them into a new one.
                 Some(Err(EditError::Exhausted))
-                    if may_renew_snapshot && snapshot_changes < changes && view.reach().is_none() =>
+                    if may_renew_snapshot && snapshot_changes < changes && reach.is_none() =>
                 {
                     may_renew_snapshot = false;
                     self.build(step, write.space, &write.document, None)?;
                 }
-                Some(edited) => return Ok(edited.map(|edited| Made::Regular(actor, edited))),
+                Some(edited) => return Ok(edited.map(|edited| Made::Regular(actor, edited, next_base))),
                 // The fast path declined: build and retry.
                 None => self.build(step, write.space, &write.document, None)?,
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
 use crate::chunk::ChangeChunk;
-use crate::document::{Annotation, Annotations, Origin, SeqRange, Undoable};
+use crate::document::{Annotation, Annotations, Origin, SeqRange, Undoable, merged_put};
 use crate::history::{Frontier, Source, Stream};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
@@ -36,6 +36,22 @@ impl ChangeFilter {
             && self.since.is_none_or(|since| change.time >= since)
             && (self.hashes.is_empty() || has_hash(change.hash.to_string()))
             && (self.authors.is_none() || self.is_author(witness.author(change.actor)?)))
+    }
+
+    /// Replaces the hash of each merge change, which a put returned as its heads, with that of the put.
+    fn with_merged_puts(&self, source: Source<'_>, tips: &Frontier) -> Result<Self, StoreError> {
+        let mut filter = self.clone();
+        if !filter.hashes.is_empty() {
+            each_change(source, tips, |change, _| {
+                if let Some(put) = merged_put(change) {
+                    let merge = change.hash.to_string();
+                    let named = filter.hashes.iter_mut().filter(|digits| merge.starts_with(digits.as_str()));
+                    named.for_each(|digits| *digits = put.to_string());
+                }
+                Ok(())
+            })?;
+        }
+        Ok(filter)
     }
 
     fn is_author(&self, key: AuthorKey) -> bool {
@@ -80,6 +96,7 @@ impl Reader {
     ) -> Result<Option<Undoable>, ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
         let (tips, selects_own) = (source.shown_frontier()?, filter.is_author(own));
+        let filter = &filter.with_merged_puts(source, &tips)?;
         let (mut undos, mut has_match, mut edits) = (Vec::new(), false, BTreeSet::new());
         // Selecting a change selects its repeats, unless another author may have made them.
         let edit_of = |change: &ChangeChunk| {

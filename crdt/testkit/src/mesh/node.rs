@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::charter::{Label, VerifiedStatement};
-use starling_crdt::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
+use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
     AwaitedSync, Effect, Event, Options, Recovery, Refusal, Replica, Reply, RetentionStatus,
@@ -32,6 +32,8 @@ pub struct Node {
     pub sync_failures: BTreeMap<AuthorKey, u32>,
     /// Number of times that it asked for another transport.
     pub reroutes: usize,
+    /// The latest base that it returned for a put.
+    pub next_base: Option<Vec<ChangeHash>>,
     pub(super) recovery: Recovery,
     pub(super) retention: RetentionStatus,
     pub key: AuthorKey,
@@ -123,6 +125,7 @@ impl Node {
             synced: BTreeSet::new(),
             sync_failures: BTreeMap::new(),
             reroutes: 0,
+            next_base: None,
             recovery: Recovery::default(),
             retention: RetentionStatus::default(),
             key,

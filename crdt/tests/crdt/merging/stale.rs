@@ -55,11 +55,11 @@ fn spare_actors_are_reused_and_bounded() {
     }
     assert_eq!(actors(&mesh), 2);
     let results = Vec::from_iter(
-        (100..170).map(|a| put_on(&mut mesh, 0, space, &base, &format!(r#"{{"a":{a},"b":1}}"#))),
+        (100..200).map(|a| put_on(&mut mesh, 0, space, &base, &format!(r#"{{"a":{a},"b":1}}"#))),
     );
-    assert!(results[..63].iter().all(|written| written.as_ref().is_ok_and(Written::opened_conflict)));
-    assert!(results[63..].iter().all(|refusal| matches!(refusal, Err(Refusal::Precondition { .. }))));
-    assert_eq!(shown_document(&mesh, 0, space, "d").conflicts().unwrap()[0].values.len(), 65);
+    assert!(results[..95].iter().all(|written| written.as_ref().is_ok_and(Written::opened_conflict)));
+    assert!(results[95..].iter().all(|refusal| matches!(refusal, Err(Refusal::Precondition { .. }))));
+    assert_eq!(shown_document(&mesh, 0, space, "d").conflicts().unwrap()[0].values.len(), 97);
     assert_eq!(verify(mesh.nodes[0].store(), None).unwrap().findings, []);
 }
 

@@ -12,7 +12,7 @@ use crate::{
     Heads,
     document::{
         ConflictList, Document, DocumentList, HEADS_HEADER, JSON_PATCH_MEDIA_TYPE, ListQuery,
-        MERGE_PATCH_MEDIA_TYPE, Operation, Written,
+        MERGE_PATCH_MEDIA_TYPE, Operation, WriteResponse, Written,
     },
     member::Nodes,
     route,
@@ -145,6 +145,20 @@ impl Client {
         json: impl Into<Bytes>,
         options: &WriteOptions,
     ) -> Result<Written, ClientError> {
+        Ok(self.save(space, name, json, options).await?.written)
+    }
+
+    /// Like [`Self::put`], with the whole response. An editor passes [`WriteResponse::base`] to its next save.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn save(
+        &self,
+        space: &str,
+        name: &str,
+        json: impl Into<Bytes>,
+        options: &WriteOptions,
+    ) -> Result<WriteResponse, ClientError> {
         let request =
             self.write_request(Method::PUT, &route::document(space, name), Some(json.into()), options)?;
         self.written(request, options).await

@@ -14,11 +14,7 @@ use super::{
     Client, ClientError, WriteOptions,
     connection::{Connection, RequestBody},
 };
-use crate::{
-    NodeAddress, Problem,
-    document::{IDEMPOTENCY_HEADER, Written},
-    route,
-};
+use crate::{NodeAddress, Problem, document::IDEMPOTENCY_HEADER, route};
 
 /// Maximum size of a buffered response. It is far above the size of any document.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -112,11 +108,11 @@ impl Client {
     }
 
     /// Sends a write. The timeout is extended by the wait for confirmation.
-    pub(super) async fn written(
+    pub(super) async fn written<T: DeserializeOwned>(
         &self,
         request: Request<RequestBody>,
         options: &WriteOptions,
-    ) -> Result<Written, ClientError> {
+    ) -> Result<T, ClientError> {
         let waited = options.confirm.map_or(Duration::ZERO, |confirm| confirm.timeout);
         let limit = self.request_time_max.saturating_add(waited);
         let (status, _, body) = self.exchange_within(limit, request).await?;

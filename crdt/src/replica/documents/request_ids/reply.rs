@@ -1,0 +1,51 @@
+//! The stored reply to a write: the fields of [`Written`], and the next base under a key that older releases skip.
+
+use minicbor::{Decode, Encode};
+
+use crate::codec;
+use crate::id::{ChangeHash, Position};
+use crate::replica::documents::write::WriteOutcome;
+use crate::replica::effect::Written;
+use crate::store::StoreError;
+use crate::store::tables::record;
+
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct StoredReply {
+    #[n(0)]
+    heads: Vec<ChangeHash>,
+    #[n(1)]
+    position: Position,
+    #[n(2)]
+    changed: bool,
+    #[n(3)]
+    created: bool,
+    #[n(4)]
+    next_base: Option<Vec<ChangeHash>>,
+}
+
+pub(super) fn encode(outcome: &WriteOutcome) -> Vec<u8> {
+    let Written { heads, position, changed, created } = outcome.written.clone();
+    codec::encode(&StoredReply { heads, position, changed, created, next_base: outcome.next_base.clone() })
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Result<WriteOutcome, StoreError> {
+    let StoredReply { heads, position, changed, created, next_base } = record(bytes, "request reply")?;
+    Ok(WriteOutcome { written: Written { heads, position, changed, created }, next_base })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::StoreId;
+
+    #[test]
+    fn replies_survive_an_upgrade_and_a_rollback() {
+        let (heads, position) = (vec![ChangeHash([1; 32])], Position { store: StoreId([2; 16]), commit: 3 });
+        let written = Written { heads, position, changed: true, created: false };
+        let mut outcome = decode(&codec::encode(&written)).expect("a released reply");
+        assert_eq!(encode(&outcome), codec::encode(&written));
+        outcome.next_base = Some(vec![ChangeHash([4; 32])]);
+        assert_eq!(record::<Written>(&encode(&outcome), "reply").ok(), Some(written));
+    }
+}
