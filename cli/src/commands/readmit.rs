@@ -48,6 +48,9 @@ pub(crate) struct ReadmitArgs {
     /// Let overdue edits replace the values that they clash with.
     #[arg(long)]
     force: bool,
+    /// Give up this overdue edit instead. `starling dismiss hidden-changes` gives up all.
+    #[arg(long, requires = "doc", conflicts_with_all = ["many", "force"])]
+    discard: bool,
     /// Only list what would be restored, and the differences (in a pipe, on standard error).
     #[arg(long, requires = "many", conflicts_with = "doc")]
     dry_run: bool,
@@ -64,6 +67,7 @@ pub(crate) async fn run(global: &Global, mut args: ReadmitArgs, out: &mut Output
             let mut request = Readmit::default();
             request.doc = doc;
             request.change = change;
+            request.discard = args.discard;
             request.force = args.force;
             one(&session, request, out).await
         }
@@ -163,7 +167,8 @@ async fn one(session: &Session, request: Readmit, out: &mut Output) -> Outcome {
     if out.is_json() {
         out.json(&restored)?;
     } else {
-        out.line(&format!("restored change {} in {}", out.id(&restored.change), restored.doc))?;
+        let verb = if restored.discard { "discarded" } else { "restored" };
+        out.line(&format!("{verb} change {} in {}", out.id(&restored.change), restored.doc))?;
     }
     Ok(Exit::Done)
 }

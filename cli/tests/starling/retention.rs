@@ -281,7 +281,8 @@ fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
         (&json!("d/gone"), &json!("overdue"))
     );
     let change = json(&till, "quarantine d/gone")["change"].as_str().expect("a hash").to_owned();
-    text(&till, &format!("readmit d/gone {change:.12}"));
+    ask(&till, &format!("readmit d/gone {change:.12}")).expect(5);
+    fits("readmitted", &json(&till, &format!("readmit d/gone {change:.12} --force")));
     text(&till, "readmit --all");
     until("the edits are back and the warning clears", TIMEOUT, || {
         ["d/kept", "d/gone"].iter().all(|doc| ask(&hub, &format!("get {doc} /b")).line() == "2")
@@ -290,7 +291,7 @@ fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
 }
 
 #[test]
-fn of_two_holders_of_an_overdue_edit_only_one_readmits_it() {
+fn of_two_holders_of_an_overdue_edit_only_one_readmits_it_while_a_member_may_be_older() {
     let (fleet, hub, till) = Fleet::new();
     let other = fleet.start("other");
     connect(&other, &hub);
@@ -320,6 +321,7 @@ fn of_two_holders_of_an_overdue_edit_only_one_readmits_it() {
     assert!(
         ask(&hub, &format!("readmit stock {change}")).expect(3).stderr.contains("a member that holds it")
     );
+    fleet.admin(&other, &format!("grant 58{} reader --name unheard", "66".repeat(31))).expect(0);
     for line in ["readmit --all", &format!("readmit stock {change}")] {
         assert!(ask(&other, line).stderr.contains("readmit on till first"));
     }

@@ -171,7 +171,8 @@ pub struct LocalChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Edited {
     /// The new changes, in causal order. Empty if nothing changed. Otherwise there is one change, preceded by merge
-    /// changes if the document had too many heads, and by the carrier of a deletion's [`super::Annotation`].
+    /// changes if the document had too many heads, by the carrier of a deletion's [`super::Annotation`], and by the change
+    /// that clears a deleted document for an increment.
     pub changes: Vec<LocalChange>,
     /// True if an increment created its counter.
     pub created: bool,

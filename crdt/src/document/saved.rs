@@ -12,6 +12,8 @@ mod elements;
 mod from_values;
 mod locate;
 mod record;
+#[cfg(test)]
+mod tests;
 mod waiting;
 mod write;
 
@@ -220,6 +222,17 @@ impl SavedEdit {
             }
             is_kept
         });
+    }
+
+    /// Makes its set of a counter clash unless the counter has the value that the author saw. This is for a document that
+    /// may lack increments which the author had seen.
+    pub(crate) fn require_same_counts(&mut self) {
+        let Body::Operations(operations) = &mut self.body else { return };
+        for operation in operations {
+            if let Action::Set(set) = &mut operation.action {
+                set.moved_by = None;
+            }
+        }
     }
 
     /// Returns true if it deletes the document or removes a field.

@@ -62,4 +62,11 @@ pub enum Command {
         /// The overdue changes.
         changes: BTreeSet<ChangeHash>,
     },
+    /// Gives up an overdue edit on this node.
+    DiscardOverdue {
+        /// The document.
+        document: DocumentName,
+        /// The overdue change.
+        change: ChangeHash,
+    },
 }

@@ -211,6 +211,9 @@ impl Core {
                     OnClash::Overwrite,
                 )?;
             }
+            Command::DiscardOverdue { document, change } => {
+                self.spaces.require_mut(space)?.discard_overdue(step, &document, change)?
+            }
             Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.begin_wait(awaited),
             Command::AssumeSynced => self.spaces.require_mut(space)?.first_sync.finish(),
             Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),

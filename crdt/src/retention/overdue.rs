@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Erasures, Rules};
 use crate::chunk::ChangeChunk;
 use crate::codec;
-use crate::document::{Annotations, Base, Document, Json, Matching, ReadError};
+use crate::document::{Annotations, Base, Document, Json, Matching, ReadError, SavedEdit};
 use crate::history::{Source, StoredChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
@@ -13,6 +13,7 @@ use crate::store::retention::{ChangeId, OverdueRecord};
 use crate::store::tables::record;
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
+use crate::view::ERASED_MESSAGE;
 
 /// The author of an actor that has a stored change or a change in the base.
 pub(super) fn author(source: Source<'_>, base: Option<&Base>, actor: Actor) -> Result<AuthorKey, StoreError> {
@@ -97,6 +98,8 @@ pub(super) struct Recorder {
     annotations: Annotations,
     /// Number of changes recorded. It orders a deletion and the next change, whose counters are equal.
     count: u64,
+    /// True if the new base may lack changes of the old one, because it is a rival's.
+    may_lose_base: bool,
     /// The changes so far; `None` if the document is being erased, and so gets a new history.
     overdue: Option<BTreeSet<ChangeHash>>,
     since: WallTime,
@@ -104,10 +107,22 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(document: Document, rules: &Rules, name: &DocumentName) -> Self {
+    pub(super) fn new(document: Document, rules: &Rules, name: &DocumentName, old: Option<&Base>) -> Self {
+        let may_lose_base = old.is_some_and(|old| {
+            old.height < rules.ordered_from
+                || !old.heads.iter().all(|id| rules.baseline.ledger.contains(name, *id))
+        });
         let erasure = rules.erasures.last(name);
         let overdue = erasure.is_none_or(|erasure| !rules.pending.contains(&erasure)).then(BTreeSet::new);
-        Self { document, annotations: Annotations::default(), count: 0, overdue, since: rules.time, erasure }
+        Self {
+            document,
+            annotations: Annotations::default(),
+            count: 0,
+            may_lose_base,
+            overdue,
+            since: rules.time,
+            erasure,
+        }
     }
 
     pub(super) fn apply(&mut self, changes: &[StoredChange]) {
@@ -128,11 +143,19 @@ impl Recorder {
         if !self.document.is_damaged() && !self.document.contains(&chunk.hash) {
             return Ok(None);
         }
-        let edit = self.document.save(
+        let mut edit = self.document.save(
             chunk,
             &annotation,
             self.overdue.as_ref().map_or(Matching::Values, Matching::History),
         )?;
+        if self.may_lose_base {
+            edit.require_same_counts();
+        }
+        // The value that a rival erasure kept is no edit of the present one, even if they are equal.
+        let is_rival = chunk.dependencies.is_empty() && annotation.message() == Some(ERASED_MESSAGE);
+        if is_rival {
+            edit = SavedEdit::whole(chunk.hash, Some(self.document.value_after(chunk.hash)?));
+        }
         Ok((!edit.is_empty()).then(|| OverdueRecord {
             change: chunk.hash,
             id: chunk.into(),
@@ -145,7 +168,7 @@ impl Recorder {
             intent: String::new(),
             before: None,
             erasure: self.erasure,
-            is_replaced_base: false,
+            is_replaced_base: is_rival,
             is_missed: None,
             edit: Some(codec::encode(&edit).into()),
             is_automatic: self.overdue.is_some().then_some(true),

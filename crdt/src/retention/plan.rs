@@ -244,7 +244,7 @@ impl Rules {
             ),
         };
         let document = document.ok_or_else(|| source.damaged_base())?;
-        let mut recorder = Recorder::new(document, self, source.name);
+        let mut recorder = Recorder::new(document, self, source.name, old);
         let (mut stream, mut saved) = (Stream::new(source, kept, frontier)?, Vec::new());
         while let Some(group) = stream.next_group()? {
             recorder.apply(&group);

@@ -171,13 +171,13 @@ pub(crate) struct OverdueRecord {
     /// The document's last erasure when the edit was saved.
     #[n(10)]
     pub(crate) erasure: Option<StatementId>,
-    /// True if it stands for a base that was replaced. A ledger lists its change, although no document shows it.
+    /// True if it stands for a whole version that was replaced. A ledger may list its change, although no document shows it.
     #[n(11)]
     pub(crate) is_replaced_base: bool,
     /// Present if it reports that the node which finished an erasure lacked changes that the erasure lists.
     #[n(12)]
     pub(crate) is_missed: Option<bool>,
-    /// The encoded saved edit. Absent in the records of release 0.3.0, and in those for a whole document.
+    /// The encoded saved edit. Absent in the records of release 0.3.0, and in those for a base.
     #[n(13)]
     pub(crate) edit: Option<ByteVec>,
     /// Present if its author may write it again without a person's decision.

@@ -10,12 +10,12 @@ use super::{Hidden, ReadFault, Reader};
 use crate::chunk::ChangeChunk;
 use crate::codec;
 use crate::delta::Delta;
-use crate::document::{Document, PastChange, PoisonReason};
+use crate::document::{Document, PastChange, PoisonReason, Waiting};
 use crate::history::{Source, chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
 use crate::proof::{ForkProof, ProvenFork};
-use crate::store::tables::{ForkRecord, QuarantineRecord, SpaceIndex, delta_key, record};
+use crate::store::tables::{ForkRecord, OVERDUE, QuarantineRecord, SpaceIndex, delta_key, record};
 use crate::store::{KeyRange, Row, StoreError, Table, after_prefix};
 use crate::time::WallTime;
 
@@ -165,10 +165,14 @@ impl Reader {
             .then(|| self.present(space, &name).ok())
             .flatten();
         let more = dropped.len().saturating_sub(DOCUMENT_CHANGES_MAX) as u64;
-        let listed = dropped.into_iter().take(DOCUMENT_CHANGES_MAX);
-        let mut changes =
-            Vec::from_iter(listed.filter_map(|hidden| describe_dropped(hidden, present.as_ref())));
-        changes.sort_by_key(|kept| (kept.writer.time_seconds, kept.writer.seq));
+        let (listed, mut waiting) = (dropped.into_iter().take(DOCUMENT_CHANGES_MAX), Waiting::default());
+        let mut changes = Vec::from_iter(
+            listed.filter_map(|hidden| describe_dropped(hidden, present.as_ref(), &mut waiting)),
+        );
+        // The sort is stable, so overdue edits stay in causal order.
+        changes.sort_by_key(|kept| {
+            (kept.code.as_deref() != Some(OVERDUE)).then_some((kept.writer.time_seconds, kept.writer.seq))
+        });
         if rows.is_empty() {
             let has_any = more > 0 || !changes.is_empty();
             return Ok(has_any.then_some(KeptOutDocument { document: name, changes, more }));
@@ -291,9 +295,10 @@ impl Reader {
 fn describe_dropped(
     Hidden { change, row, author, edit, .. }: Hidden,
     present: Option<&Document>,
+    waiting: &mut Waiting,
 ) -> Option<KeptOut> {
     let QuarantineRecord { mut reason, code, since, .. } = row;
-    reason.extend(edit.map(|edit| format!(": {}", edit.describe(present))));
+    reason.extend(edit.map(|edit| format!(": {}", edit.describe(present, waiting))));
     Some(KeptOut { change, reason, code, since, writer: author?, rests_on: Vec::new(), holds_back: None })
 }
 
@@ -322,7 +327,7 @@ fn descendant_count(dependents: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: Ch
 mod tests {
     use super::*;
     use crate::id::StoreId;
-    use crate::store::tables::SpaceRecord;
+    use crate::store::tables::{REVOKED, SpaceRecord};
     use crate::store::{MemoryStore, Store, WriteBatch};
 
     #[test]
@@ -338,6 +343,15 @@ mod tests {
             let row = QuarantineRecord { reason: reason.to_string(), code, since: None, rules: None };
             let key = index.quarantined(&name, ChangeHash([number; 32]));
             rows.put(Table::Quarantine, key, codec::encode(&row));
+        }
+        let late = QuarantineRecord { code: Some(REVOKED.into()), ..QuarantineRecord::of_what_rests(None) };
+        for number in 0..KeptOutCounts::MOST {
+            let earlier = DocumentName::new(&format!("a{number}")).expect("a sound name");
+            rows.put(
+                Table::Quarantine,
+                index.quarantined(&earlier, ChangeHash([0; 32])),
+                codec::encode(&late),
+            );
         }
         for number in 0..100 {
             rows.put(Table::Forks, index.delta(&name, Actor([number; 16]), 1), Vec::new());

@@ -102,10 +102,14 @@ impl Replica {
         match self.document.edit_with(commit, &edit, deletion) {
             Err(_) => prop_assert_eq!((self.document.heads(), self.document.read(None, None)), before),
             Ok(edited) => {
-                prop_assert!(edited.changes.len() <= 1);
+                // An increment may first have to clear a deleted document.
+                prop_assert!(edited.changes.len() <= 1 + usize::from(edited.created));
+                if let Some(last) = edited.changes.last() {
+                    prop_assert_eq!(self.document.heads(), vec![last.chunk.hash]);
+                }
                 for change in edited.changes {
                     prop_assert!(canonical(&change.bytes).is_ok());
-                    prop_assert_eq!(self.document.heads(), vec![change.chunk.hash]);
+
                     self.log.push(change.bytes);
                 }
                 if let Edit::Put { value, base: None } = &edit {

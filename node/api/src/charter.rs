@@ -289,6 +289,9 @@ pub struct Readmit {
     /// Let overdue edits replace the values that they clash with.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub force: bool,
+    /// Give up this overdue edit instead.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub discard: bool,
 }
 
 /// Response of `GET /v1/spaces/{space}/statements`: the data needed to issue tickets with an admin key.

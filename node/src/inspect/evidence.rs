@@ -9,7 +9,7 @@ use starling_api::{
 };
 use starling_crdt::{
     document::{PastChange, PoisonReason},
-    id::{DocumentName, Hex},
+    id::{ChangeHash, DocumentName, Hex},
     internal::{Preview, preview_readmission},
     store::tables::{FORKED, NOT_REISSUED, OVERDUE, REISSUED, REVOKED},
     time::WallTime,
@@ -168,8 +168,8 @@ fn advice(code: &str) -> &'static str {
     } else if code == FORKED {
         "see `starling forks`; if its author does not write it again, `starling readmit DOC CHANGE` does"
     } else if code == OVERDUE {
-        "apply it on this node with `starling readmit DOC CHANGE`, adding --force to replace the present value; \
-         `starling dismiss hidden-changes` discards all that remain"
+        "apply it on this node with `starling readmit DOC CHANGE`, adding --force to replace the present value, \
+         or --discard to give it up"
     } else if code == REISSUED {
         "no action needed"
     } else if code == NOT_REISSUED {

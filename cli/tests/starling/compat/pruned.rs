@@ -173,6 +173,24 @@ fn assert_overdue_edits_apply_once(hub: &Node, till: &Node) {
             [till, hub].iter().all(|node| ask(node, &format!("get {doc}")) == value)
         });
     }
+    assert_clashing_edits_wait_for_a_decision(till, &listed);
+}
+
+fn assert_clashing_edits_wait_for_a_decision(till: &Node, listed: &BTreeMap<String, String>) {
+    let values = || CONFLICTING.map(|doc| ask(till, &format!("get {doc}")));
+    let (before, doc) = (values(), CONFLICTING[1]);
+    let refusal = till.run(&["readmit", "--all"]).expect(5).stderr;
+    assert!(refusal.contains("--force"), "{refusal}");
+    assert_eq!(ask(till, "readmit --all --dry-run")["differences"], Value::Null);
+    let preview = &ask(till, "readmit --all --dry-run --force")["differences"];
+    assert_eq!((&preview[0]["effect"], &values()), (&json!("deleted"), &before));
+
+    till.run(&["readmit", doc, &listed[doc], "--force"]).expect(0);
+    let change = &preview[1]["patch"][0];
+    assert_eq!(ask(till, &format!("get {doc} {}", text(&change["path"]))), change["value"]);
+    till.run(&["readmit", CONFLICTING[0], &listed[CONFLICTING[0]], "--discard"]).expect(0);
+    assert_eq!(overdue(&till.directory), BTreeMap::new());
+    assert_eq!(values()[0], before[0]);
 }
 
 #[test]

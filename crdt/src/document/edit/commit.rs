@@ -101,7 +101,7 @@ impl Document {
         };
         // Creating or deleting a document needs a change even if no field changes.
         let exists_after = !matches!(edit, Edit::Remove);
-        if ops == 0 && exists == exists_after && !resolves_conflict && start.script.is_none() {
+        if ops == 0 && exists == exists_after && !resolves_conflict && !always && start.script.is_none() {
             tx.rollback();
             return Ok(None);
         }

@@ -332,7 +332,8 @@ impl<'a> Locator<'a> {
                 (_, Some((seen, by))) if self.has_same_writers(entry, &seen)? => {
                     return Ok(count.checked_add(by).map(Json::Counter));
                 }
-                (Rule::Overwrite, _) if set.replaced.is_none_or(|seen| seen.writers.is_some()) => {
+                // The counter was set concurrently, so the author had seen none of its increments.
+                (Rule::Overwrite, _) if set.replaced.is_none() || set.moved_by.is_some() => {
                     let added = count.checked_sub(self.counter_start(entry).unwrap_or(0));
                     return Ok(added.and_then(|added| added.checked_add(*wanted)).map(Json::Counter));
                 }

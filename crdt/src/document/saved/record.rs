@@ -66,6 +66,12 @@ impl Document {
         Ok(edit)
     }
 
+    /// The value as of a change that was applied after the document's snapshot, which it need not include.
+    pub(crate) fn value_after(&self, change: ChangeHash) -> Result<Json, ReadError> {
+        let scope = Scope::new(&self.index, Some(&[change]));
+        self.with_view(None, |view| view.within(&scope).json(&Node::Map(vec![automerge::ROOT])))
+    }
+
     /// The edit that leads from one version to another. Exactly one of them includes `changes`: if that is the first,
     /// the edit is their inverse. A version in which the document is absent must be marked as deleted.
     pub(in crate::document) fn difference(

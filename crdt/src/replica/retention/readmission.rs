@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Progress;
+use crate::codec;
 use crate::document::OnClash;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::document_writer::DocumentWriter;
@@ -63,6 +64,30 @@ impl Space {
         }
     }
 
+    /// Gives up one overdue edit, so that later ones no longer wait for it.
+    pub(crate) fn discard_overdue(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        change: ChangeHash,
+    ) -> Result<(), StoreError> {
+        let records = OverdueRecord::all(&step.transaction, self.index, name)?;
+        let later = records
+            .into_iter()
+            .skip_while(|record| record.change != change)
+            .filter(|record| record.edit.is_some());
+        let amended = later.filter_map(|record| {
+            let mut edit = record.saved_edit()?;
+            edit.require_same_counts();
+            let edit = Some(codec::encode(&edit).into());
+            (edit != record.edit).then_some(OverdueRecord { edit, ..record })
+        });
+        self.retention.overdue.add(step, self.index, name, &Vec::from_iter(amended));
+        self.retention.overdue.remove(step, self.index, name, &[change]);
+        self.retention.schedule.wake();
+        Ok(())
+    }
+
     /// Returns true if no baseline or erasure is about to replace the documents, and a repeat would count once.
     fn may_readmit(&self) -> bool {
         let retention = &self.retention;
@@ -91,17 +116,23 @@ pub(super) fn readmit_own(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) 
         }
         let keys = space.charter.lineage(own);
         let is_own = |record: &OverdueRecord| record.is_automatic.is_some() && keys.contains(&record.author);
-        let written =
-            match write(writer, step, &name, is_own, OnClash::Refuse).map_err(WriteError::into_refusal) {
-                Ok(written) => written,
-                Err(Refusal::Store(error)) => return Err(error),
-                // The document is loading, the space is full, or this node may not write it. The warning stays.
-                Err(_) => continue,
-            };
-        count += written;
+        let outcome = write(writer, step, &name, is_own, OnClash::Refuse);
         let queue = &mut writer.space_mut().retention.overdue.readmission;
+        let has_more = match outcome {
+            Ok(written) => {
+                count += written;
+                written == WRITTEN_MAX
+            }
+            Err(WriteError::Loading) => {
+                queue.at = step.now.monotonic + DELAY;
+                true
+            }
+            Err(WriteError::Refused(Refusal::Store(error))) => return Err(error),
+            // The space is full, or this node may not write the document. The warning stays.
+            Err(WriteError::Refused(_)) => continue,
+        };
         queue.forget(&name);
-        queue.due.extend((written == WRITTEN_MAX).then_some(name));
+        queue.due.extend(has_more.then_some(name));
     }
     Ok(())
 }

@@ -24,24 +24,30 @@ impl OverdueRecord {
         }
     }
 
-    /// Returns true if it is the losing side of rival prunes. Its own edits cannot be told from the shared ones.
+    /// Returns true if it is the losing side of rival prunes or erasures. Its own edits cannot be told from the shared ones.
     fn is_rival(&self) -> bool {
         self.is_replaced_base && self.is_missed.is_none()
     }
 
-    /// Gives its values, and those of the `present` document where they clash.
-    pub(crate) fn describe(&self, present: Option<&Document>) -> String {
+    /// Gives its values, and those of the `present` document where they clash. `waiting` collects the document's edits that
+    /// cannot be written, so they must be described in order.
+    pub(crate) fn describe(&self, present: Option<&Document>, waiting: &mut Waiting) -> String {
         let Some(edit) = self.saved_edit() else {
             return "its values were erased, so it can only be dismissed".to_owned();
         };
-        let mut text = edit.describe(VALUES_CHARS_MAX);
+        let text = edit.describe(VALUES_CHARS_MAX);
         let clashes = present.and_then(|present| edit.describe_clashes(present, VALUES_CHARS_MAX));
-        text.extend(clashes.map(|clashes| format!(", but {clashes}")));
-        text.extend(
-            edit.may_count_twice()
-                .then_some("; it undoes or repeats a change, which another node may have done too"),
-        );
-        text
+        let obstacle = match clashes {
+            Some(clashes) => clashes,
+            None if waiting.blocks(&edit) => "it waits for an earlier edit".to_owned(),
+            None if edit.may_count_twice() => {
+                "it undoes or repeats a change, which another node may have done too".to_owned()
+            }
+            None if self.is_rival() => "the equal present value may stem from other edits".to_owned(),
+            None => return text,
+        };
+        waiting.add(&edit);
+        format!("{text}, but {obstacle}")
     }
 }
 

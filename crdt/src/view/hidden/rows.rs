@@ -137,6 +137,7 @@ impl Hidden {
             true if edit.is_missed.is_some() => {
                 "the node that finished an erasure lacked the latest version, so check the present value"
             }
+            true if edit.edit.is_some() => "another erasure's version of the document replaced this one",
             true => "another keeper's version of the document replaced this one",
             false => "the history that it needs was pruned or erased",
         };

@@ -88,23 +88,6 @@ impl Mesh {
         self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")
     }
 
-    /// Makes a write with an annotation.
-    pub fn write_annotated(
-        &mut self,
-        index: usize,
-        write: Write,
-        annotation: Annotation,
-    ) -> Result<Reply, Refusal> {
-        self.tickets += 1;
-        self.nodes[index].inbox.push(Event::Write {
-            ticket: RequestTicket(self.tickets),
-            write: Box::new(write),
-            annotation,
-        });
-        self.step(index);
-        self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")
-    }
-
     /// Sends several requests to a node in one step.
     pub fn batch(&mut self, index: usize, requests: Vec<LocalRequest>) -> Vec<Result<Reply, Refusal>> {
         let first = self.tickets + 1;

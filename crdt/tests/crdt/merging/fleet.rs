@@ -5,7 +5,6 @@ use std::time::Duration;
 use starling_crdt::document::{Annotation, Document, Edit, Json};
 use starling_crdt::feature::VERSION;
 use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::replica::{Condition, Reply, Write};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
@@ -62,12 +61,7 @@ impl Fleet {
         edit: Edit,
         annotation: Annotation,
     ) -> ChangeHash {
-        let (space, document) = (self.space, name.parse().unwrap());
-        let write = Write { space, document, edit, condition: Condition::default(), request_id: None };
-        match self.mesh.write_annotated(node, write, annotation) {
-            Ok(Reply::Written(written)) => written.heads[0],
-            other => panic!("{name}: {other:?}"),
-        }
+        self.mesh.write_annotated(node, (self.space, name), (edit, annotation), None).expect(name).heads[0]
     }
 
     pub(super) fn run(&mut self, node: usize, name: &str, text: &str) -> ChangeHash {

@@ -195,3 +195,51 @@ fn any_chain_of_edits_returns_whole_if_the_keeper_wrote_elsewhere() {
         assert_eq!((fleet.shown(name), fleet.quarantined(1, name)), (expected, vec![]), "{name}");
     }
 }
+
+#[test]
+fn discarding_an_edit_releases_those_that_waited_for_it() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    diverge(&mut fleet, "doc", ["rm; inc /n 5", "rm; inc /n 2; inc /n 1"]);
+    fleet.heal();
+    assert!(fleet.quarantined(1, "doc").concat().ends_with("add 1 to /n, but it waits for an earlier edit"));
+    let change = fleet.mesh.quarantined(1, fleet.space, "doc")[0].change;
+    fleet
+        .mesh
+        .command(1, fleet.space, Command::DiscardOverdue { document: "doc".parse().unwrap(), change })
+        .unwrap();
+    fleet.wait(10);
+    assert_eq!((fleet.shown("doc"), fleet.quarantined(1, "doc")), (counters(r#"{"n":#8}"#), vec![]));
+}
+
+#[test]
+fn a_reset_does_not_subtract_increments_that_lost_in_rival_prunes() {
+    let mut fleet = Fleet::with_keepers(3, &[0, 1]);
+    fleet.run(0, "doc", &counters(START));
+    fleet.wait(1);
+    fleet.mesh.partition(&[0], &[1, 2]);
+    (0..3).for_each(|value| _ = fleet.run(0, "doc", &format!("set /a {value}")));
+    fleet.run(1, "doc", "inc /n 50");
+    fleet.wait_for_prune();
+    fleet.mesh.heal();
+    fleet.mesh.partition(&[2], &[0, 1]);
+    fleet.run(2, "doc", &counters("set /n #0"));
+    fleet.wait_for_prune();
+    fleet.heal();
+    assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(2, "doc").len()), (counters("#10"), 1));
+    fleet.mesh.readmit_forced(2, fleet.space, "doc");
+    fleet.wait(1);
+    assert_eq!(field(&fleet, "doc", "/n"), counters("#0"));
+}
+
+#[test]
+fn the_losing_side_of_rival_erasures_stays_listed_even_with_an_equal_value() {
+    let mut fleet = Fleet::new(2);
+    fleet.mesh.grant(0, fleet.space, 1, starling_crdt::charter::Role::Admin);
+    diverge(&mut fleet, "doc", ["inc /n -1", "inc /n -1"]);
+    (0..2).for_each(|node| _ = fleet.mesh.erase(node, fleet.space, "doc"));
+    fleet.wait(5);
+    fleet.heal();
+    (0..2).for_each(|node| assert_eq!(fleet.mesh.readmit_all(node, fleet.space), 0));
+    let listed = [0, 1].map(|node| fleet.quarantined(node, "doc")).concat().concat();
+    assert!(listed.starts_with("another erasure's") && listed.contains(&counters("#9")), "{listed}");
+}

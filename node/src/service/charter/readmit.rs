@@ -43,10 +43,23 @@ impl Service {
         let selection =
             Selection { node, space, name: &name, authors: None, holders: &holders, force: request.force };
         let mut hidden = selection.hidden().await?;
+        let is_overdue = hidden.iter().any(|hidden| hidden.change == change && hidden.is_overdue);
+        request.change = change.to_string();
+        if request.discard {
+            if request.force || !is_overdue {
+                let problem =
+                    Problem::new(Code::BadRequest, "discard takes an overdue edit, and excludes force");
+                return Err(problem
+                    .with_hint("`starling dismiss hidden-changes` leaves other changes hidden")
+                    .into());
+            }
+            node.command(space, Command::DiscardOverdue { document: name, change }).await?;
+            return Ok(request);
+        }
         selection.refuse_if_stale(&hidden).await?;
         let mut asked = hidden.iter().filter(|hidden| hidden.change == change);
         asked.try_for_each(|hidden| holders.check_turn(&name, hidden))?;
-        let is_overdue = hidden.iter().any(|hidden| hidden.change == change && hidden.is_overdue);
+
         loop {
             let command = match request.force && is_overdue {
                 true => Command::ReadmitForced { document: name.clone(), changes: [change].into() },
@@ -55,7 +68,6 @@ impl Service {
             node.command(space, command).await?;
             let before = std::mem::replace(&mut hidden, selection.hidden().await?).len();
             if hidden.iter().all(|hidden| hidden.change != change) {
-                request.change = change.to_string();
                 return Ok(request);
             }
             if hidden.len() >= before {
@@ -228,11 +240,11 @@ impl Selection<'_> {
             (true, false) => (
                 "an overdue edit clashes with the present value, or follows one that does",
                 "compare the values in `starling quarantine`; then apply the edit with `starling readmit DOC CHANGE \
-                 --force`, or give up all that remain with `starling dismiss hidden-changes`",
+                 --force`, or give it up with --discard",
             ),
             (true, true) => (
                 "an overdue edit alters a list element that is gone, was erased, or does not fit in the document",
-                "write what you need from `starling quarantine` by hand, then run `starling dismiss hidden-changes`",
+                "write what you need from `starling quarantine` by hand, then use --discard",
             ),
             (false, _) => (
                 "a change alters values that are still hidden or gone, does not fit in the document, or is another \
