@@ -291,7 +291,7 @@ fn http_depends_on_the_service_and_never_the_reverse() {
 
 /// The core's modules from the top down. A module may import those in later rows.
 const LAYERS: [&[&str]; 22] = [
-    &["replica", "backup"],
+    &["replica", "backup", "internal"],
     &["verify", "admin"],
     &["gossip"],
     &["entry"],

@@ -321,7 +321,7 @@ fn of_two_holders_of_an_overdue_edit_only_one_readmits_it_while_a_member_may_be_
     assert!(
         ask(&hub, &format!("readmit stock {change}")).expect(3).stderr.contains("a member that holds it")
     );
-    fleet.admin(&other, &format!("grant 58{} reader --name unheard", "66".repeat(31))).expect(0);
+    fleet.admin(&other, &format!("grant 58{} --name unheard", "66".repeat(31))).expect(0);
     for line in ["readmit --all", &format!("readmit stock {change}")] {
         assert!(ask(&other, line).stderr.contains("readmit on till first"));
     }

@@ -1,6 +1,6 @@
 //! Overdue edits: who writes them again, and what a person can do with the rest. Node 0 is the keeper.
 
-use starling_crdt::document::Annotation;
+use starling_crdt::document::{Annotation, Json};
 use starling_crdt::feature::VERSION;
 use starling_crdt::internal::preview_readmission;
 use starling_crdt::replica::Command;
@@ -11,7 +11,7 @@ use super::command;
 use super::fleet::Fleet;
 use super::undo::counters;
 
-const START: &str = r#"put {"a":"secret","l":[{"id":1}],"n":#10,"t":{"$text":"80"}}"#;
+pub(super) const START: &str = r#"put {"a":"secret","l":[{"id":1}],"n":#10,"t":{"$text":"80"}}"#;
 
 /// Node 1 writes the second list of commands while the keeper writes the first and prunes.
 fn diverge(fleet: &mut Fleet, name: &str, sides: [&str; 2]) {
@@ -20,6 +20,17 @@ fn diverge(fleet: &mut Fleet, name: &str, sides: [&str; 2]) {
     (0..2)
         .for_each(|node| counters(sides[node]).split("; ").for_each(|text| _ = fleet.run(node, name, text)));
     fleet.wait_for_prune();
+}
+
+pub(super) fn random_command(draws: &mut Draws) -> String {
+    let [x, y] = [draws.below(3), draws.below(3)];
+    let texts = counters(&format!(
+        r#"inc /n {x}; set /n #{x}; rm /n; set /a {x}; rm /a;
+        set /a {{"l":[{x}]}}; insert /a/l/- {y}; rm /l/{x}; insert /l/{x} {y}; insert /l/- {{"id":{x},"c":#0}};
+        inc /l/{x}/c 1; set /l/{x} {y}; set /l [{x},{{"id":{y}}},{y}]; splice /t {x} {y} a b; set /t {{"$text":"{x} a {y}"}}"#
+    ));
+    let texts = Vec::from_iter(texts.split(';'));
+    texts[draws.below(texts.len())].trim().to_owned()
 }
 
 fn field(fleet: &Fleet, name: &str, pointer: &str) -> String {
@@ -178,13 +189,8 @@ fn any_chain_of_edits_returns_whole_if_the_keeper_wrote_elsewhere() {
         let mut draws = Draws(seed);
         fleet.run(0, name, "set /hub 1");
         for _ in 0..if seed == 0 { 200 } else { 30 } {
-            let [x, y] = [draws.below(3), draws.below(3)];
-            let texts = counters(&format!(
-                r#"inc /n {x}; set /n #{x}; rm /n; set /a {x}; rm /a; set /a {{"l":[{x}]}}; insert /a/l/- {y}; rm /l/{x}; insert /l/{x} {y}; insert /l/- {{"id":{x},"c":#0}}; inc /l/{x}/c 1; set /l/{x} {y}; set /l [{x},{{"id":{y}}},{y}]; splice /t {x} {y} a b; set /t {{"$text":"{x} a {y}"}}"#
-            ));
-            let texts = Vec::from_iter(texts.split("; "));
             // An edit of a place that does not exist is refused.
-            _ = fleet.mesh.write(1, fleet.space, name, command(texts[draws.below(texts.len())]));
+            _ = fleet.mesh.write(1, fleet.space, name, command(&random_command(&mut draws)));
         }
         fleet.run(1, name, "set /hub 1");
         expected.push(fleet.value(1, name).unwrap().to_text());
@@ -242,4 +248,63 @@ fn the_losing_side_of_rival_erasures_stays_listed_even_with_an_equal_value() {
     (0..2).for_each(|node| assert_eq!(fleet.mesh.readmit_all(node, fleet.space), 0));
     let listed = [0, 1].map(|node| fleet.quarantined(node, "doc")).concat().concat();
     assert!(listed.starts_with("another erasure's") && listed.contains(&counters("#9")), "{listed}");
+}
+
+/// Concurrent insertions may come in either order.
+fn unordered(value: Json) -> Json {
+    match value {
+        Json::Map(members) => {
+            Json::Map(members.into_iter().map(|(key, value)| (key, unordered(value))).collect())
+        }
+        Json::Text(text) => unordered(Json::List(text.chars().map(|c| Json::String(c.into())).collect())),
+        Json::List(items) => {
+            let mut items = Vec::from_iter(items.into_iter().map(unordered));
+            items.sort_by_key(Json::to_text);
+            Json::List(items)
+        }
+        scalar => scalar,
+    }
+}
+
+#[test]
+fn random_overdue_edits_give_what_a_direct_merge_would_or_stay_listed() {
+    let mut fleets = [Fleet::new(2), Fleet::with_keepers(2, &[0])];
+    let mut stories = vec![Vec::new(); super::random::seeds(200) as usize];
+    for fleet in &mut fleets {
+        (0..stories.len()).for_each(|seed| _ = fleet.run(0, &format!("d{seed}"), &counters(START)));
+        fleet.split();
+        for (story, seed) in stories.iter_mut().zip(0..) {
+            let mut draws = Draws(seed);
+            *story = [0, 0, 0, 1, 1, 1].map(|node| (node, random_command(&mut draws))).into();
+            story.retain(|(node, text)| {
+                fleet.mesh.write(*node, fleet.space, &format!("d{seed}"), command(text)).is_ok()
+            });
+        }
+        fleet.wait_for_prune();
+        fleet.heal();
+    }
+    let ([direct, pruned], mut wrong, mut compared) = (&fleets, Vec::new(), 0);
+    for (story, name) in stories.iter().zip((0..).map(|seed| format!("d{seed}"))) {
+        if pruned.quarantined(1, &name).is_empty() {
+            compared += 1;
+            let [one, other] = fleets.each_ref().map(|fleet| fleet.value(0, &name).map(unordered));
+            // An element that the keeper added and removed again leaves no trace, so adding it counts as the later write.
+            let is_traceless = story.iter().any(|(node, text)| *node == 0 && text.starts_with("rm /l/"))
+                && direct
+                    .document(0, &name)
+                    .conflicts()
+                    .unwrap()
+                    .iter()
+                    .any(|open| open.pointer.to_string() == "/l");
+            wrong.extend(
+                (one != other && !is_traceless).then(|| format!("{story:?} gives {}", pruned.shown(&name))),
+            );
+        }
+    }
+    assert!(
+        wrong.is_empty() && compared * 3 > stories.len(),
+        "{} of {compared}\n{}",
+        wrong.len(),
+        wrong.join("\n")
+    );
 }

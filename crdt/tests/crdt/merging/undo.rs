@@ -5,6 +5,7 @@ use starling_crdt::view::ChangeFilter;
 use starling_testkit::draws::Draws;
 
 use super::fleet::Fleet;
+use super::overdue::{START, random_command};
 use super::{Node, command};
 
 /// The start, the steps, the result, and then the places left alone and those in conflict (`!`). A step is `split`,
@@ -206,4 +207,45 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
         assert_eq!(fleet.document(0, &name).conflicts().unwrap(), [], "seed {seed}");
     }
     assert_survives_prune(&mut fleet);
+}
+
+#[test]
+fn undoing_any_chain_of_edits_in_parts_and_undoing_that_passes_through_its_values() {
+    let mut fleet = Fleet::new(2);
+    for seed in 0..super::random::seeds(16) {
+        let (name, mut draws, mut values) = (format!("d{seed}"), Draws(seed), Vec::new());
+        let mut story = Vec::new();
+        for part in 0..3 {
+            values.push(fleet.shown(&name));
+            for rank in 0..6 {
+                let text = match draws.below(12) {
+                    _ if part + rank == 0 => counters(START),
+                    _ if rank == 5 => format!("set /part {part}"),
+                    0 => "rm".to_owned(),
+                    _ => random_command(&mut draws),
+                };
+                let edit = (command(&text), Annotation::default().with_unit(&unit(part)).unwrap());
+                story.extend(
+                    fleet
+                        .mesh
+                        .write_annotated(draws.below(2), (fleet.space, &name), edit, None)
+                        .map(|_| text),
+                );
+                fleet.wait(1);
+            }
+        }
+        values.push(fleet.shown(&name));
+        // Units 3 to 5 undo the parts, and the next three undo those.
+        for (number, (undone, value)) in (3..).zip([(2, 2), (1, 1), (0, 0), (5, 1), (4, 2), (3, 3), (2, 2)]) {
+            let mut filter = ChangeFilter::default();
+            filter.unit = Some(unit(undone));
+            let skipped = fleet.undo(draws.below(2), &name, &filter, &unit(number));
+            fleet.wait(1);
+            assert_eq!(
+                (&fleet.shown(&name), skipped),
+                (&values[value], vec![]),
+                "seed {seed}, unit {number}: {story:?}"
+            );
+        }
+    }
 }
