@@ -16,7 +16,7 @@ use crate::failure::Failure;
 
 /// The node that a reading command addresses.
 pub(crate) enum Target<'a> {
-    Running(Session),
+    Running(Box<Session>),
     /// The data directory of a stopped node.
     Stopped(&'a Path),
 }
@@ -24,7 +24,7 @@ pub(crate) enum Target<'a> {
 impl<'a> Target<'a> {
     pub(crate) fn find(global: &'a Global) -> Result<Self, Failure> {
         match Session::open(global) {
-            Ok(session) => Ok(Self::Running(session)),
+            Ok(session) => Ok(Self::Running(Box::new(session))),
             Err(failure) => offline::directory(global, &failure).map(Self::Stopped).ok_or(failure),
         }
     }

@@ -346,7 +346,7 @@ mod tests {
         }
         let late = QuarantineRecord { code: Some(REVOKED.into()), ..QuarantineRecord::of_what_rests(None) };
         for number in 0..KeptOutCounts::MOST {
-            let earlier = DocumentName::new(&format!("a{number}")).expect("a sound name");
+            let earlier = DocumentName::new(format!("a{number}")).expect("a sound name");
             rows.put(
                 Table::Quarantine,
                 index.quarantined(&earlier, ChangeHash([0; 32])),

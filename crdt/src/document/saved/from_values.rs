@@ -42,9 +42,10 @@ impl SavedEdit {
             let is_in_list = operation.keys().any(|key| matches!(key, Key::Element(_)));
             match (document.read(Some(&operation.pointer()), Some(&[first])), &mut operation.action) {
                 (Ok(Json::Counter(old)), Action::Set(Set { value: Value(Json::Counter(new)), .. })) => {
-                    if intent == Intent::Explicit {
-                        operation.action = Action::Increment(new.checked_sub(old)?);
+                    if intent != Intent::Explicit {
+                        continue;
                     }
+                    operation.action = Action::Increment(new.checked_sub(old)?);
                 }
                 (_, Action::Set(Set { replaced: Some(seen), .. }) | Action::Remove(seen)) if !is_in_list => {
                     *seen = UNKNOWN
