@@ -12,6 +12,7 @@ mod elements;
 mod from_values;
 mod locate;
 mod record;
+mod removals;
 #[cfg(test)]
 mod tests;
 mod waiting;

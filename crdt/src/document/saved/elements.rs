@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
+use super::removals::Removals;
 use super::{Matching, Version, value_digest};
 use crate::document::index::{ChangeRef, OpRef};
 use crate::document::origin::EditId;
@@ -239,11 +240,28 @@ impl<'a> Elements<'a> {
             Value(u64),
         }
         let now = |ops: &Vec<OpRef>| ops.iter().find_map(|op| self.position(*op));
-        let kept = Vec::from_iter(earlier.insertions.iter().map(now));
+        let mut kept = Vec::from_iter(earlier.insertions.iter().map(now));
         if kept.iter().all(Option::is_some) {
             return Ok(());
         }
         let [old_keys, keys] = record::keys([earlier.values()?, self.values()?]);
+        let removals = Removals::after(earlier.version.scope);
+        let mut by_remover = BTreeMap::<_, Vec<usize>>::new();
+        for from in (0..kept.len()).filter(|from| kept[*from].is_none()) {
+            by_remover.entry(removals.of(&earlier.insertions[from])).or_default().push(from);
+        }
+        for (removers, removed) in by_remover {
+            let restorers = removals.restorers(removers);
+            let restored =
+                BTreeSet::from_iter(restorers.iter().flat_map(|id| self.of_edit(*id)).map(|(_, at)| *at));
+            if removed.iter().map(|from| old_keys[*from]).eq(restored.iter().map(|to| keys[*to])) {
+                for (from, to) in removed.into_iter().zip(restored) {
+                    self.insertions[to].extend(&earlier.insertions[from]);
+                    kept[from] = Some(to);
+                }
+            }
+        }
+        // Only values identify those that returned among others, as when a whole list is restored.
         let old =
             kept.iter().zip(old_keys).map(|(at, key)| at.map_or(Identity::Value(key), Identity::Position));
         let new = keys.into_iter().enumerate().map(|(at, key)| {
@@ -255,6 +273,7 @@ impl<'a> Elements<'a> {
             self.insertions[to].extend(earlier.insertions[from].iter().filter(|_| kept[from].is_none()));
         }
         self.by_op.take();
+        self.by_edit.take();
         Ok(())
     }
 }

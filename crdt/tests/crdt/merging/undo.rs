@@ -45,6 +45,8 @@ const STORIES: &str = r#"
 {"l":[]} | 0 insert /l/- 7; 1 insert /l/- 7; split; 0 undo 1; 1 undo 1 | {"l":[7]} |
 {"l":[]} | 0 insert /l/- 7; 1 rm /l/0; 1 insert /l/- 7; 0 undo 1 | {"l":[7]} |
 {"l":[]} | 0 insert /l/- 7; 0 undo 1; 1 insert /l/- 8; 0 undo 2; 0 undo 1 | {"l":[8]} |
+{"l":[]} | 0 insert /l/0 1; 0 insert /l/0 2; 0 undo 2; 0 undo 1; 0 undo 3; 0 undo 4; 0 undo 2 | {"l":[1]} |
+{"t":{"$text":"a"}} | 0 splice /t 1 0 cat; 0 splice /t 1 0 cart; 0 undo 2; 0 undo 1; 0 undo 3; 0 undo 4; 0 undo 2; 0 undo 7; 0 undo 2 | {"t":{"$text":"acat"}} |
 {"l":[7,7]} | 0 rm /l/0; 1 rm /l/0; split; 0 undo 1; 1 undo 2 | {"l":[7,7]} |
 {"l":[1,{"a":[2]},3]} | 0 rm /l/1; split; 0 undo 1; 1 undo 1; 1 set /l/1/b 4; 2 undo 1 | {"l":[1,{"a":[2],"b":4},3]} |
 {"l":[1,2]} | 0 rm /l/1; split; 0 undo 1; 1 undo 1; heal; 2 rm /l/1 | {"l":[1]} |

@@ -221,6 +221,7 @@ impl<'a> Locator<'a> {
         };
         let writers = gap.clone().map(|at| elements.writer(at)).collect::<Result<Vec<_>, _>>()?;
         Ok(!matches!(self.rule, Rule::Ancestor)
+            && placed.removed.iter().all(|at| gap.contains(at))
             && writers.into_iter().all(|op| self.present.scope.is_declarative(op))
             && elements.slice(gap)? == placed.hunk.inserted.0)
     }
