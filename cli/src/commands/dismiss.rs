@@ -59,5 +59,9 @@ pub(crate) async fn run(global: &Global, args: DismissArgs, out: &mut Output) ->
             hint("to dismiss it on every node, use an admin's node or pass --admin-key instead");
         }
     }
+    if code == HIDDEN_CHANGES.code && dismissed.incidents > 0 {
+        out.flush()?;
+        hint("overdue edits among them are discarded; `starling readmit` still restores the others");
+    }
     Ok(Exit::Done)
 }

@@ -51,7 +51,7 @@ pub(crate) struct ReadmitArgs {
     /// Give up this overdue edit instead. `starling dismiss hidden-changes` gives up all.
     #[arg(long, requires = "doc", conflicts_with_all = ["many", "force"])]
     discard: bool,
-    /// Only list what would be restored, and the differences (in a pipe, on standard error).
+    /// With --all, --author or --prefix: only list what would be restored, and the differences (in a pipe, on standard error).
     #[arg(long, requires = "many", conflicts_with = "doc")]
     dry_run: bool,
     /// Do not ask on a terminal.

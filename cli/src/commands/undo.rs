@@ -29,7 +29,7 @@ const CANDIDATES_MAX: usize = 8;
 #[derive(Debug, Args)]
 pub(crate) struct UndoArgs {
     /// Change hashes from `history` (at least four digits), or unit IDs as printed by `import`, `batch` and
-    /// `rm --prefix`.
+    /// `rm --prefix`. Units are undone one after another, so name the newest first.
     #[arg(value_name = "CHANGE|UNIT", required_unless_present = "author", conflicts_with = "author", value_parser = changes)]
     changes: Vec<String>,
     /// Undo the changes by this member (name, key or key prefix).

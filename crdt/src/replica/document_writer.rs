@@ -240,7 +240,12 @@ impl<'a> DocumentWriter<'a> {
         Ok(Written { heads: self.history(name)?.view_heads(), position, changed, created })
     }
 
-    fn build_for_write(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), WriteError> {
+    /// Checks that this node may write the document, and builds it, which quarantines its invalid changes.
+    pub(super) fn build_for_write(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+    ) -> Result<(), WriteError> {
         self.check_permission(name)?;
         self.check_quota()?;
         prepare_write(self, step, name)?;

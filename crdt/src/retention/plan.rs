@@ -7,7 +7,7 @@ use super::overdue::{self, Recorder};
 use super::prefix::Prefix;
 use super::{Baseline, Erasures};
 use crate::document::{Base, Document};
-use crate::history::{Frontier, Outline, Source, Stream};
+use crate::history::{Frontier, Outline, Source, Stream, originals};
 use crate::id::{ChangeHash, StatementId};
 use crate::planted::is_planted;
 use crate::store::retention::{BlobId, ChangeId, DormantRecord, OverdueRecord};
@@ -252,8 +252,11 @@ impl Rules {
                 let edit = recorder.record(chunk, overdue::author(source, old, chunk.actor)?);
                 let edit = edit
                     .map_err(|error| StoreError::Corrupt(format!("document {:?}: {error}", source.name)))?;
+                // Another node has readmitted the same change.
+                let is_surplus = matches!(chunk.message.as_deref().and_then(originals).as_deref(), Some([original]) if self.baseline.ledger.has_repeated(source.name, *original));
                 saved.extend(match quarantine_code(source, chunk.hash)?.as_deref() {
                     Some(REISSUED | OVERDUE) => None,
+                    _ if is_surplus => None,
                     Some(REVOKED) if !self.saves_revoked => None,
                     Some(_) => edit.map(|edit| OverdueRecord { is_automatic: None, ..edit }),
                     None => edit,

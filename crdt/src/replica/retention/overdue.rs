@@ -65,8 +65,7 @@ impl OverdueIndex {
         let Some(edits) = self.authors.get_mut(name) else { return };
         for change in changes.iter().filter(|change| edits.remove(change).is_some()) {
             step.transaction.remove(Table::Meta, OverdueRecord::key(index, name, *change));
-            // A later edit may have waited for this one.
-            self.readmission.add(name);
+            self.readmission.resume(name);
         }
         if edits.is_empty() {
             self.authors.remove(name);
@@ -102,14 +101,17 @@ impl OverdueIndex {
         })
     }
 
-    /// Removes all edits, if an operator has dismissed the warning about exactly these.
+    /// Removes all edits, if an operator has dismissed the warning about exactly these. Those that are about to be
+    /// written again come first.
     pub(super) fn discard_dismissed(
         &mut self,
         step: &mut Step<'_>,
         index: SpaceIndex,
         dismissed: impl FnOnce() -> BTreeSet<[u8; 16]>,
     ) {
-        if self.summary().is_some_and(|summary| dismissed().contains(&summary.id)) {
+        if self.readmission.wakeup().is_none()
+            && self.summary().is_some_and(|summary| dismissed().contains(&summary.id))
+        {
             for (name, edits) in std::mem::take(self).authors {
                 edits.into_keys().for_each(|change| {
                     step.transaction.remove(Table::Meta, OverdueRecord::key(index, &name, change))

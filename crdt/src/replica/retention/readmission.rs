@@ -18,10 +18,10 @@ use crate::time::Moment;
 use crate::view::write_overdue;
 
 /// Most edits written in one step.
-const WRITTEN_MAX: usize = 128;
+const WRITTEN_MAX: usize = 64;
 /// Most documents visited in one step.
 const DOCUMENTS_MAX: usize = 16;
-/// Time between the sync and the first write, in which the other neighbours can bring a rival baseline or a dismissal.
+/// Time between the sync and the first write, in which the other neighbours can bring a rival baseline.
 const DELAY: Duration = Duration::from_secs(3);
 
 /// The documents in which this node may have edits to write by itself. After a start, it tries all of them once.
@@ -37,6 +37,11 @@ impl Readmission {
     pub(super) fn add(&mut self, name: &DocumentName) {
         self.due.remove(name);
         self.untried.insert(name.clone());
+    }
+
+    /// Tries a document again at once, unless it waits for a sync: a later edit may have waited for one that is gone.
+    pub(super) fn resume(&mut self, name: &DocumentName) {
+        self.due.extend((!self.untried.contains(name)).then(|| name.clone()));
     }
 
     pub(super) fn forget(&mut self, name: &DocumentName) {
@@ -83,6 +88,8 @@ impl Space {
             (edit != record.edit).then_some(OverdueRecord { edit, ..record })
         });
         self.retention.overdue.add(step, self.index, name, &Vec::from_iter(amended));
+        // The person may be about to discard the next one too.
+        self.retention.overdue.readmission.add(name);
         self.retention.overdue.remove(step, self.index, name, &[change]);
         self.retention.schedule.wake();
         Ok(())
@@ -111,6 +118,7 @@ pub(super) fn readmit_own(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) 
             break;
         };
         space.retention.overdue.readmission.add(&name);
+        space.retention.schedule.wake();
         if !space.may_readmit() {
             continue;
         }
@@ -166,7 +174,9 @@ fn write(
     if !records.iter().any(&is_selected) {
         return Ok(0);
     }
-    // A later baseline may have let an original apply, or another node may have readmitted it.
+    // A later baseline may have let an original apply, or another node may have readmitted it. Only a build
+    // tells whether an original that a peer has sent back applies.
+    writer.build_for_write(step, name)?;
     writer.load_history_for(step, name, &Vec::from_iter(records.iter().map(|record| record.change)))?;
     let history = writer.history(name)?;
     let shown = history.reissues().iter().filter(|(hash, _)| history.shows(hash));
@@ -181,6 +191,7 @@ fn write(
     })?;
     done.extend(&written);
     let retention = &mut writer.space_mut().retention;
+    retention.overdue.readmission.add(name);
     retention.overdue.remove(step, index, name, &done);
     retention.schedule.wake();
     Ok(written.len())

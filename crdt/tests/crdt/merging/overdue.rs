@@ -148,6 +148,46 @@ fn edits_that_two_holders_write_again_while_apart_count_once() {
 }
 
 #[test]
+fn alternating_edits_of_two_hosts_return_without_a_pause_and_despite_an_early_dismissal() {
+    let mut fleet = Fleet::with_keepers(3, &[0]);
+    fleet.run(0, "doc", &counters(START));
+    fleet.wait(1);
+    fleet.mesh.partition(&[0], &[1, 2]);
+    fleet.run(0, "doc", "inc /n 1");
+    for turn in 1..=20 {
+        fleet.run(1 + turn % 2, "doc", &format!("set /a {turn}"));
+        fleet.wait(1);
+    }
+    fleet.wait_for_prune();
+    fleet.mesh.heal();
+    fleet.mesh.connect_all();
+    fleet.wait(2);
+    let ids =
+        Vec::from_iter(fleet.mesh.recovery(0, fleet.space).incidents.iter().map(|incident| incident.id));
+    assert!(!ids.is_empty());
+    fleet.mesh.administer(0, fleet.space, |planner| planner.dismiss(ids)).unwrap();
+    fleet.wait(8);
+    assert_eq!(field(&fleet, "doc", "/a"), "20");
+}
+
+#[test]
+fn a_readmission_that_becomes_overdue_is_dropped_if_another_was_pruned() {
+    let mut fleet = Fleet::with_keepers(4, &[0]);
+    diverge(&mut fleet, "doc", ["inc /n 3", "inc /n 1"]);
+    for (cut, hub) in [(0, 1), (1, 0)] {
+        fleet.mesh.heal();
+        fleet.mesh.partition(&[cut], &[hub, 2, 3]);
+        (2..4).for_each(|node| fleet.mesh.connect(hub, node));
+        fleet.wait(10);
+    }
+    fleet.mesh.partition(&[3], &[0, 2]);
+    (2..4).for_each(|node| assert_eq!(fleet.mesh.readmit_all(node, fleet.space), 1));
+    fleet.wait_for_prune();
+    fleet.heal();
+    assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(3, "doc")), (counters("#14"), vec![]));
+}
+
+#[test]
 fn an_overdue_undo_is_not_added_to_the_same_undo_that_was_pruned() {
     let mut fleet = Fleet::with_keepers(2, &[0]);
     fleet.run(0, "doc", &counters(START));

@@ -47,8 +47,12 @@ impl Service {
         request.change = change.to_string();
         if request.discard {
             if request.force || !is_overdue {
-                let problem =
-                    Problem::new(Code::BadRequest, "discard takes an overdue edit, and excludes force");
+                let detail = if is_overdue {
+                    "discard excludes force"
+                } else {
+                    "only an overdue edit can be discarded"
+                };
+                let problem = Problem::new(Code::BadRequest, detail);
                 return Err(problem
                     .with_hint("`starling dismiss hidden-changes` leaves other changes hidden")
                     .into());
@@ -238,7 +242,7 @@ impl Selection<'_> {
     fn not_restorable(&self, is_overdue: bool) -> ServiceError {
         let (detail, hint) = match (is_overdue, self.force) {
             (true, false) => (
-                "an overdue edit clashes with the present value, or follows one that does",
+                "an overdue edit clashes with the present value, follows one that does, or may count twice",
                 "compare the values in `starling quarantine`; then apply the edit with `starling readmit DOC CHANGE \
                  --force`, or give it up with --discard",
             ),
