@@ -1,3 +1,10 @@
 //! Items that only connect Starling's own crates. The compatibility guarantees do not cover them.
 
+pub use crate::replica::freshness::{Confirmation, FreshnessReport, Source};
 pub use crate::view::preview::{Preview, preview_readmission};
+
+/// Returns true if any run of this store may have issued a position. A run adds a 64-bit offset to the store's ID.
+#[must_use]
+pub fn is_of_store(position: crate::id::Position, store: crate::id::StoreId) -> bool {
+    u64::try_from(u128::from_be_bytes(position.store.0).wrapping_sub(u128::from_be_bytes(store.0))).is_ok()
+}

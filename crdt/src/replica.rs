@@ -31,6 +31,7 @@
 //! - `status` and `recovery` define the status types, and `report` fills them in. `options` holds the settings.
 
 mod authority;
+mod background;
 mod cause;
 mod command;
 mod compat;
@@ -41,6 +42,7 @@ mod documents;
 mod effect;
 mod event;
 mod failed_commit;
+pub(crate) mod freshness;
 mod input;
 mod maintenance;
 mod members;
@@ -385,7 +387,7 @@ impl<S: Store> Replica<S> {
 
     /// Like [`Command::AwaitSync`], for a stored space. Call it after opening, so that it precedes every peer's request.
     pub fn await_sync(&mut self, space: SpaceId, awaited: AwaitedSync) {
-        self.core.spaces.entry(space).and_modify(|space| space.first_sync.begin_wait(awaited));
+        self.core.spaces.entry(space).and_modify(|space| space.freshness.begin_wait(awaited));
     }
 
     /// Takes the slow document loads, to run on other threads. After the first call, the shell must call this after

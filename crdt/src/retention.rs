@@ -27,9 +27,12 @@ mod walk;
 pub(crate) use baseline::{BLOB_BYTES_MAX, Baseline, Blobs, Header, Manifest};
 pub(crate) use check::{Check, Checked};
 pub(crate) use cut::{Cut, CutPage};
-pub(crate) use erasures::{Coverage, Erasures};
+pub(crate) use erasures::{Coverage, Erasures, check_rewrite, original_entry};
 pub(crate) use garbage::Garbage;
 pub(crate) use ledger::Ledger;
 pub(crate) use overdue::of_missed;
 pub(crate) use plan::{Deleted, Plan, Prune, Rules};
 pub(crate) use walk::{Names, Page};
+
+/// The message of a deletion by an expiry rule.
+pub(crate) const EXPIRED_MESSAGE: &str = "expired";

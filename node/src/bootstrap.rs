@@ -115,6 +115,15 @@ impl Bootstrap {
         Some(self.charter.invite(self.replaces?)?.invite().invite_key)
     }
 
+    /// Returns true if the store shows that `host` has joined with this secret, and has learnt of other nodes since.
+    pub(crate) fn has_admitted(&self, reader: &starling_crdt::view::Reader, host: AuthorKey) -> bool {
+        let record = reader.space(self.charter.space()).ok();
+        record.and_then(|record| Charter::load(reader.store(), &record).ok()).is_some_and(|charter| {
+            charter.invite(self.ticket.invite).is_some_and(|invite| invite.joined().contains(&host))
+                && charter.nodes().count() > 1
+        })
+    }
+
     /// Returns the secret's statements plus a join for `host`, approved with the ticket's own invite key. No join is
     /// added if the statements already admit or revoke `host`.
     pub(crate) fn admit(&self, host: &Identity, name: Label, now: WallTime) -> Vec<VerifiedStatement> {

@@ -1,7 +1,7 @@
 //! A copy of the replica's expiring entries, so that readers and watchers never wait for the replica.
 
+mod arrival;
 mod file;
-mod first_sync;
 
 use std::{
     collections::BTreeMap,
@@ -17,9 +17,9 @@ use starling_crdt::{
 use tokio::sync::broadcast;
 
 use crate::clock::Clock;
+pub(crate) use arrival::ARRIVAL_MAX;
+use arrival::Arrival;
 pub(crate) use file::{Contents, EntryFile};
-pub(crate) use first_sync::FIRST_SYNC_MAX;
-use first_sync::FirstSync;
 
 /// Maximum changes a watcher may lag behind. Beyond that it compares all entries.
 const CHANGES_BUFFERED: usize = 1_024;
@@ -31,18 +31,18 @@ type Entries = BTreeMap<Key, Arc<Entry>>;
 pub(crate) struct LiveEntries {
     entries: Mutex<Entries>,
     changes: broadcast::Sender<(SpaceId, String)>,
-    first_sync: Mutex<FirstSync>,
+    arrival: Mutex<Arrival>,
     file: EntryFile,
     clock: Clock,
 }
 
 impl LiveEntries {
     pub(crate) fn new(clock: Clock) -> Self {
-        let first_sync = Mutex::new(FirstSync::new(clock.uptime()));
+        let arrival = Mutex::new(Arrival::new(clock.uptime()));
         Self {
             entries: Mutex::default(),
             changes: broadcast::channel(CHANGES_BUFFERED).0,
-            first_sync,
+            arrival,
             file: EntryFile::default(),
             clock,
         }
@@ -52,7 +52,7 @@ impl LiveEntries {
     pub(crate) fn set(&self, space: SpaceId, name: &DocumentName, entry: Option<Entry>) {
         let key = (space, name.to_string());
         self.file.mark_dirty(space);
-        self.first_sync().on_version(
+        self.arrival().on_version(
             &key,
             entry.as_ref().map(|entry| entry.deadline),
             self.clock.now().monotonic,
@@ -61,7 +61,7 @@ impl LiveEntries {
             Some(new) => {
                 let old = self.lock().insert(key.clone(), new.clone());
                 if old.is_none() {
-                    self.first_sync().on_new_name(space, self.clock.uptime());
+                    self.arrival().on_new_name(space, self.clock.uptime());
                 }
                 !old.is_some_and(|old| self.is_live(&old) && is_refresh(&old, &new))
             }
@@ -109,31 +109,31 @@ impl LiveEntries {
 
     /// Expects more entries of a space until it has synced with a peer.
     pub(crate) fn await_peer(&self, space: SpaceId) {
-        self.first_sync().await_peer(space, self.clock.uptime());
+        self.arrival().await_peer(space, self.clock.uptime());
     }
 
     /// Expects a refresh of an entry that was live before the restart.
     pub(crate) fn await_refresh(&self, space: SpaceId, name: &str, ttl: Duration) {
         let deadline = self.get(space, name).map(|entry| entry.deadline);
-        self.first_sync().await_refresh((space, name.to_owned()), deadline, ttl, self.clock.uptime());
+        self.arrival().await_refresh((space, name.to_owned()), deadline, ttl, self.clock.uptime());
     }
 
     pub(crate) fn on_synced(&self, space: SpaceId) {
-        self.first_sync().on_synced(space, self.clock.uptime());
+        self.arrival().on_synced(space, self.clock.uptime());
     }
 
     /// Returns true if the entry was live before the restart, and no newer version of it has arrived since.
     pub(crate) fn awaits_refresh(&self, key: &Key) -> bool {
-        self.first_sync().awaits_refresh(key)
+        self.arrival().awaits_refresh(key)
     }
 
     /// Returns true while entries under a prefix may be missing, because the node has just started or synced.
     pub(crate) fn may_be_incomplete(&self, spaces: &[SpaceId], prefix: &str) -> bool {
-        self.first_sync().is_running(spaces, prefix, self.clock.uptime())
+        self.arrival().is_running(spaces, prefix, self.clock.uptime())
     }
 
-    fn first_sync(&self) -> MutexGuard<'_, FirstSync> {
-        self.first_sync.lock().unwrap_or_else(PoisonError::into_inner)
+    fn arrival(&self) -> MutexGuard<'_, Arrival> {
+        self.arrival.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_live(&self, entry: &Entry) -> bool {

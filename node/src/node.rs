@@ -31,7 +31,7 @@ use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
 use crate::store_lock::{self, DirectoryLock};
-use crate::sync_record::SyncRecord;
+use crate::sync_record::{Seeds, SyncRecord};
 use crate::systemd::Watchdog;
 use crate::telemetry::LogLevel;
 
@@ -134,6 +134,25 @@ fn random<const N: usize>() -> Result<[u8; N], StartError> {
 
 fn make_data_dir(path: &Path) -> Result<(), StartError> {
     crate::data_dir::create(path).map_err(|source| StartError::DataDir { path: path.to_owned(), source })
+}
+
+fn open_sync_record(
+    config: &Config,
+    reader: &Reader,
+    secrets: &Secrets,
+    own: AuthorKey,
+) -> Result<SyncRecord, StoreError> {
+    let record = SyncRecord::open(&config.data_dir, reader, Seeds::of(config))
+        .map_err(|error| StoreError::Io(error.to_string()))?;
+    if let spaces @ 1.. = record.lost() {
+        tracing::warn!(
+            event = "store_lost",
+            spaces,
+            "this directory's earlier store was lost, so its spaces count as restored"
+        );
+    }
+    secrets.found.iter().for_each(|(_, secret)| record.add_secret(secret, reader, own));
+    Ok(record)
 }
 
 /// Splits the `--join` values into tickets and seed addresses.
@@ -277,14 +296,13 @@ impl NodeBuilder {
         metrics.memory_limit(memory.limit);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
-        let sync_record =
-            SyncRecord::open(&config.data_dir, &reader).map_err(|error| StoreError::Io(error.to_string()))?;
-        secrets.found.iter().for_each(|(_, secret)| sync_record.add_secret(secret));
+        let sync_record = open_sync_record(config, &reader, &secrets, replica.key())?;
         // The replica must know which spaces await a sync before any peer can ask.
-        sync_record
-            .awaited()
-            .into_iter()
-            .for_each(|(space, (_, awaited))| replica.await_sync(space, awaited));
+        for space in sync_record.spaces(|_| true) {
+            if let Some(awaited) = sync_record.entry(space).awaited() {
+                replica.await_sync(space, awaited);
+            }
+        }
         let shared = Shared::default();
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock)

@@ -1,7 +1,8 @@
-//! The replica's latest reports on first syncs, incidents and retention, shared with the service.
+//! The replica's latest reports on freshness, incidents and retention, shared with the service.
 
+use starling_crdt::internal::FreshnessReport;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
@@ -13,19 +14,25 @@ use tokio::sync::watch;
 
 #[derive(Default)]
 pub(crate) struct RecoveryReports {
-    synced: watch::Sender<BTreeSet<SpaceId>>,
+    freshness: watch::Sender<BTreeMap<SpaceId, FreshnessReport>>,
     reports: Mutex<BTreeMap<SpaceId, Recovery>>,
     retention: Mutex<BTreeMap<SpaceId, RetentionStatus>>,
 }
 
 impl RecoveryReports {
-    /// The spaces that have completed a sync in this run.
-    pub(crate) fn synced(&self) -> &watch::Sender<BTreeSet<SpaceId>> {
-        &self.synced
+    /// Its receivers are not woken by a report in which only the times differ.
+    pub(crate) fn all_freshness(&self) -> &watch::Sender<BTreeMap<SpaceId, FreshnessReport>> {
+        &self.freshness
     }
 
-    pub(crate) fn set_synced(&self, space: SpaceId) {
-        self.synced.send_if_modified(|spaces| spaces.insert(space));
+    pub(crate) fn freshness(&self, space: SpaceId) -> Option<FreshnessReport> {
+        self.freshness.borrow().get(&space).copied()
+    }
+
+    pub(crate) fn set_freshness(&self, space: SpaceId, report: FreshnessReport) {
+        let state =
+            |report: FreshnessReport| (report.unconfirmed, report.has_synced, report.confirmed.is_some());
+        self.freshness.send_if_modified(|all| all.insert(space, report).map(state) != Some(state(report)));
     }
 
     pub(crate) fn report(&self, space: SpaceId) -> Recovery {
@@ -45,12 +52,12 @@ impl RecoveryReports {
     }
 
     pub(crate) fn forget(&self, space: SpaceId) {
-        self.synced.send_if_modified(|spaces| spaces.remove(&space));
+        self.freshness.send_if_modified(|all| all.remove(&space).is_some());
         lock(&self.reports).remove(&space);
         lock(&self.retention).remove(&space);
     }
 }
 
-fn lock<T>(reports: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(reports: &Mutex<T>) -> MutexGuard<'_, T> {
     reports.lock().unwrap_or_else(PoisonError::into_inner)
 }

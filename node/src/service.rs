@@ -18,8 +18,8 @@ mod documents;
 mod dot_segments;
 mod entries;
 mod error;
-mod first_sync;
 mod fleet;
+mod freshness;
 mod health;
 mod host;
 mod limits;
@@ -29,7 +29,7 @@ mod past;
 mod peers;
 mod progress;
 pub mod read;
-mod readiness;
+
 pub(crate) mod report;
 mod roster;
 mod spaces;

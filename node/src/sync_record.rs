@@ -2,12 +2,14 @@
 //!
 //! It names the store, its last commit and the file's own inode. If any of them does not match, the directory was
 //! restored, copied or rolled back. A snapshot of the whole file system keeps all three, so only its age reveals it. A
-//! directory without the file comes from an older release and counts as synced.
+//! directory without the file comes from an older release and counts as synced. If it names spaces of
+//! another store that this one lacks, the store was lost.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, Read as _, Write as _},
+    ops::Not,
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
@@ -23,17 +25,22 @@ use starling_crdt::{
 };
 
 use crate::{bootstrap::Bootstrap, service::read};
+use crate::{config::Config, network::address};
+use starling_crdt::internal::{FreshnessReport, Source};
 
 /// The file's name in the data directory. An empty file marks a restored store.
 pub const SYNC_FILE: &str = "sync.json";
 
-/// Age at which a stopped node's store may be stale, even if it was synced.
-const AGE_MAX: Duration = Duration::from_secs(60 * 60);
+/// Age at which a sync no longer counts as recent.
+pub(crate) const AGE_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// The reason why a space awaits a sync.
+/// Up to 0.3.0, a file with this prefix and the ID of a space took the place of [`SpaceEntry::joining`].
+const MARKER_PREFIX: &str = "joining-";
+
+/// The part of a [`Source`] that release 0.3.0 reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Reason {
+enum Reason {
     /// It was joined with the secret from `space init`, so this may be the fleet's first host.
     Bootstrapped,
     Joined,
@@ -41,20 +48,83 @@ pub(crate) enum Reason {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct SpaceEntry {
+pub(crate) struct SpaceEntry {
     awaits: Option<Reason>,
     /// See [`AwaitedSync::replaced_key`].
     replaced_key: Option<String>,
     /// The end of the last run, or a time within it, in milliseconds. Absent unless that run completed a sync.
     synced_at: Option<i64>,
+    /// The time of the last confirmation in any run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) confirmed_at: Option<i64>,
+    /// True from just before a join until the node has caught up with the members that it found.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) joining: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    assumed: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    lost: bool,
 }
 
 impl SpaceEntry {
-    fn awaited(&self) -> Option<(Reason, AwaitedSync)> {
-        let (reason, mut awaited) = (self.awaits?, AwaitedSync::default());
-        awaited.is_restored = reason == Reason::Restored;
-        awaited.replaced_key = self.replaced_key.as_deref().and_then(|key| key.parse().ok());
-        Some((reason, awaited))
+    /// The source of the copy, unless it is current.
+    pub(crate) fn source(&self) -> Option<Source> {
+        Some(match self.awaits? {
+            Reason::Bootstrapped if self.assumed => Source::Assumed,
+            Reason::Bootstrapped => Source::Founding,
+            Reason::Joined => Source::Joined,
+            Reason::Restored if self.lost => Source::Lost,
+            Reason::Restored => Source::Restored,
+        })
+    }
+
+    fn set_source(&mut self, source: Option<Source>) {
+        self.awaits = source.map(|source| match source {
+            Source::Founding | Source::Assumed => Reason::Bootstrapped,
+            Source::Joined => Reason::Joined,
+            Source::Restored | Source::Lost => Reason::Restored,
+        });
+        self.assumed = source == Some(Source::Assumed);
+        self.lost = source == Some(Source::Lost);
+        self.replaced_key.take_if(|_| source.is_none());
+    }
+
+    pub(crate) fn awaited(&self) -> Option<AwaitedSync> {
+        Some(self.source()?.awaited(self.replaced_key.as_deref().and_then(|key| key.parse().ok())))
+    }
+}
+
+/// A readiness check. Each includes the one before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Ready {
+    Joined,
+    Synced,
+}
+
+/// The configured seeds, compared with the addresses that this node advertises.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Seeds {
+    /// It has no seed, or is one of them.
+    may_be_first: bool,
+    /// It has seeds, and all are its own addresses.
+    pub(crate) are_only_own: bool,
+}
+
+impl Seeds {
+    pub(crate) fn of(config: &Config) -> Self {
+        let [seeds, own] = [&config.join, &config.advertise].map(|texts| {
+            BTreeSet::from_iter(
+                texts
+                    .iter()
+                    .flat_map(|text| address::parse(text).unwrap_or_default())
+                    .map(|seed| seed.address),
+            )
+        });
+        Self {
+            may_be_first: config.join.is_empty() || !seeds.is_disjoint(&own),
+            are_only_own: !seeds.is_empty() && seeds.is_subset(&own),
+        }
     }
 }
 
@@ -79,10 +149,19 @@ struct Contents {
     store: String,
     commit: u64,
     spaces: BTreeMap<String, SpaceEntry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ready: Option<Ready>,
 }
 
-/// Reads the entry of every space in the store.
-fn load(directory: &Path, reader: &Reader) -> io::Result<BTreeMap<SpaceId, SpaceEntry>> {
+#[derive(Clone, Default)]
+struct State {
+    spaces: BTreeMap<SpaceId, SpaceEntry>,
+    /// The strictest check that the node has passed.
+    ready: Option<Ready>,
+}
+
+/// Reads the entry of every space that is in the store or was lost with an earlier one.
+fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
     let parse = |mut file: File| {
         let mut text = String::new();
         file.read_to_string(&mut text).ok()?;
@@ -90,24 +169,40 @@ fn load(directory: &Path, reader: &Reader) -> io::Result<BTreeMap<SpaceId, Space
         let is_original = FileId::of(&file).is_ok_and(|id| id == contents.file)
             && contents.store == reader.store().store_id().to_string()
             && read::position(reader).is_ok_and(|position| position.commit >= contents.commit);
-        Some((contents.spaces, is_original))
+        Some((contents, is_original))
     };
     let (mut stored, is_original) = match File::open(directory.join(SYNC_FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => (BTreeMap::new(), true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (Contents::default(), true),
         opened => opened.ok().and_then(parse).unwrap_or_default(),
     };
-    let entry = |space: SpaceId| {
-        let entry = stored.remove(&space.to_string()).unwrap_or_default();
-        (space, if is_original { entry } else { SpaceEntry { awaits: Some(Reason::Restored), ..entry } })
-    };
-    Ok(read::space_names(reader).map_err(io::Error::other)?.into_keys().map(entry).collect())
+    let mut state = State { ready: stored.ready.filter(|_| is_original), ..State::default() };
+    for space in read::space_names(reader).map_err(io::Error::other)?.into_keys() {
+        let mut entry = stored.spaces.remove(&space.to_string()).unwrap_or_default();
+        entry.joining |= marker(directory, space).exists();
+        if !is_original {
+            entry.awaits = Some(Reason::Restored);
+            entry.confirmed_at = None;
+        }
+        state.spaces.insert(space, entry);
+    }
+    let is_other_store = stored.store != reader.store().store_id().to_string();
+    for (space, _) in stored.spaces.iter().filter(|(_, entry)| is_other_store || entry.lost) {
+        if let Ok(space) = space.parse() {
+            state.spaces.entry(space).or_default().set_source(Some(Source::Lost));
+        }
+    }
+    Ok(state)
+}
+
+fn marker(directory: &Path, space: SpaceId) -> PathBuf {
+    directory.join(format!("{MARKER_PREFIX}{space}"))
 }
 
 /// Returns the reason why a stopped node's copy of a space may be stale, or `None` if it is not.
 #[must_use]
 pub fn why_stale(directory: &Path, reader: &Reader, space: SpaceId, now: WallTime) -> Option<&'static str> {
-    let Ok(mut entries) = load(directory, reader) else { return Some("its spaces cannot be read") };
-    let entry = entries.remove(&space).unwrap_or_default();
+    let Ok(mut state) = load(directory, reader) else { return Some("its spaces cannot be read") };
+    let entry = state.spaces.remove(&space).unwrap_or_default();
     match (entry.awaits, entry.synced_at) {
         (Some(Reason::Restored), _) => Some("it was restored or copied, and has not synced since"),
         (Some(_), _) => Some("it has never synced"),
@@ -122,69 +217,115 @@ pub fn why_stale(directory: &Path, reader: &Reader, space: SpaceId, now: WallTim
 pub(crate) struct SyncRecord {
     /// `None` for a second service of the same node, which keeps its record in memory.
     directory: Option<PathBuf>,
-    spaces: Mutex<BTreeMap<SpaceId, SpaceEntry>>,
-    /// Held during a write, so that readers of `spaces` never wait for the disk.
+    seeds: Seeds,
+    state: Mutex<State>,
+    /// Held during a write, so that readers of `state` never wait for the disk.
     writing: Mutex<()>,
 }
 
 impl SyncRecord {
     /// Reads the record at the start of a run, which has not synced yet.
-    pub(crate) fn open(directory: &Path, reader: &Reader) -> io::Result<Self> {
-        let mut spaces = load(directory, reader)?;
-        spaces.values_mut().for_each(|entry| entry.synced_at = None);
+    pub(crate) fn open(directory: &Path, reader: &Reader, seeds: Seeds) -> io::Result<Self> {
+        let mut state = load(directory, reader)?;
+        for entry in state.spaces.values_mut() {
+            entry.synced_at = None;
+            entry.assumed |= seeds.may_be_first && entry.source() == Some(Source::Founding);
+        }
         Ok(Self {
             directory: Some(directory.to_owned()),
-            spaces: Mutex::new(spaces),
+            seeds,
+            state: Mutex::new(state),
             writing: Mutex::default(),
         })
     }
 
-    /// Adds the space of a bootstrap secret.
-    pub(crate) fn add_secret(&self, secret: &Bootstrap) {
-        let space = secret.ticket().genesis.space_id();
-        self.begin(space, if secret.is_reissued() { Reason::Joined } else { Reason::Bootstrapped });
-        if let Some(key) = secret.replaced_key() {
-            self.note_replaced(space, key);
-        }
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn spaces(&self) -> MutexGuard<'_, BTreeMap<SpaceId, SpaceEntry>> {
-        self.spaces.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn seeds(&self) -> Seeds {
+        self.seeds
+    }
+
+    /// A space's entry as of the last save.
+    pub(crate) fn entry(&self, space: SpaceId) -> SpaceEntry {
+        self.state().spaces.get(&space).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn spaces(&self, is_selected: impl Fn(&SpaceEntry) -> bool) -> Vec<SpaceId> {
+        self.state().spaces.iter().filter(|(_, entry)| is_selected(entry)).map(|(space, _)| *space).collect()
+    }
+
+    /// The number of spaces that were lost with a store, and have not synced since.
+    pub(crate) fn lost(&self) -> usize {
+        self.spaces(|entry| entry.lost).len()
     }
 
     /// Records that a space is about to be joined, unless it has an entry.
-    pub(crate) fn begin(&self, space: SpaceId, reason: Reason) {
-        self.spaces().entry(space).or_insert(SpaceEntry { awaits: Some(reason), ..SpaceEntry::default() });
+    pub(crate) fn begin(&self, space: SpaceId, source: Source) {
+        let mut entry = SpaceEntry::default();
+        entry.set_source(Some(source));
+        self.state().spaces.entry(space).or_insert(entry);
     }
 
-    /// Records that a space that awaits a sync is started with a secret that was issued without a node.
-    fn note_replaced(&self, space: SpaceId, key: AuthorKey) {
-        if let Some(entry) = self.spaces().get_mut(&space).filter(|entry| entry.awaits.is_some()) {
-            entry.replaced_key = Some(key.to_string());
+    /// Adds the space of a bootstrap secret. `own` is this node's key.
+    pub(crate) fn add_secret(&self, secret: &Bootstrap, reader: &Reader, own: AuthorKey) {
+        let space = secret.ticket().genesis.space_id();
+        let founding = if self.seeds.may_be_first { Source::Assumed } else { Source::Founding };
+        self.begin(space, if secret.is_reissued() { Source::Joined } else { founding });
+        if let Some(key) = secret.replaced_key()
+            && self.entry(space).source().is_some_and(|source| source != Source::Assumed)
+            && !secret.has_admitted(reader, own)
+        {
+            self.state().spaces.entry(space).or_default().replaced_key = Some(key.to_string());
         }
     }
 
+    pub(crate) fn set_joining(&self, space: SpaceId, is_joining: bool) {
+        self.state().spaces.entry(space).and_modify(|entry| entry.joining = is_joining);
+        if let Some(directory) = &self.directory {
+            // A marker that stays behind only makes the next start wait for one more sync.
+            fs::remove_file(marker(directory, space)).ok();
+        }
+    }
+
+    pub(crate) fn ready(&self) -> Option<Ready> {
+        self.state().ready
+    }
+
+    /// Records that a check has passed. Returns false if it had before.
+    pub(crate) fn pass(&self, check: Ready) -> bool {
+        let ready = &mut self.state().ready;
+        std::mem::replace(ready, Some(check).max(*ready)) < Some(check)
+    }
+
     pub(crate) fn forget(&self, space: SpaceId) {
-        self.spaces().remove(&space);
+        let mut state = self.state();
+        state.spaces.remove(&space);
+        if state.spaces.is_empty() {
+            state.ready = None;
+        }
     }
 
-    /// The spaces that awaited a sync when the record was last saved.
-    pub(crate) fn awaited(&self) -> BTreeMap<SpaceId, (Reason, AwaitedSync)> {
-        self.spaces().iter().filter_map(|(space, entry)| Some((*space, entry.awaited()?))).collect()
-    }
-
-    /// Like [`Self::awaited`], for one space.
-    pub(crate) fn awaited_in(&self, space: SpaceId) -> Option<(Reason, AwaitedSync)> {
-        self.spaces().get(&space)?.awaited()
-    }
-
-    /// Marks the `synced` spaces as up to date at `now`, and replaces the file. Blocks.
-    pub(crate) fn save(&self, reader: &Reader, synced: &BTreeSet<SpaceId>, now: WallTime) -> io::Result<()> {
+    /// Adopts the replica's latest `reports`, and replaces the file. Blocks.
+    pub(crate) fn save(
+        &self,
+        reader: &Reader,
+        reports: impl FnOnce() -> BTreeMap<SpaceId, FreshnessReport>,
+        now: WallTime,
+    ) -> io::Result<()> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let entry = SpaceEntry { synced_at: Some(now.0), ..SpaceEntry::default() };
-        self.spaces().extend(synced.iter().map(|space| (*space, entry.clone())));
+        let mut state = self.state();
+        for (space, report) in reports() {
+            let entry = state.spaces.entry(space).or_default();
+            entry.set_source(report.unconfirmed);
+            entry.synced_at = report.has_synced.then_some(now.0);
+            entry.confirmed_at = report.confirmed.map(|last| last.time.0).or(entry.confirmed_at);
+        }
+        let spaces = state.spaces.iter().map(|(space, entry)| (space.to_string(), entry.clone())).collect();
+        let ready = state.ready;
+        drop(state);
         let Some(directory) = &self.directory else { return Ok(()) };
-        let spaces = self.spaces().iter().map(|(space, entry)| (space.to_string(), entry.clone())).collect();
         let commit = read::position(reader).map_err(io::Error::other)?.commit;
         let temporary = directory.join(format!("{SYNC_FILE}.new"));
         let write = || {
@@ -196,6 +337,7 @@ impl SyncRecord {
                 store,
                 commit,
                 spaces,
+                ready,
             })?)?;
             file.sync_all()?;
             fs::rename(&temporary, directory.join(SYNC_FILE))?;
@@ -220,11 +362,16 @@ mod tests {
             why_stale(directory, reader, space, WallTime(minutes * 60_000)).unwrap_or("current")
         };
         let run = |synced: &[SpaceId]| {
-            let record = SyncRecord::open(directory, reader).expect("a readable store");
-            record.save(reader, &synced.iter().copied().collect(), WallTime(0)).expect("saved");
-            record.awaited().len()
+            let record = SyncRecord::open(directory, reader, Seeds::default()).expect("a readable store");
+            let report = FreshnessReport { has_synced: true, ..FreshnessReport::default() };
+            record
+                .save(reader, || synced.iter().map(|space| (*space, report)).collect(), WallTime(0))
+                .expect("saved");
+            record.spaces(|entry| entry.source().is_some()).len()
         };
         assert!(why(0).starts_with("no sync") && run(&[]) == 0, "an upgraded node awaits nothing");
+        fs::write(marker(directory, space), "").expect("a marker of 0.3.0");
+        assert!(load(directory, reader).expect("a readable store").spaces[&space].joining);
         run(&[space]);
         assert_eq!([why(59), why(61)], ["current", "its last run ended more than an hour ago"]);
         run(&[]);
@@ -243,8 +390,14 @@ mod tests {
 
     #[test]
     fn the_stored_spelling_is_fixed() {
-        let text = r#"{"file":{"inode":7,"created":[1,2]},"store":"s","commit":3,"spaces":{"a":{"awaits":"restored","replaced_key":"k","synced_at":4}}}"#;
-        let contents: Contents = serde_json::from_str(text).expect("a record");
-        assert_eq!(serde_json::to_string(&contents).expect("JSON"), text);
+        let old = r#"{"file":{"inode":7,"created":[1,2]},"store":"s","commit":3,"spaces":{"a":{"awaits":"restored","replaced_key":"k","synced_at":4}}}"#;
+        let new = old.replace(
+            "4}}}",
+            r#"4,"confirmed_at":5,"joining":true,"assumed":true,"lost":true}},"ready":"synced"}"#,
+        );
+        for text in [old, &new] {
+            let contents: Contents = serde_json::from_str(text).expect("a record");
+            assert_eq!(serde_json::to_string(&contents).expect("JSON"), text);
+        }
     }
 }

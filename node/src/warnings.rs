@@ -5,7 +5,7 @@
 
 mod hosts;
 mod network;
-mod recovery;
+pub(crate) mod recovery;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -110,6 +110,8 @@ pub(crate) struct NodeSnapshot {
     /// True if the store's file still holds erased data.
     pub(crate) erase_pending: bool,
     pub(crate) first_syncs: Vec<SyncProgress>,
+    /// The number of spaces that were lost with an earlier store.
+    pub(crate) lost_spaces: usize,
     pub(crate) memory_shortage: Option<Shortage>,
     /// The unusable files in the bootstrap directories, each with the reason.
     pub(crate) bad_secrets: Vec<String>,
@@ -126,6 +128,11 @@ pub(crate) struct NodeSnapshot {
 impl NodeSnapshot {
     /// Returns the active warnings, most urgent first.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
+        summarise(&self.all_warnings())
+    }
+
+    /// Like [`Self::warnings`], however many there are of one kind.
+    pub(crate) fn all_warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         warnings.extend(self.free_bytes.and_then(low_disk_space));
         warnings.extend(self.store_fault.filter(|ago| *ago <= EVENT_WARNING_TIME).map(store_fault));
@@ -147,6 +154,7 @@ impl NodeSnapshot {
         warnings.extend(self.slow_peer());
         warnings.extend(self.slow_watch.filter(|ago| *ago <= EVENT_WARNING_TIME).map(slow_watch));
         warnings.extend(self.erase_pending.then(erase_pending));
+        warnings.extend((self.spaces.is_empty() && self.lost_spaces > 0).then(recovery::store_lost));
         for space in &self.spaces {
             if let Some(warning) = revoked(&space.report) {
                 // A revoked node's membership view is no longer updated, so skip the other checks.
@@ -180,7 +188,7 @@ impl NodeSnapshot {
         warnings.extend(hosts::warnings(current, self.version));
         // The sort is stable, so spaces keep their order within a kind.
         warnings.sort_by_key(|warning| warning::place(&warning.code));
-        warnings.chunk_by(|a, b| a.code == b.code).flat_map(folded).collect()
+        warnings
     }
 
     fn same_identity(&self) -> Option<Warning> {
@@ -258,6 +266,11 @@ fn folded(warnings: &[Warning]) -> Vec<Warning> {
             &format!("; and {} more warnings of this kind", warnings.len() - WARNINGS_OF_KIND_MAX);
     }
     shown
+}
+
+/// Limits the sorted warnings to a few of each kind.
+pub(crate) fn summarise(warnings: &[Warning]) -> Vec<Warning> {
+    warnings.chunk_by(|a, b| a.code == b.code).flat_map(folded).collect()
 }
 
 fn low_memory(Shortage { limit, index, needed }: Shortage) -> Warning {

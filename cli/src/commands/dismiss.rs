@@ -7,10 +7,12 @@ use starling_api::warning::{
     HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
 };
 
+use crate::across;
 use crate::args::Global;
 use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
 use crate::connect::Session;
 use crate::failure::Outcome;
+use crate::output::Layout;
 use crate::output::{Output, hint};
 
 /// Clear a warning that you have reviewed.
@@ -19,8 +21,8 @@ use crate::output::{Output, hint};
 /// when more changes or statements are affected. Dismissing `hidden-changes` discards the overdue edits that it covers.
 /// Other hidden changes stay, so `starling readmit` still works for them.
 ///
-/// `not-synced` applies only to this node. It declares the node's copy up to date, so dismiss it only if no member has
-/// anything newer.
+/// `not-synced` applies only to this node. It declares the node's copy up to date, and the absent members' changes merge
+/// when they return. `--space` may be a pattern.
 ///
 /// Dismissing `prune-refused` accepts a prune that only drops or changes a document, with the keeper's version of it.
 #[derive(Debug, Args)]
@@ -36,11 +38,15 @@ pub(crate) struct DismissArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: DismissArgs, out: &mut Output) -> Outcome {
+    across::run(global, out, Layout::List, async |global, out| run_in_one(global, &args, out).await).await
+}
+
+async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Outcome {
     let key = args.key.load()?;
     let session = Session::open(global)?;
     let (space, mut request) = (session.space().await?, Dismiss::default());
     (request.code, request.force, request.issuer) =
-        (args.code, args.force, key.as_ref().map(|key| key.public()));
+        (args.code.clone(), args.force, key.as_ref().map(|key| key.public()));
     let mut dismissed = session.client.dismiss(&space, &request).await?;
     if let Some(key) = key {
         key.submit(&session, &space, dismissed.drafts.take(), Intent::Dismiss).await?;

@@ -68,6 +68,11 @@ struct Report {
 pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> Outcome {
     bulk::check_prefix(args.prefix.as_deref())?;
     let session = Session::open(global)?;
+    if args.prefix.is_some() {
+        note(
+            "--prefix cannot cover names that were deleted and pruned; erase each of those by name, with --force",
+        );
+    }
     let (space, timeout) = (session.space().await?, args.timeout);
     let earlier = session.client.retention(&space).await?.erasure.map(|progress| progress.statement);
     let erasure = submit((&session, &space), args).await?;

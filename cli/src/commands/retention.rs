@@ -11,6 +11,7 @@ use starling_api::retention::{
     Awaited, ErasureProgress, ExpiryRule, Retention, RetentionChange, SetRetention, Usage,
 };
 
+use super::offline::admin_key::Intent;
 use crate::across;
 use crate::args::{Global, duration};
 use crate::commands::revoke::{RemovalArgs, confirm, names};
@@ -48,6 +49,9 @@ pub(crate) struct RetentionArgs {
     /// Remove all expiry rules.
     #[arg(long, conflicts_with = "expire", requires = "period_s")]
     no_expire: bool,
+    /// Make a former keeper's prune count again. The warning `prune-invalid` gives its ID.
+    #[arg(long, value_name = "ID", conflicts_with = "period_s")]
+    accept_prune: Option<String>,
     /// Do not ask.
     #[arg(long)]
     yes: bool,
@@ -97,6 +101,9 @@ pub(crate) async fn run(global: &Global, mut args: RetentionArgs, out: &mut Outp
 async fn run_in_one(global: &Global, args: RetentionArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let space = session.space().await?;
+    if let Some(id) = &args.accept_prune {
+        return accept_prune((&session, &space), id, &args.admin, out).await;
+    }
     let Some(period_s) = args.period_s else {
         print_status(&session.client.retention(&space).await?, out)?;
         return Ok(Exit::Done);
@@ -110,6 +117,34 @@ async fn run_in_one(global: &Global, args: RetentionArgs, out: &mut Output) -> O
     out.flush()?;
     if change.applied && change.policy.is_some() {
         hint("next: `starling space retention` shows the last prune, and who holds up the next");
+    }
+    Ok(Exit::Done)
+}
+
+async fn accept_prune(
+    (session, space): (&Session, &str),
+    id: &str,
+    args: &RemovalArgs,
+    out: &mut Output,
+) -> Outcome {
+    let (key, mut request) = (args.key.load()?, SetRetention::default());
+    request.accept_prune = Some(id.to_owned());
+    request.issuer = key.as_ref().map(|key| key.public());
+    request.dry_run = args.dry_run;
+    // A new host may be waiting for exactly this prune.
+    request.allow_stale = true;
+    let mut change = session.client.set_retention(space, &request).await?;
+    if let Some(key) = key {
+        change.applied = key.submit(session, space, change.drafts.take(), Intent::AcceptPrune(id)).await?;
+    }
+    if out.is_json() {
+        out.json(&change)?;
+    } else {
+        out.line(&format!(
+            "{} prune {}",
+            if change.applied { "accepted" } else { "would accept" },
+            out.id(id)
+        ))?;
     }
     Ok(Exit::Done)
 }
@@ -169,6 +204,12 @@ fn lines(change: &RetentionChange) -> Vec<String> {
     ));
     lines.extend(change.opts_in.then(|| OPT_IN.to_owned()));
     lines.extend(outdated_line(&change.outdated));
+    lines.extend(
+        change
+            .covered
+            .iter()
+            .map(|(prefix, count)| format!("the rule for {prefix} covers {}", counted(*count, "document"))),
+    );
     lines
 }
 

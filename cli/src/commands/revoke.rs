@@ -65,7 +65,7 @@ pub(crate) struct RemovalArgs {
     /// Proceed although members on an older release will stall until they are upgraded.
     #[arg(long)]
     pub(super) force: bool,
-    /// Proceed although this node has not synced since it joined or was restored.
+    /// Proceed although this node may be out of date.
     #[arg(long)]
     pub(super) allow_stale: bool,
     #[command(flatten)]

@@ -16,6 +16,7 @@ use crate::commands::reader::Target;
 use crate::commands::{age, bytes, counted, members, retention};
 use crate::failure::Outcome;
 use crate::output::{Colour, Output};
+use starling_api::status::{FreshnessState, SpaceFreshness};
 
 /// Bytes of history and deleted documents from which a retention is suggested.
 const PRUNABLE_BYTES_MIN: u64 = 32 * 1024 * 1024;
@@ -108,6 +109,7 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
         print_totals(full, out)?;
     }
     print_first_syncs(full, if all { usize::MAX } else { SPACES_LISTED_MAX }, out)?;
+    print_freshness(full, all || status.spaces.len() <= listed_max, out)?;
     print_hosts(full, out)?;
     if let Some(network) = &full.network {
         out.fields([("proxy", network.proxy.clone()), ("traffic", Some(traffic(network)))])?;
@@ -197,6 +199,33 @@ fn print_totals(full: &FullStatus, out: &mut Output) -> io::Result<()> {
             format!("{prunable} of them are mostly history; `starling space retention` would prune it")
         }),
     )])
+}
+
+/// Prints the last confirmation of each space, or only the oldest.
+fn print_freshness(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
+    let mut spaces = Vec::from_iter(full.status.spaces.iter().zip(&full.freshness));
+    if !all {
+        spaces.sort_by_key(|(_, freshness)| std::cmp::Reverse(freshness.age_ms.unwrap_or(u64::MAX)));
+        spaces.truncate(1);
+    }
+    for (space, freshness) in spaces {
+        let which = if all { "" } else { " (the oldest)" };
+        out.fields([(
+            "last sync",
+            Some(format!("{}{which}: {}", space.name, describe_freshness(freshness))),
+        )])?;
+    }
+    Ok(())
+}
+
+fn describe_freshness(freshness: &SpaceFreshness) -> String {
+    match (freshness.state, freshness.age_ms) {
+        (FreshnessState::Assumed, _) => "none; this node assumes that it is the first host".to_owned(),
+        (FreshnessState::Waiting, _) => "none; waiting for a current member".to_owned(),
+        (_, None) => "none recorded".to_owned(),
+        (_, Some(ms)) if freshness.this_run => format!("confirmed by a member {} ago", age(ms)),
+        (_, Some(ms)) => format!("confirmed by a member {} ago, before this node started", age(ms)),
+    }
 }
 
 fn print_first_syncs(full: &FullStatus, listed_max: usize, out: &mut Output) -> io::Result<()> {

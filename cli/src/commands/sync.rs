@@ -109,6 +109,10 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
             (files, Layout::File(name, Box::new(template)))
         }
     };
+    let follower = match files.position() {
+        Some(position) => follower.replacing(position).await?,
+        None => follower,
+    };
     let hook = args.exec.map(|command| Hook {
         command,
         time_max: args.exec_timeout,
@@ -176,7 +180,10 @@ impl Job<'_> {
                             due = Some(latest.min(now + self.settle));
                         }
                     }
-                    Delivery::Synced(_) => (is_synced, due, report_at) = (true, Some(Instant::now()), None),
+                    Delivery::Synced(position) => {
+                        self.mirror.files.set_position(position.0);
+                        (is_synced, due, report_at) = (true, Some(Instant::now()), None);
+                    }
                     Delivery::Reset => {
                         self.mirror.reset();
                         (is_synced, due, report_at) = (false, None, Some(Instant::now() + WAIT_SILENT_MAX));

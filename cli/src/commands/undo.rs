@@ -47,6 +47,9 @@ pub(crate) struct UndoArgs {
     /// Only print what would change.
     #[arg(long)]
     dry_run: bool,
+    /// Proceed although this node has not synced since it joined or was restored.
+    #[arg(long)]
+    allow_stale: bool,
     /// Do not ask on a terminal before undoing with --author.
     #[arg(long)]
     yes: bool,
@@ -107,6 +110,7 @@ pub(crate) async fn run(global: &Global, args: UndoArgs, out: &mut Output) -> Ou
 async fn requests(client: &Client, space: &str, args: &UndoArgs) -> Result<Vec<Undo>, Failure> {
     let mut request = Undo::default();
     (request.doc, request.prefix, request.dry_run) = (args.doc.clone(), args.prefix.clone(), args.dry_run);
+    request.allow_stale = args.allow_stale;
     if args.author.is_some() {
         (request.author, request.since) = (args.author.clone(), args.since.as_deref().map(moment::time));
         return Ok(vec![request]);

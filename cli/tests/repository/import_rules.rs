@@ -290,8 +290,9 @@ fn http_depends_on_the_service_and_never_the_reverse() {
 // The core's layers
 
 /// The core's modules from the top down. A module may import those in later rows.
-const LAYERS: [&[&str]; 22] = [
-    &["replica", "backup", "internal"],
+const LAYERS: [&[&str]; 23] = [
+    &["internal"],
+    &["replica", "backup"],
     &["verify", "admin"],
     &["gossip"],
     &["entry"],

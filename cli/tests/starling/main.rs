@@ -29,6 +29,7 @@ mod examples;
 mod export;
 mod fleets;
 mod following;
+mod freshness;
 mod group;
 mod hooks;
 mod host_files;

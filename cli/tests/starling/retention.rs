@@ -13,16 +13,16 @@ use crate::restoring::{on, stop};
 use crate::schema::fits;
 use crate::support::{Node, Ran, run, until};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const SECRET: &str = "q7Zk-4f1e-Xw93";
 
 /// Two nodes of a space whose only admin is an offline key.
-struct Fleet {
+pub(crate) struct Fleet {
     home: tempfile::TempDir,
 }
 
 impl Fleet {
-    fn new() -> (Self, Node, Node) {
+    pub(crate) fn new() -> (Self, Node, Node) {
         let fleet = Self { home: tempfile::tempdir().expect("a directory") };
         run(["space", "init", "shop", "--out", &fleet.path("")]).expect(0);
         let (hub, till) = (fleet.start("hub"), fleet.start("till"));
@@ -39,38 +39,38 @@ impl Fleet {
         (fleet, hub, till)
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.home.path().join(name).display().to_string()
     }
 
-    fn start(&self, name: &str) -> Node {
+    pub(crate) fn start(&self, name: &str) -> Node {
         Node::start(self.path(name).as_ref(), &["--name", name, "--bootstrap", &self.path("bootstrap")])
     }
 
-    fn admin(&self, node: &Node, line: &str) -> Ran {
+    pub(crate) fn admin(&self, node: &Node, line: &str) -> Ran {
         ask(node, &format!("{line} --admin-key {}", self.path("admin.pem")))
     }
 }
 
-fn ask(node: &Node, line: &str) -> Ran {
+pub(crate) fn ask(node: &Node, line: &str) -> Ran {
     node.run(&Vec::from_iter(line.split(' ')))
 }
 
 #[track_caller]
-fn json(node: &Node, line: &str) -> Value {
+pub(crate) fn json(node: &Node, line: &str) -> Value {
     ask(node, &format!("--output json {line}")).expect(0).json()
 }
 
 #[track_caller]
-fn text(node: &Node, line: &str) -> String {
+pub(crate) fn text(node: &Node, line: &str) -> String {
     ask(node, line).expect(0).line().to_owned()
 }
 
-fn connect(from: &Node, to: &Node) {
+pub(crate) fn connect(from: &Node, to: &Node) {
     from.run(&["peers", "add", json(to, "status")["listen"][0].as_str().expect("an address")]).expect(0);
 }
 
-fn warning(node: &Node, code: &str) -> Option<String> {
+pub(crate) fn warning(node: &Node, code: &str) -> Option<String> {
     let warnings = json(node, "status")["warnings"].take();
     let found = warnings.as_array()?.iter().find(|warning| warning["code"] == code)?;
     found["message"].as_str().map(str::to_owned)
@@ -199,7 +199,7 @@ fn a_prune_keeps_values_and_names_the_oldest_version() {
     assert_eq!(text(&hub, "get doc"), value);
     text(&hub, "verify");
 
-    let revoked = fleet.admin(&till, "revoke hub --keep-invite --yes").expect(0).stdout;
+    let revoked = fleet.admin(&till, "revoke hub --keep-invite --yes --allow-stale").expect(0).stdout;
     assert!(revoked.contains("pruning stops"), "{revoked}");
     assert!(
         warning(&till, "no-keeper").is_some() && text(&till, "charter").contains("accepted the last prune")

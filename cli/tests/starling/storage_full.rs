@@ -180,7 +180,6 @@ fn an_import_stops_at_the_quota_and_reports_its_progress() {
     let kept = node.run(&["ls", "--count"]).expect(0);
     let reported = ran.failure()["what"].to_string();
     assert!(reported.contains(&format!("stopped after {} documents", kept.line())), "{reported}");
-    // Deletions are rejected too.
-    let refused = node.run(&["--output", "json", "rm", "--all", "--yes"]).expect(9).failure();
-    assert!(refused["next"].to_string().contains("--space-quota"), "{refused}");
+    node.run(&["rm", "--all", "--yes"]).expect(0);
+    assert_eq!(node.run(&["ls", "--count"]).expect(0).line(), "0");
 }

@@ -28,6 +28,8 @@ export class Follower {
   #values: Values = new Map();
   /** The position of the values, and which of them are expiring entries. */
   #position?: string;
+  /** The position of a state that could not be resumed. The node holds back `synced` while it may be an empty replacement. */
+  #replaces?: string;
   #entries = new Set<string>();
   #version = 0;
   #isCurrent = false;
@@ -118,7 +120,11 @@ export class Follower {
   /** Returns true if another connection is worth a try. */
   #recover(error: Error): boolean {
     if (error instanceof Refused && error.code === "position-of-another-store") {
+      this.#replaces = this.#values.size > 0 ? this.#position : undefined;
       this.#position = undefined;
+    } else if (error instanceof Refused && error.status === 400 && this.#replaces) {
+      // A node before 0.4.0 does not know the parameter.
+      this.#replaces = undefined;
     } else if (!(isTransient(error) || (error instanceof Refused && error.status >= 500))) {
       this.#failure = error;
       this.#wake();
@@ -131,7 +137,8 @@ export class Follower {
 
   async #watch(): Promise<never> {
     const headers = this.#position ? { "Last-Event-ID": this.#position } : undefined;
-    const request = { method: "GET", path: `${this.#path}/watch`, query: this.#query, headers };
+    const query = { ...this.#query, replaces: this.#replaces };
+    const request = { method: "GET", path: `${this.#path}/watch`, query, headers };
     const { body } = await this.#transport.send(request, this.#closed.signal);
     // Changes go into a copy until `synced`. It starts without entries, because the node resends the live ones.
     const values = new Map([...this.#values].filter(([name]) => this.#position && !this.#entries.has(name)));

@@ -166,6 +166,27 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     assert.throws(() => follower.get("d"), { status: 401 });
   });
 
+  it("keeps its state while the node may be an empty replacement", async (test) => {
+    const secret = new Node("secret");
+    secret.run("space", "init", "fleet", "--out", secret.directory);
+    const flag = `--bootstrap=${secret.directory}/bootstrap`;
+    const [hub, address] = await start(test, flag);
+    const space = new Space(address, "fleet", QUIET);
+    await space.put("s/kept", {});
+    const follower = await space.follow("s/");
+    test.after(() => follower.close());
+    await hub.kill();
+    rmSync(hub.directory, { recursive: true });
+    await hub.start(flag);
+    const empty = await space.follow("s/");
+    test.after(() => empty.close());
+    await space.put("s/new", {});
+    await until("a follower without data follows", () => empty.snapshot().has("s/new"));
+    assert(follower.snapshot().has("s/kept") && !follower.isCurrent);
+    hub.run("dismiss", "not-synced");
+    await until("it starts anew", () => [...follower.snapshot().keys()].join() === "s/new");
+  });
+
   it("follows through a restart and a rollback", async (test) => {
     const { node, space } = await shop(test);
     const copy = `${node.directory}-copy`;

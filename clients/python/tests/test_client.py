@@ -176,6 +176,22 @@ class Following(NodeTest):
         self.assertTrue(all("s/kept" in values for values in seen.result()))
         self.assertIsNone(space.get("s/live"))
 
+    def test_a_follower_keeps_its_state_while_the_node_may_be_an_empty_replacement(self):
+        self.node.run("space", "init", "fleet", "--out", str(self.home / "secret"))
+        hub = self.start("hub", f"--bootstrap={self.home}/secret/bootstrap")
+        space = Space(f"unix:{hub.directory}/api.sock", "fleet")
+        space.put("s/kept", {})
+        with space.follow("s/") as follower:
+            hub.stop()
+            shutil.rmtree(hub.directory)
+            hub.start()
+            with space.follow("s/") as new:
+                space.put("s/new", {})
+                until("a follower without data follows", lambda: "s/new" in new.snapshot(), TIMEOUT)
+            self.assertEqual((follower.snapshot().keys(), follower.is_current), ({"s/kept"}, False))
+            hub.run("dismiss", "not-synced")
+            until("it starts anew", lambda: follower.snapshot().keys() == {"s/new"}, TIMEOUT)
+
     def test_a_follower_fetches_a_value_that_is_too_large_for_an_event(self):
         for field in "abcde":
             self.space.merge("d", {field: field * 900_000})

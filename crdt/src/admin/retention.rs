@@ -8,11 +8,12 @@ use crate::charter::{
     AcceptBaseline, Accepted, Amendment, Drafts, Erasure, RetentionPolicy, Role, StatementKind,
     VerifiedStatement, covers,
 };
-use crate::document::{Annotation, Commit, Document, Edit};
 use crate::exchange::Signed;
 use crate::history::{ItemKey, Source};
+use crate::history::{Stream, originals};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::retention::Header;
+use crate::retention::{check_rewrite, original_entry};
 use crate::store::StoreError;
 use crate::store::retention::{Kind, name_in};
 use crate::view::BuiltView;
@@ -95,6 +96,20 @@ impl Planner<'_> {
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
 
+    /// Plans the statement that makes a former keeper's baseline valid again. See
+    /// [`RetentionStatus::invalid_prune`](crate::replica::RetentionStatus::invalid_prune).
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`].
+    pub fn accept_baseline(&self, baseline: [u8; 32]) -> Result<Plan, PlanError> {
+        if !self.charter.is_admin(self.issuer) {
+            return Err(PlanError::NotAdmin);
+        }
+        let mut drafts = self.drafts();
+        drafts.amend(Amendment::AcceptBaseline(AcceptBaseline { baseline }));
+        Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
+    }
+
     /// Plans the erasure of every change to some documents that this store holds. `node` is the key of the node that
     /// owns the store. The plan must be submitted there, because that node writes the present values again.
     ///
@@ -117,6 +132,8 @@ impl Planner<'_> {
         })?;
         for name in &names {
             plan.changes += self.check_value(name, node)?;
+            // A backup, or a member that is away, may still hold the originals of the edits that were written again.
+            entries.extend(self.repeated(name)?.into_iter().map(|change| original_entry(name, change)));
         }
         // A document without rows may survive in overdue edits, and in the unused pages of a store file.
         let (installed, mut absent) = (self.installed()?, BTreeSet::new());
@@ -140,6 +157,19 @@ impl Planner<'_> {
         Ok(Plan { drafts: drafts.finish(), erased: names, ..plan })
     }
 
+    /// The changes that a document's shown changes wrote again.
+    fn repeated(&self, name: &DocumentName) -> Result<Vec<ChangeHash>, StoreError> {
+        let source = Source { store: self.store, space: self.index, name };
+        let (mut stream, mut found) =
+            (Stream::new(source, &source.pruned()?, &source.shown_frontier()?)?, Vec::new());
+        while let Some(group) = stream.next_group()? {
+            found.extend(
+                group.iter().filter_map(|change| originals(change.chunk.message.as_deref()?)).flatten(),
+            );
+        }
+        Ok(found)
+    }
+
     /// Checks that `node` can write a document's value as one change. Returns the number of its changes.
     fn check_value(&self, name: &DocumentName, node: AuthorKey) -> Result<u64, PlanError> {
         let source = Source { store: self.store, space: self.index, name };
@@ -152,13 +182,8 @@ impl Planner<'_> {
         }
         let unreadable = || StoreError::Corrupt(format!("document {name:?} cannot be built"));
         let document = BuiltView::version(source, source.shown_frontier()?)?.ok_or_else(unreadable)?;
-        let put = Edit::Put { value: document.read(None, None).map_err(|_| unreadable())?, base: None };
-        // The real message is shorter.
-        let message =
-            Annotation::default().with_message(&"-".repeat(64)).unwrap_or_default().commit_message();
-        let commit =
-            Commit { actor: Actor([0; 16]), time_seconds: self.time.0 / 1_000, message: message.as_deref() };
-        Document::new().edit(commit, &put).map_err(|_| PlanError::TooLarge(name.clone()))?;
+        check_rewrite(document.read(None, None).map_err(|_| unreadable())?, self.time)
+            .map_err(|_| PlanError::TooLarge(name.clone()))?;
         Ok(record.changes)
     }
 }

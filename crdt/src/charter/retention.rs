@@ -6,6 +6,7 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 
 use super::{Accepted, Charter, Prefix, Role, StatementKind, covers};
+use crate::id::DocumentName;
 use crate::id::{AuthorKey, StatementId};
 
 /// A policy that breaks a limit.
@@ -112,6 +113,13 @@ impl RetentionPolicy {
         &self.keepers
     }
 
+    /// The prefix of the expiry rule that covers a document: the longest that matches.
+    #[must_use]
+    pub fn expiry_prefix(&self, name: &DocumentName) -> Option<&str> {
+        let prefixes = self.expiry.iter().map(|(prefix, _)| prefix.as_str());
+        prefixes.filter(|prefix| name.as_str().starts_with(prefix)).max_by_key(|prefix| prefix.len())
+    }
+
     /// The prefixes whose documents are deleted, each with the time without a change after which they are.
     pub fn expiry(&self) -> impl Iterator<Item = (&Prefix, Duration)> {
         self.expiry.iter().map(|(prefix, seconds)| (prefix, Duration::from_secs(*seconds)))
@@ -139,6 +147,14 @@ pub struct Erasure {
 pub struct AcceptBaseline {
     #[cbor(n(0), with = "minicbor::bytes")]
     pub(crate) baseline: [u8; 32],
+}
+
+impl AcceptBaseline {
+    /// The digest of the baseline.
+    #[must_use]
+    pub fn baseline(&self) -> [u8; 32] {
+        self.baseline
+    }
 }
 
 impl Charter {
@@ -179,6 +195,22 @@ impl Charter {
             .filter_map(holder)
             .filter(|key| covers(&self.rights_of(*key), Role::Writer, None))
             .collect()
+    }
+
+    /// The keys that have been keepers under an expiry rule.
+    pub(crate) fn expiring_keepers(&self) -> BTreeSet<AuthorKey> {
+        let mut keys = BTreeSet::new();
+        for (_, kind) in self.retention_log() {
+            if let StatementKind::Retention(policy) = kind
+                && !policy.expiry.is_empty()
+            {
+                keys.extend(&policy.keepers);
+            }
+        }
+        if !keys.is_empty() {
+            keys.extend(self.keepers().into_iter().flat_map(|keeper| self.lineage(keeper)));
+        }
+        keys
     }
 
     /// Returns true if an admin, or the signer before it rotated its key, has accepted a baseline.

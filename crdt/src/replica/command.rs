@@ -69,4 +69,7 @@ pub enum Command {
         /// The overdue change.
         change: ChangeHash,
     },
+    /// Syncs with every connected member now. The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    CheckFreshness,
 }

@@ -149,7 +149,7 @@ impl Core {
                 space.presence.resume(old.presence);
                 (space.views, space.metered, space.routes) = (old.views, old.metered, old.routes);
                 space.views.reload();
-                (space.join_refused, space.first_sync) = (old.join_refused, old.first_sync);
+                (space.join_refused, space.freshness) = (old.join_refused, old.freshness.reloaded());
                 space.members_changed(now.monotonic);
             }
             // The space may have survived a failed attempt to leave it, or have regained a member.

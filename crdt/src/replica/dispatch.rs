@@ -187,7 +187,7 @@ impl Core {
                 }
                 self.join(step, ticket)?;
                 if let Some(awaited) = awaited {
-                    self.spaces.require_mut(space)?.first_sync.begin_wait(awaited);
+                    self.spaces.require_mut(space)?.freshness.begin_wait(awaited);
                 }
                 self.submit(step, space, statements)?;
             }
@@ -214,8 +214,11 @@ impl Core {
             Command::DiscardOverdue { document, change } => {
                 self.spaces.require_mut(space)?.discard_overdue(step, &document, change)?
             }
-            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.first_sync.begin_wait(awaited),
-            Command::AssumeSynced => self.spaces.require_mut(space)?.first_sync.finish(),
+            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.freshness.begin_wait(awaited),
+            Command::CheckFreshness => {
+                self.spaces.require_mut(space)?.freshness.start_check(step.now.monotonic)
+            }
+            Command::AssumeSynced => self.spaces.require_mut(space)?.freshness.finish(),
             Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
             Command::Retention => {
                 let status = self.space(space)?.retention_status(self.now, self.identity.key());

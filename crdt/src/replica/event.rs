@@ -199,6 +199,9 @@ pub enum Action {
     /// reply in the same step reports success.
     #[doc(hidden)]
     NextBase(RequestTicket, Vec<ChangeHash>),
+    /// The state of a space's copy has changed. The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    Freshness(SpaceId, super::freshness::FreshnessReport),
 }
 
 impl Action {

@@ -16,6 +16,7 @@ pub struct AwaitedSync {
     pub is_restored: bool,
     /// The key of the bootstrap secret that this node's secret replaced, if that was issued without a node.
     pub replaced_key: Option<AuthorKey>,
+    pub(crate) source: super::freshness::Source,
 }
 
 /// The reply to [`Command::Recovery`](super::Command::Recovery).
@@ -24,10 +25,14 @@ pub struct AwaitedSync {
 pub struct Recovery {
     /// The incidents that have not been dismissed.
     pub incidents: Vec<Incident>,
-    /// The node exchanges no documents, because its charter may lack a revocation.
+    /// The node exchanges documents at most with its seeds, because its charter may lack a revocation.
     pub withholds: bool,
     /// One of the node's seeds leads to the node itself.
     pub is_own_seed: bool,
+    /// The node has a seed that is not known to lead to itself.
+    pub has_other_seed: bool,
+    /// The members that the node has not synced with, while it awaits a sync.
+    pub awaited_members: Vec<AuthorKey>,
     /// The space has no other node and no open invite.
     pub is_alone: bool,
     /// The keys that are revoked in the whole space, each with the time that its revocation claims.

@@ -98,8 +98,10 @@ impl Reporter<'_> {
         }
         Ok(Recovery {
             incidents,
-            withholds: space.first_sync.withholds(),
+            withholds: space.freshness.withholds(),
             is_own_seed: self.peers.policy().seeds().any(|(_, peer)| peer == Some(self.own)),
+            has_other_seed: self.peers.policy().seeds().any(|(_, peer)| peer != Some(self.own)),
+            awaited_members: space.freshness.awaited_members(&space.charter, self.own).collect(),
             is_alone: space.charter.nodes().all(|member| member.key == self.own)
                 && space.charter.invites().all(InviteState::is_closed),
             revoked: space.charter.revoked_keys().collect(),

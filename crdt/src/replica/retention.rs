@@ -1,7 +1,7 @@
 //! Schedules pruning and erasure in one space. `crate::retention` defines the terms and does the reading.
 //!
 //! - `work` is the state machine that fetches, checks, cuts and installs baselines, one page per step.
-//! - `keeper` decides when to cut, and which documents have expired.
+//! - `keeper` decides when to cut, and `expiry` deletes the documents that have stopped changing.
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
 //! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
@@ -12,6 +12,7 @@
 mod admission;
 mod apply;
 mod erase;
+mod expiry;
 pub(super) mod job;
 mod keeper;
 mod links;
@@ -102,6 +103,7 @@ pub(crate) struct Retention {
     /// The last baseline that failed its check, with its signer and the first faulty document.
     refused: Option<(BaselineId, AuthorKey, crate::id::DocumentName)>,
     keeper: Option<Keeper>,
+    expiry: expiry::Expiry,
     receipts: Receipts,
     links: BTreeMap<AuthorKey, Link>,
     overdue: OverdueIndex,
@@ -162,6 +164,9 @@ impl Retention {
             terms.erasures = Arc::new(Erasures::of(charter));
         }
         (terms.is_enabled, terms.keepers) = (true, charter.keepers());
+        if terms.policy.as_ref() != charter.retention_policy() {
+            self.expiry = expiry::Expiry::default();
+        }
         terms.policy = charter.retention_policy().cloned();
         let fields = terms.keepers.iter().map(|key| key.0).chain(terms.erasures.ids().map(|id| id.0));
         terms.context =
@@ -193,6 +198,11 @@ impl Retention {
         }
         self.schedule.restart();
         is_erasure
+    }
+
+    /// Continues the work that waited for a freshness check.
+    pub(super) fn on_checked(&mut self, now: Moment) {
+        self.expiry.resume(now);
     }
 
     /// Installs the baseline again, after a repair removed damaged rows.

@@ -10,13 +10,13 @@ use super::authority::forks::state::{Forks, cuts};
 use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
 use super::documents::stale_base::SpareActors;
+use super::freshness::Freshness;
 use super::members::metered::MeteredNeighbours;
 use super::members::views::schedule::ViewSchedule;
 use super::retention::Retention;
 use super::retention::report::Usage;
 use super::step::Step;
 use super::sync::confirm::routes::Routes;
-use super::sync::first_sync::FirstSync;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
 use crate::document::{Deletion, Rewrite};
@@ -51,7 +51,7 @@ pub(super) struct Space {
     pub(super) key: GossipKey,
     pub(super) review: Review,
     pub(super) forks: Forks,
-    pub(super) first_sync: FirstSync,
+    pub(super) freshness: Freshness,
     pub(super) retention: Retention,
     pub(super) topic: Topic,
     pub(super) charter: Charter,
@@ -147,6 +147,7 @@ impl Space {
             self.views.next_wakeup(),
             self.review.wakeup(now),
             self.forks.wakeup(),
+            self.freshness.wakeup(),
             self.retention.wakeup(now),
         ];
         Some(timers.into_iter().flatten().fold(Moment(u64::MAX), Moment::min))
@@ -171,7 +172,7 @@ impl Space {
 
             review: Review::default(),
             forks: Forks::default(),
-            first_sync: FirstSync::default(),
+            freshness: Freshness::default(),
             retention: Retention::default(),
             usage: Usage::default(),
             key: GossipKey::new(key),
@@ -330,7 +331,7 @@ impl Space {
     pub(super) fn serves(&self, peer: AuthorKey) -> bool {
         let heartbeat = self.presence.member(peer).and_then(|sighting| sighting.beacon.as_ref());
         let is_old = heartbeat.is_some_and(|last| last.facts.version.as_str().starts_with("0.1."));
-        !(self.first_sync.withholds() || (is_old && self.charter.has_revocation()))
+        !(self.freshness.withholds_from(peer) || (is_old && self.charter.has_revocation()))
     }
 
     /// The way to delete a document that every member understands.
@@ -396,7 +397,7 @@ impl Space {
         let progress = self.progress();
         if progress.fingerprint == fingerprint {
             self.presence.on_progress(now, peer, progress);
-            self.first_sync.on_equal_items();
+            self.freshness.on_equal_items();
         } else {
             self.presence.on_other_fingerprint(now, peer, fingerprint);
         }

@@ -7,7 +7,6 @@
 
 pub(super) mod compare;
 pub(super) mod confirm;
-pub(super) mod first_sync;
 pub(super) mod notices;
 pub(super) mod requests;
 pub(super) mod responses;

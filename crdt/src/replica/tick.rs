@@ -4,10 +4,10 @@
 
 use super::authority::{forks, review};
 use super::core::{Core, SyncParts};
+use super::freshness;
 use super::retention;
 use super::space::Space;
 use super::step::Step;
-use super::sync::first_sync;
 use crate::store::StoreError;
 use crate::time::Moment;
 
@@ -28,13 +28,8 @@ impl Core {
         }
         self.peers.tick(step, &mut self.rng);
         self.server.tick(step, &self.spaces, &mut self.peers);
-        let changed = first_sync::tick(
-            step,
-            self.identity.key(),
-            &mut self.spaces,
-            &mut self.anti_entropy,
-            &self.peers,
-        );
+        let changed =
+            freshness::tick(step, self.identity.key(), &mut self.spaces, &mut self.anti_entropy, &self.peers);
         self.sessions().sync_holders_soon(changed);
         self.retention_tick(step);
         self.sessions().reset_idle_backoff(now);
@@ -145,6 +140,7 @@ impl Core {
             .chain(self.sweep_wakeup())
             .chain(self.store_work_wakeup(|space| space.forks.wakeup()))
             .chain(self.retention_wakeup())
+            .chain(self.store_work_wakeup(|space| space.freshness.wakeup()))
             .chain(self.server.has_fetches().then_some(self.now))
             .chain(self.request_ids.wakeup())
             .fold(Moment(u64::MAX), Moment::min)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::baseline::{PART_BYTES, PARTS_MAX};
 use super::prefix::Prefix;
 use super::{Baseline, Blobs, Erasures, Ledger, Manifest, Names, Page, overdue};
+use crate::charter::RetentionPolicy;
 use crate::codec;
 use crate::document::Base;
 use crate::history::{Frontier, Outline, Source};
@@ -33,6 +34,7 @@ pub(crate) struct Cut {
     /// The members that have not confirmed the mark. They may still write as an actor from before it.
     pub(crate) unconfirmed: BTreeSet<AuthorKey>,
     pub(crate) erasures: Arc<Erasures>,
+    pub(crate) policy: RetentionPolicy,
 }
 
 /// The results for one page of documents.
@@ -241,7 +243,11 @@ impl Cut {
         source: Source<'_>,
         own: Option<&Vec<BlobId>>,
     ) -> Result<Option<OverdueRecord>, StoreError> {
-        let Some(rival) = &self.rival else { return Ok(None) };
+        // Under an expiry rule, the deletion cannot be told from an expiry.
+        let Some(rival) = self.rival.as_ref().filter(|_| self.policy.expiry_prefix(source.name).is_none())
+        else {
+            return Ok(None);
+        };
         let (parts, deleting, keeper) = match (own, rival.manifest.get(source.name)) {
             (None, Some(theirs)) => (theirs, &self.installed, self.signers[0]),
             (Some(own), None) => (own, &rival.ledger, self.signers[1]),

@@ -5,9 +5,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::charter::Accepted;
 use crate::charter::Charter;
+use crate::document::{Annotation, Commit, Document, Edit, EditError, Json};
 use crate::history::{Frontier, ItemKey};
+use crate::id::ChangeHash;
 use crate::id::{Actor, DocumentName, StatementId};
+use crate::time::WallTime;
+
+/// The sequence number of an entry that names a change by its hash.
+const BY_HASH: u64 = u64::MAX;
+
+fn hash_as_actor(change: ChangeHash) -> Actor {
+    Actor(std::array::from_fn(|at| change.0[at]))
+}
+
+/// The entry for a change that an erased one wrote again. Only its hash is known, which takes the place of the actor.
+pub(crate) fn original_entry(name: &DocumentName, change: ChangeHash) -> Accepted {
+    Accepted::new(name, hash_as_actor(change), BY_HASH, change)
+}
+
+/// Checks that the value of an erased document can be written as one change.
+pub(crate) fn check_rewrite(value: Json, time: WallTime) -> Result<(), EditError> {
+    // The real message is shorter.
+    let message = Annotation::default().with_message(&"-".repeat(64)).unwrap_or_default().commit_message();
+    let commit = Commit { actor: Actor([0; 16]), time_seconds: time.0 / 1_000, message: message.as_deref() };
+    Document::new().edit(commit, &Edit::Put { value, base: None }).map(drop)
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Erasures {
@@ -63,6 +87,11 @@ impl Erasures {
         self.items.range((item, 0)..=(item, usize::MAX)).map(|(_, seq)| *seq).max().unwrap_or(0)
     }
 
+    /// Returns true if an erased change wrote this one again.
+    pub(super) fn has_repeated(&self, name: &DocumentName, change: ChangeHash) -> bool {
+        self.listed(name, hash_as_actor(change)) == BY_HASH
+    }
+
     /// Compares a document's history, under a baseline of this height, with the changes that its erasures list.
     pub(crate) fn coverage(&self, name: &DocumentName, frontier: &Frontier, height: u64) -> Coverage {
         let held =
@@ -71,7 +100,7 @@ impl Erasures {
         let entries =
             self.items.range((start, 0)..).take_while(|((item, _), _)| item.document() == start.document());
         let (mut related, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
-        for (&(item, at), &seq) in entries {
+        for (&(item, at), &seq) in entries.filter(|(_, seq)| **seq != BY_HASH) {
             related.extend(held.contains_key(&item).then_some(at));
             // A later baseline than the issuer's may have forgotten the actor.
             if held.get(&item).map_or(height <= self.all[at].1, |last| *last < seq) {

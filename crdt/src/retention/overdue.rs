@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::EXPIRED_MESSAGE;
 use super::{Erasures, Rules};
 use crate::chunk::ChangeChunk;
 use crate::codec;
@@ -98,6 +99,7 @@ pub(super) struct Recorder {
     annotations: Annotations,
     /// Number of changes recorded. It orders a deletion and the next change, whose counters are equal.
     count: u64,
+    expiring_keepers: BTreeSet<AuthorKey>,
     /// True if the new base may lack changes of the old one, because it is a rival's.
     may_lose_base: bool,
     /// The changes so far; `None` if the document is being erased, and so gets a new history.
@@ -118,6 +120,7 @@ impl Recorder {
             document,
             annotations: Annotations::default(),
             count: 0,
+            expiring_keepers: rules.expiring_keepers.clone(),
             may_lose_base,
             overdue,
             since: rules.time,
@@ -132,7 +135,7 @@ impl Recorder {
         }
     }
 
-    /// Returns `None` for an invalid change, and for one that only joins branches or carries an annotation.
+    /// Returns `None` for an invalid change, an expiry, and one that only joins branches or carries an annotation.
     pub(super) fn record(
         &mut self,
         chunk: &ChangeChunk,
@@ -140,7 +143,11 @@ impl Recorder {
     ) -> Result<Option<OverdueRecord>, ReadError> {
         let annotation = self.annotations.next(chunk);
         self.count += 1;
-        if !self.document.is_damaged() && !self.document.contains(&chunk.hash) {
+        // The keeper repeats an expiry if it is still due.
+        let is_expiry = chunk.deletes()
+            && annotation.message() == Some(EXPIRED_MESSAGE)
+            && self.expiring_keepers.contains(&author);
+        if is_expiry || !(self.document.is_damaged() || self.document.contains(&chunk.hash)) {
             return Ok(None);
         }
         let mut edit = self.document.save(

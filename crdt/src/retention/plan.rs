@@ -6,8 +6,10 @@ use std::sync::Arc;
 use super::overdue::{self, Recorder};
 use super::prefix::Prefix;
 use super::{Baseline, Erasures};
+use crate::chunk::ChangeChunk;
 use crate::document::{Base, Document};
 use crate::history::{Frontier, Outline, Source, Stream, originals};
+use crate::id::{AuthorKey, DocumentName};
 use crate::id::{ChangeHash, StatementId};
 use crate::planted::is_planted;
 use crate::store::retention::{BlobId, ChangeId, DormantRecord, OverdueRecord};
@@ -37,6 +39,8 @@ pub(crate) struct Rules {
     pub(crate) erasures: Arc<Erasures>,
     /// The erasures that this node has not applied to every document.
     pub(crate) pending: BTreeSet<StatementId>,
+    /// The keys that have been keepers under an expiry rule.
+    pub(crate) expiring_keepers: BTreeSet<AuthorKey>,
     /// A base below this height may be a rival's, so its height cannot be compared with another baseline's.
     pub(crate) ordered_from: u64,
     pub(crate) deleted: Deleted,
@@ -229,6 +233,15 @@ impl Rules {
         })
     }
 
+    /// Returns true if the edit of a change that no longer applies was written again elsewhere.
+    fn is_repeated(&self, name: &DocumentName, chunk: &ChangeChunk) -> bool {
+        let is_repeated = |change| {
+            self.baseline.ledger.has_repeated(name, change) || self.erasures.has_repeated(name, change)
+        };
+        is_repeated(chunk.hash)
+            || matches!(chunk.message.as_deref().and_then(originals).as_deref(), Some([original]) if is_repeated(*original))
+    }
+
     /// Saves the changes between two frontiers as edits. `later` holds the dependencies of each actor's first.
     fn save(
         &self,
@@ -252,11 +265,10 @@ impl Rules {
                 let edit = recorder.record(chunk, overdue::author(source, old, chunk.actor)?);
                 let edit = edit
                     .map_err(|error| StoreError::Corrupt(format!("document {:?}: {error}", source.name)))?;
-                // Another node has readmitted the same change.
-                let is_surplus = matches!(chunk.message.as_deref().and_then(originals).as_deref(), Some([original]) if self.baseline.ledger.has_repeated(source.name, *original));
+                let edit = edit.filter(|_| !self.is_repeated(source.name, chunk));
                 saved.extend(match quarantine_code(source, chunk.hash)?.as_deref() {
                     Some(REISSUED | OVERDUE) => None,
-                    _ if is_surplus => None,
+
                     Some(REVOKED) if !self.saves_revoked => None,
                     Some(_) => edit.map(|edit| OverdueRecord { is_automatic: None, ..edit }),
                     None => edit,

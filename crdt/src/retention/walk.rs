@@ -28,6 +28,8 @@ pub(crate) enum Names<'a> {
 pub(crate) struct Page {
     after: Option<DocumentName>,
     pub(crate) is_last: bool,
+    /// Set once the work on a document has failed, so that the walk must be repeated.
+    pub(crate) has_skipped: bool,
 }
 
 impl Page {
@@ -54,10 +56,10 @@ impl Page {
             .flat_map(|manifest| manifest.range::<DocumentName, _>((from, Bound::Unbounded)));
         found.extend(listed.take(PAGE_DOCUMENTS).map(|(name, _)| name.clone()));
 
-        let (mut next, mut writes) = (Self { after: None, is_last: true }, 0);
+        let (mut next, mut writes) = (Self { after: None, is_last: true, ..*self }, 0);
         for name in found.into_iter().take(PAGE_DOCUMENTS) {
             writes += visit(Source { store, space, name: &name })?;
-            next = Self { after: Some(name), is_last: false };
+            next = Self { after: Some(name), is_last: false, ..*self };
             if writes >= PAGE_ROWS {
                 break;
             }

@@ -1,6 +1,7 @@
 //! Pruning, expiry and erasure in a mesh of replicas.
 
 mod erasure;
+mod expiry;
 mod keepers;
 mod late_gossip;
 

@@ -30,7 +30,7 @@ pub struct Revoke {
     /// Do not accept this statement, later ones by the revoked members, or later joins by the closed invites.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reject_from: Option<String>,
-    /// Proceed although this node has not synced since it joined or was restored.
+    /// Proceed although this node may be out of date.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub allow_stale: bool,
     /// Proceed although live members run a release that would stall.
@@ -306,4 +306,7 @@ pub struct CharterExport {
     /// True if the node has not synced since it joined or was restored, so that statements may be missing.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub stale: bool,
+    /// True unless a current member has confirmed its copy in this run and within an hour, or it is the sole member.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub unconfirmed: bool,
 }

@@ -49,6 +49,9 @@ pub struct FeedQuery {
     /// In a watch of entries from now, first list the live ones as events named `present`.
     #[serde(default)]
     pub present: bool,
+    /// The position of a state that the client holds and will replace. If it is another store's, a host that only assumes
+    /// that it is the fleet's first sends no `synced` until it has synced with a member.
+    pub replaces: Option<String>,
 }
 
 impl From<WatchQuery> for FeedQuery {

@@ -37,7 +37,10 @@ pub struct SetRetention {
     /// Replaces all expiry rules. Default: the current rules.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expire: Option<Vec<ExpiryRule>>,
-    /// Proceed although this node has not synced since it joined or was restored.
+    /// Leave the policy as it is, and make the prune that a `prune-invalid` warning names count again.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub accept_prune: Option<String>,
+    /// Proceed although this node may be out of date.
     #[serde(default)]
     pub allow_stale: bool,
     /// Opt in although members run a release before 0.3.0, or were never heard from.
@@ -71,6 +74,9 @@ pub struct Policy {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RetentionChange {
+    /// In a dry run, the number of documents that each expiry rule covers, by prefix.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty", default)]
+    pub covered: std::collections::BTreeMap<String, u64>,
     /// True if statements were committed on this node.
     pub applied: bool,
     /// The ID of the policy's statement; absent if that policy is already in force.
@@ -100,7 +106,7 @@ pub struct Erase {
     /// Erase the history of every document whose name starts with this. It must not be empty.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// Proceed although this node has not synced since it joined or was restored.
+    /// Proceed although this node may be out of date.
     #[serde(default)]
     pub allow_stale: bool,
     /// Opt in although members run a release before 0.3.0, or were never heard from. Erase a document that is already

@@ -122,6 +122,43 @@ pub struct Network {
     pub dial_failures: Vec<DialFailure>,
 }
 
+/// How current a node's copy of a space is. A complete sync with a current member *confirms* it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct SpaceFreshness {
+    /// The space's ID.
+    pub space: String,
+    /// The state of the copy.
+    pub state: FreshnessState,
+    /// Milliseconds since the last confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_ms: Option<u64>,
+    /// True if that was since the node started.
+    pub this_run: bool,
+    /// If so, the key of the member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
+}
+
+/// The state of a node's copy of a space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+#[serde(rename_all = "kebab-case")]
+pub enum FreshnessState {
+    /// A member has confirmed it.
+    Confirmed,
+    /// The node assumes that it is the fleet's first host.
+    Assumed,
+    /// The node awaits its first sync since a join or a restore.
+    Waiting,
+    /// The node awaits no sync and has recorded no confirmation, for example because it created the space.
+    #[default]
+    #[serde(other)]
+    Unconfirmed,
+}
+
 /// A dial that failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -157,6 +194,9 @@ pub struct FullStatus {
     /// The spaces whose first sync has not finished.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_syncs: Vec<SyncProgress>,
+    /// How current the copy of each space is; absent before 0.4.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub freshness: Vec<SpaceFreshness>,
     /// Outbound settings, traffic and failed dials; absent before 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
@@ -170,6 +210,7 @@ impl From<Status> for FullStatus {
             usage: Vec::new(),
             hosts: Vec::new(),
             first_syncs: Vec::new(),
+            freshness: Vec::new(),
             network: None,
         }
     }

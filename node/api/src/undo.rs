@@ -13,6 +13,9 @@ use crate::{
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Undo {
+    /// Proceed although this node has not synced since it joined or was restored.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub allow_stale: bool,
     /// Undo the changes of this unit.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub unit: Option<String>,

@@ -70,7 +70,7 @@ warnings! {
         "starling verify";
     SPACE_FULL "space-full"
         "A space has reached its quota on this node.",
-        "This node rejects writes to the space and stops receiving its changes. No data is lost, and \
+        "This node rejects writes to the space, except deletions, and stops receiving its changes. No data is lost, and \
          other nodes and spaces are unaffected.",
         "starling up --space-quota SIZE";
     CERTIFICATE_INVALID "certificate-invalid"
@@ -125,6 +125,11 @@ warnings! {
          Revoke the keeper, or run `starling dismiss prune-refused` to accept a prune that only drops or changes a \
          document.",
         "starling compare DOC KEEPER";
+    PRUNE_INVALID "prune-invalid"
+        "This node holds a prune that other nodes ignore, because its keeper lost the role.",
+        "New hosts lack the pruned documents, and the next keeper takes them back to older values. Unless that \
+         keeper was stolen, an admin should accept the prune before naming another.",
+        "starling space retention --accept-prune ID";
     PRUNE_WITHDRAWN "prune-withdrawn"
         "This node gave up a prune by a member that is no longer a keeper.",
         "Documents whose deletion only that prune recorded may be back. Delete them again, then run \
@@ -161,8 +166,8 @@ warnings! {
         "starling peers add HOST";
     NOT_SYNCED "not-synced"
         "This node has not synced since it joined or was restored.",
-        "Its documents and member list may be out of date, and writes may conflict with newer ones. If no member \
-         has anything newer, run `starling dismiss not-synced`.",
+        "Its documents and member list may be out of date, and writes may conflict with newer ones. To go on without \
+         the absent members, run `starling dismiss not-synced`, with `--space '*'` for all spaces.",
         "starling peers add HOST";
     BUSY "busy"
         "Requests were rejected in the last ten minutes because the node was overloaded.",

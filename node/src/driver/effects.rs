@@ -83,10 +83,8 @@ impl Outlet {
                 Action::TopicMembers(members) => self.network.set_topic_members(members),
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
                 Action::SavedEntries(space, saved) => self.handle.entries().file().set(space, saved),
-                Action::Synced(space) => {
-                    self.handle.entries().on_synced(space);
-                    self.handle.recovery().set_synced(space);
-                }
+                Action::Synced(space) => self.handle.entries().on_synced(space),
+                Action::Freshness(space, report) => self.handle.recovery().set_freshness(space, report),
                 Action::NextBase(ticket, base) => self.inbox.send_next_base(ticket, base),
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
                 Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),

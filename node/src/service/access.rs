@@ -295,7 +295,7 @@ impl Service {
 
     /// Records durably that the space needs a first sync. Call before joining a space at startup.
     pub(crate) fn expect_first_sync(&self, space: SpaceId) -> Result<(), Refusal> {
-        self.backend.expect_first_sync(space).map_err(Refusal::Store)
+        self.backend.freshness().expect_ticket(space).map_err(Refusal::Store)
     }
 
     /// Signals that the node is stopping.

@@ -28,7 +28,7 @@ use starling_crdt::{
     seal::EpochKey,
     store::{StoreError, StoreRead},
     verify::{AsideDigest, Damage, Mended},
-    view::{ReadFault, Reader},
+    view::Reader,
 };
 use tokio::{
     sync::oneshot,
@@ -52,7 +52,6 @@ use crate::{
     handle::{AskError, NodeHandle},
     identity, inspect,
     network::PeerBytes,
-    sync_record::Reason,
 };
 use allowance::{Allowances, Permits, Resource};
 use turns::ReadPermits;
@@ -87,6 +86,7 @@ pub(super) struct Shared {
     pub(super) conflicts: ConflictCounts,
     pub(super) lags: Lags,
     pub(super) sync_rates: SyncRates,
+    pub(super) warning_log: std::sync::Mutex<super::monitor::log::WarningLog>,
     names: SpaceNames,
     turns: ReadPermits,
 }
@@ -150,6 +150,7 @@ impl Backend {
             conflicts: ConflictCounts::default(),
             lags: Lags::default(),
             sync_rates: SyncRates::default(),
+            warning_log: Default::default(),
             names: SpaceNames::default(),
             turns: ReadPermits::default(),
         });
@@ -310,7 +311,7 @@ impl Backend {
         error: ServiceError,
     ) -> ServiceError {
         let error = ServiceError(inspect::name_oldest(self.reader(), space, name, error.0));
-        self.host.readiness.note_unfinished_join(space, error)
+        self.freshness().note_unfinished_join(space, error)
     }
 
     pub(super) async fn status(&self) -> Result<Status, ServiceError> {
@@ -338,23 +339,14 @@ impl Backend {
         }
     }
 
-    /// Records durably that the space needs a first sync, unless this node already has it. Call before joining. Blocks.
-    pub(super) fn expect_first_sync(&self, space: SpaceId) -> Result<(), StoreError> {
-        match self.reader().space(space) {
-            Err(ReadFault::UnknownSpace(_)) => {
-                self.host.sync_record.begin(space, Reason::Joined);
-                self.host.readiness.begin(&[space], || self.save_sync_record())
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Joins a space. The flag is true if this node is already a member.
     pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), ServiceError> {
         let (node, space) = (self.clone(), ticket.genesis.space_id());
-        self.run_blocking(move |_| node.expect_first_sync(space)).await??;
+        self.run_blocking(move |_| node.freshness().expect_ticket(space)).await??;
         match self.ask(LocalRequest::Join { ticket: Box::new(ticket) }).await? {
-            Reply::Joining { space, joined } => self.await_sync(space).await.map(|()| (space, joined)),
+            Reply::Joining { space, joined } => {
+                self.freshness().await_sync(space).await.map(|()| (space, joined))
+            }
             other => Err(unexpected(&other)),
         }
     }
@@ -430,7 +422,7 @@ impl Backend {
     pub(super) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, ServiceError> {
         let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
         let reply = self.handle.command(space, command).await;
-        reply.map_err(|error| self.host.readiness.note_unfinished_join(space, to_service_error(error)))
+        reply.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
     }
 
     pub(super) async fn wait(

@@ -16,6 +16,7 @@ use starling_crdt::{
 
 use tokio::{signal::unix::Signal, task::spawn_blocking};
 
+use super::freshness::Need;
 use super::{
     Service, ServiceError,
     access::{Part, Target},
@@ -30,7 +31,8 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let mut addresses = node.status().await?.addresses;
         addresses.iter_mut().for_each(Address::strip_circuit);
-        let stale = node.awaits_sync(space).is_some();
+        let unconfirmed = !node.freshness().meets(space, Need::Recent).await?;
+        let stale = node.freshness().awaits_sync(space).is_some();
         node.run_blocking(move |reader| {
             let record = reader.space(space)?;
             let charter = Charter::load(&*reader.store().snapshot()?, &record)?;
@@ -40,6 +42,7 @@ impl Service {
             let mut export = CharterExport::default();
             export.template = template.to_text().to_string();
             export.stale = stale;
+            export.unconfirmed = unconfirmed;
             export.statements = charter.statements().map(encode_statement).collect();
             Ok(export)
         })
@@ -60,17 +63,16 @@ impl Service {
             let joined = async {
                 let Join { ticket, statements } = join?;
                 let (space, ticket) = (ticket.genesis.space_id(), Box::new(ticket));
-                let awaited = node.host.sync_record.awaited_in(space).map(|(_, awaited)| awaited);
+                let awaited = node.freshness().record().entry(space).awaited();
                 if let Err(error) =
                     node.command(space, Command::Bootstrap { ticket, statements, awaited }).await
                 {
                     if matches!(node.reader().space(space), Err(ReadFault::UnknownSpace(_))) {
-                        node.host.readiness.finish(space);
-                        node.host.sync_record.forget(space);
+                        node.freshness().record().set_joining(space, false);
                     }
                     return Err(error);
                 }
-                node.skip_needless_sync(space).await;
+
                 Ok(())
             };
             joined.await.map_err(|error| (path, error))
@@ -120,7 +122,7 @@ impl Service {
 
     /// Tells the replica that a space that it has just added awaits a sync.
     pub(crate) async fn await_sync(&self, space: SpaceId) -> Result<(), ServiceError> {
-        self.authorize(Role::Admin, Target::Node)?.await_sync(space).await
+        self.authorize(Role::Admin, Target::Node)?.freshness().await_sync(space).await
     }
 }
 
@@ -142,16 +144,16 @@ impl Backend {
         let (mut joins, mut added, held) = (Vec::new(), Vec::new(), self.space_names()?);
         for (path, secret) in secrets {
             let space = secret.ticket().genesis.space_id();
-            self.host.readiness.allow_alone(space);
+            self.freshness().allow_alone(space);
             let Some(join) = self.prepare_join(&secret, host).transpose() else { continue };
             if join.is_ok() {
-                self.host.sync_record.add_secret(&secret);
+                self.freshness().record().add_secret(&secret, self.reader(), self.key());
                 added.extend((!held.contains_key(&space)).then_some(space));
             }
             joins.push((path, join));
         }
         if !added.is_empty() {
-            self.host.readiness.begin(&added, || self.save_sync_record())?;
+            self.freshness().begin_joins(&added)?;
         }
         Ok(joins)
     }

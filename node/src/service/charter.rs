@@ -27,11 +27,12 @@ use starling_crdt::{
     replica::Command,
 };
 
+use super::freshness::{ALLOW_STALE, Need};
 use super::{
     Service, ServiceError,
     access::Part,
     backend::Backend,
-    first_sync, refused, report,
+    refused, report,
     roster::{PREFIX_DIGITS_MIN, Roster},
 };
 
@@ -49,15 +50,37 @@ impl Service {
         }
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        let is_stale = !request.allow_stale && !request.dry_run && node.is_stale(space).await;
-        let plan =
-            move |planner: &Planner<'_>, roster: &Roster| match plan_removal(planner, roster, &request)? {
-                (_, drafts) if is_stale && !drafts.is_empty() => Err(first_sync::stale(
+        // To a node that is cut off, every member is away.
+        let need = if request.away_for_s.is_some() { Need::Recent } else { Need::Member };
+        let needs_sync = !request.allow_stale && !request.dry_run;
+        let plan = move |planner: &Planner<'_>, roster: &Roster| plan_removal(planner, roster, &request);
+        let freshness = node.freshness();
+        if needs_sync {
+            let first = freshness
+                .require(
+                    space,
+                    need,
                     "a removal could expel newer members and hide confirmed writes",
-                    "pass --allow-stale",
-                )),
-                planned => Ok(planned),
-            };
+                    ALLOW_STALE,
+                )
+                .await;
+            if first.is_err() || node.retention(space).await?.policy.is_some() {
+                let preview = signing.preview().change(node, space, plan.clone()).await?;
+                first.or_else(|error| if preview.statements.is_empty() { Ok(()) } else { Err(error) })?;
+                let keepers =
+                    preview.keepers.iter().map(|keeper| key(&keeper.key)).collect::<Result<Vec<_>, _>>()?;
+                if !keepers.is_empty() {
+                    freshness
+                        .require(
+                            space,
+                            Need::of_keepers(&keepers, node.key()),
+                            retention::UNDOES_PRUNES,
+                            ALLOW_STALE,
+                        )
+                        .await?;
+                }
+            }
+        }
         signing.change(node, space, plan).await
     }
 
@@ -107,6 +130,10 @@ struct Signed {
 }
 
 impl Signing {
+    fn preview(&self) -> Self {
+        Self { dry_run: true, ..*self }
+    }
+
     async fn change(
         self,
         node: &Backend,

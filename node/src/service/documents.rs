@@ -51,7 +51,7 @@ impl Service {
     pub fn heads(&self, space: &str, name: &str) -> Result<Vec<ChangeHash>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         read::heads(node.reader(), space, &name)
-            .map_err(|error| node.host.readiness.note_unfinished_join(space, error))
+            .map_err(|error| node.freshness().note_unfinished_join(space, error))
     }
 
     /// A document with its history, in automerge's file format.

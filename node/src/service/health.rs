@@ -10,11 +10,12 @@ use super::{
     access::Target,
     census,
     charter::retention,
-    first_sync, fleet,
+    fleet,
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
-    monitor, readiness, report,
+    monitor, report,
 };
 use crate::warnings::{SpaceSnapshot, each_host};
+use crate::{recovery::lock, sync_record::Ready};
 
 /// Documents that the status lists as growing.
 const GROWING_MAX: usize = 3;
@@ -38,6 +39,8 @@ impl Service {
         let node = self.authorize(Role::Reader, Target::Node)?;
         let node_snapshot = monitor::within(STATUS_TIME_MAX, monitor::node_snapshot(node)).await?;
         let (core, bytes) = (&node_snapshot.status, node.host.store_bytes());
+        let warnings = node_snapshot.all_warnings();
+        lock(&node.warning_log).raise_incidents(&warnings);
         let answer = Status {
             name: core.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -63,12 +66,13 @@ impl Service {
                 grown: Some(bytes.saturating_sub(node.host.store_bytes_at_start)),
                 position: report::position(core.position),
             },
-            warnings: node_snapshot.warnings(),
+            warnings: crate::warnings::summarise(&warnings),
             started: report::time(node.host.clock.started_wall()).unwrap_or_default(),
             uptime_ms: u64::try_from(node.host.clock.uptime().as_millis()).unwrap_or(u64::MAX),
         };
         let mut answer = FullStatus::from(answer);
         answer.first_syncs.clone_from(&node_snapshot.first_syncs);
+        answer.freshness = core.spaces.iter().map(|space| node.freshness().describe(space.id)).collect();
         answer.network = Some(report::network(node.handle.link(), core.peers));
         answer.growing = growing(&node_snapshot.spaces);
         let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
@@ -88,7 +92,9 @@ impl Service {
     /// Succeeds if the node is [ready](Self::ready), and has joined its spaces and synced them once.
     pub async fn joined(&self) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Reader, Target::Any)?;
-        node.host.readiness.check(&monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces)
+        node.freshness()
+            .check(Ready::Joined, &monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces)
+            .await
     }
 
     /// Succeeds if the node has [joined](Self::joined), and no space awaits its first sync since a join or a restore.
@@ -96,8 +102,7 @@ impl Service {
     pub async fn synced(&self) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Reader, Target::Any)?;
         let spaces = monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces;
-        node.host.readiness.check(&spaces)?;
-        node.host.readiness.check_synced(spaces.iter().any(|space| node.awaits_sync(space.id).is_some()))
+        node.freshness().check(Ready::Synced, &spaces).await
     }
 
     /// All metrics, in the OpenMetrics text format.
@@ -125,8 +130,7 @@ impl Service {
         if let Ok(node) = self.authorize(Role::Reader, Target::Node) {
             tokio::select! {
                 () = monitor::watch(node, self.stopping()) => {}
-                () = readiness::track(node) => {}
-                () = first_sync::track(node) => {}
+                () = node.freshness().track() => {}
                 () = super::entries::saving::track(node) => {}
                 () = census::run(node) => {}
             }

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::watch;
 
-use super::{first_sync, readiness::Readiness, token_store::TokenStore};
+use super::token_store::TokenStore;
 use crate::{
     clock::Clock, config::Config, data_dir, memory::MemoryBudget, metrics::Metrics, shutdown::Shutdown,
     sync_record::SyncRecord, telemetry::LogLevel,
@@ -22,12 +22,9 @@ pub(crate) struct Host {
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
     pub(super) tokens: Arc<TokenStore>,
-    pub(super) readiness: Readiness,
-    pub(super) sync_record: SyncRecord,
+    pub(super) freshness: super::freshness::State,
     /// The unusable files in the bootstrap directories when they were last read.
     pub(super) bad_secrets: watch::Sender<Vec<String>>,
-    /// True if the configuration is that of a fleet's first host.
-    pub(super) is_first: bool,
     /// Unset if the embedding program owns the logger.
     pub(super) log_level: OnceLock<LogLevel>,
 }
@@ -44,10 +41,9 @@ impl Host {
         Self {
             advertise: config.advertise.clone(),
             tokens: Arc::new(TokenStore::open(&config.data_dir)),
-            readiness: Readiness::open(&config.data_dir),
-            sync_record,
+            freshness: sync_record.into(),
             bad_secrets: watch::Sender::default(),
-            is_first: first_sync::is_first_by_configuration(config),
+
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
             memory,
@@ -74,10 +70,9 @@ impl Host {
         Self {
             advertise: Vec::new(),
             tokens: Arc::new(TokenStore::open(&PathBuf::new())),
-            readiness: Readiness::open(&PathBuf::new()),
-            sync_record: SyncRecord::default(),
+            freshness: SyncRecord::default().into(),
             bad_secrets: watch::Sender::default(),
-            is_first: false,
+
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,
             memory: MemoryBudget::new(None, crate::config::DOCUMENTS_MEMORY_DEFAULT),

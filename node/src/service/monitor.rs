@@ -1,10 +1,10 @@
 //! The warning monitor: checks the node periodically and reports its warnings to the log and the metrics.
 //!
-//! A warning is logged once when it is raised and once when it clears. The conditions are evaluated in
-//! `crate::warnings`.
+//! The conditions are evaluated in `crate::warnings`.
+
+pub(super) mod log;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -23,6 +23,7 @@ use super::{
     limits::{MONITOR_PERIOD, SPACES_AT_ONCE_MAX, STATUS_TIME_MAX},
     roster::Roster,
 };
+use crate::recovery::lock;
 use crate::{
     erasure, memory,
     shutdown::Shutdown,
@@ -48,16 +49,13 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
     let first_syncs =
         spaces.iter().filter_map(|space| node.sync_progress(&space.report, &space.members)).collect();
     node.lags.measure(node.host.clock.uptime(), &mut spaces);
-    let spaces = node.run_blocking(move |reader| -> Result<_, ServiceError> {
-        for space in &mut spaces {
-            match read_documents(space, reader, now) {
-                Ok(()) | Err(ReadFault::UnknownSpace(_)) => {}
-                Err(fault) => return Err(fault.into()),
-            }
-        }
-        Ok(spaces)
+    let read = node.run_blocking(move |reader| {
+        let faults = spaces.iter_mut().filter_map(|space| read_documents(space, reader, now).err());
+        // One unreadable space must not hide the warnings of the others.
+        let unreadable = faults.filter(|fault| !matches!(fault, ReadFault::UnknownSpace(_))).count();
+        (spaces, unreadable)
     });
-    let spaces = spaces.await??;
+    let (spaces, unreadable) = read.await?;
     let version = env!("CARGO_PKG_VERSION");
     let built = status.built.with(node.built());
     node.host.metrics.built(built);
@@ -68,7 +66,8 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         status,
         spaces,
         free_bytes: node.host.free_bytes(),
-        store_fault: node.host.metrics.store_fault_age(),
+        store_fault: if unreadable > 0 { Some(Duration::ZERO) } else { node.host.metrics.store_fault_age() },
+        lost_spaces: node.freshness().record().lost(),
         busy: node.host.metrics.last_busy(),
         documents_short: node.host.metrics.documents_short(),
         duplicate_peer: node.host.metrics.last_doubled(),
@@ -89,9 +88,15 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
 
 /// Collects what the replica knows of a space.
 async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnapshot, ServiceError> {
-    let (members, recovery) = tokio::join!(node.members(report.id), recovery_snapshot(node, report.id));
+    let (members, mut recovery) = tokio::join!(node.members(report.id), recovery_snapshot(node, report.id));
+    let members = members?;
+    if recovery.awaits_sync.is_some() {
+        recovery.names.extend(members.iter().map(|one| {
+            (one.member.key, super::report::holder(one.member.key, std::slice::from_ref(one)).name)
+        }));
+    }
     Ok(SpaceSnapshot {
-        members: members?,
+        members,
         conflicted: node.conflicts.of(report.id),
         report,
         recovery,
@@ -129,12 +134,12 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
 async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
     let ((report, retention), mut names) =
         (tokio::join!(node.recovery(space), node.retention(space)), BTreeMap::new());
-    if !report.incidents.is_empty() {
+    if !report.incidents.is_empty() || retention.as_ref().is_ok_and(|status| status.invalid_prune.is_some()) {
         names = Roster::load(node, space).await.map(|roster| roster.names()).unwrap_or_default();
     }
     // If the replica cannot answer, use its previous answer.
     let retention = retention.unwrap_or_else(|_| node.handle.recovery().retention(space));
-    RecoverySnapshot { report, retention, awaits_sync: node.awaits_sync(space), names }
+    RecoverySnapshot { report, retention, awaits_sync: node.freshness().awaits_sync(space), names }
 }
 
 /// Applies a timeout to a request to the replica, whose thread may be blocked on a hung disk.
@@ -164,7 +169,7 @@ pub(super) fn count(node: &Backend, warnings: &[Warning]) {
 
 /// Runs the periodic check until the node stops.
 pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
-    let mut active = ActiveWarnings::default();
+    let mut was_failing = false;
     loop {
         // No client waits for this check, so a busy node gets the longer timeout.
         let checked = async {
@@ -175,42 +180,23 @@ pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
             () = shutdown.requested() => return,
             checked = checked => checked,
         };
-        // After a failure, try again in the next period.
-        if let Ok(node_snapshot) = checked {
-            let warnings = node_snapshot.warnings();
-            count(node, &warnings);
-            active.update(warnings);
-        }
-    }
-}
-
-/// The active warning codes, each with the message that was logged when it was raised.
-#[derive(Default)]
-struct ActiveWarnings(BTreeMap<String, String>);
-
-impl ActiveWarnings {
-    fn update(&mut self, warnings: Vec<Warning>) {
-        let now: BTreeMap<String, Warning> =
-            warnings.into_iter().rev().map(|raised| (raised.code.clone(), raised)).collect();
-        self.0.retain(|code, message| {
-            let is_active = now.contains_key(code);
-            if !is_active {
-                tracing::info!(event = "warning_over", code, said = message, "warning cleared");
+        match &checked {
+            Ok(node_snapshot) => {
+                let warnings = node_snapshot.all_warnings();
+                count(node, &crate::warnings::summarise(&warnings));
+                lock(&node.warning_log).update(&warnings);
             }
-            is_active
-        });
-        for (code, Warning { message, command, .. }) in now {
-            if let Entry::Vacant(free) = self.0.entry(code) {
-                tracing::warn!(event = "warning", code = free.key(), command, "{message}");
-                free.insert(message);
+            Err(error) if !was_failing => {
+                tracing::warn!(event = "monitor_failed", %error, "cannot check for warnings")
             }
+            Err(_) => {}
         }
+        was_failing = checked.is_err();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use starling_api::warning::{BEHIND, LOW_ROOM};
 
     use super::*;
 
@@ -220,18 +206,5 @@ mod tests {
         let refused = within(Duration::from_millis(1), silence).await.expect_err("nobody answers");
         assert_eq!((refused.0.code, refused.0.status), (Code::Busy, 503));
         assert!(within(STATUS_TIME_MAX, async { Ok(()) }).await.is_ok());
-    }
-
-    #[test]
-    fn active_warnings_are_tracked_by_kind_until_they_clear() {
-        let mut active = ActiveWarnings::default();
-        let codes = |active: &ActiveWarnings| active.0.keys().cloned().collect::<Vec<_>>();
-        active.update(vec![LOW_ROOM.warn("9 MiB"), BEHIND.warn("a"), BEHIND.warn("b")]);
-        assert_eq!(codes(&active), ["behind", "low-room"]);
-        assert_eq!(active.0["behind"], "a", "the first of a kind is told");
-        active.update(vec![LOW_ROOM.warn("8 MiB")]);
-        assert_eq!((codes(&active), active.0["low-room"].as_str()), (vec!["low-room".to_owned()], "9 MiB"));
-        active.update(Vec::new());
-        assert!(active.0.is_empty());
     }
 }

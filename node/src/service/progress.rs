@@ -8,7 +8,7 @@ use starling_api::status::SyncProgress;
 use starling_crdt::id::SpaceId;
 use starling_crdt::replica::{MemberReport, SpaceReport};
 
-use super::{backend::Backend, readiness::is_refused, report};
+use super::{backend::Backend, freshness::readiness::is_refused, report};
 
 /// The estimate uses the rate over about this period.
 const WINDOW: Duration = Duration::from_secs(30);
@@ -55,9 +55,7 @@ impl Backend {
         space: &SpaceReport,
         members: &[MemberReport],
     ) -> Option<SyncProgress> {
-        if is_refused(space)
-            || !(self.host.readiness.is_unsynced(space.id) || self.awaits_sync(space.id).is_some())
-        {
+        if is_refused(space) || !self.freshness().is_incomplete(space.id) {
             self.sync_rates.forget(space.id);
             return None;
         }

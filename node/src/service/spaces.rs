@@ -61,9 +61,7 @@ impl Service {
         let report = node.space_report(id).await?;
         let members = node.members(id).await?;
         let holders = node.leave_space(id, (!query.force).then_some(LEAVE_TIME_MAX)).await?;
-        node.host.readiness.finish(id);
-        node.handle.recovery().forget(id);
-        node.host.sync_record.forget(id);
+        node.freshness().forget(id);
         let holders = holders.into_iter().map(|key| report::holder(key, &members)).collect();
         let left = SpaceLeft {
             id: id.to_string(),

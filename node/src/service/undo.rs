@@ -15,6 +15,7 @@ use starling_crdt::{
     id::{ChangeHash, SpaceId},
 };
 
+use super::freshness::{ALLOW_STALE, Need};
 use super::{
     Service, ServiceError,
     access::Part,
@@ -36,6 +37,11 @@ impl Service {
     ) -> Result<DiffPage, ServiceError> {
         let (node, space) =
             self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
+        if !request.dry_run && !request.allow_stale {
+            node.freshness()
+                .require(space, Need::First, "it may lack an earlier undo or a later edit", ALLOW_STALE)
+                .await?;
+        }
         let (roster, own) = (Roster::load(node, space).await?, node.key());
         request.author = request.author.map(|text| roster.prefer_live(text));
         let annotation = self.with_token_name(annotation);

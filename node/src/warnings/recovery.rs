@@ -7,8 +7,8 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        HIDDEN_CHANGES, LATE_CHANGES, NO_KEEPER, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
-        WarningKind,
+        HIDDEN_CHANGES, LATE_CHANGES, NO_KEEPER, NOT_SYNCED, PRUNE_INVALID, PRUNE_REFUSED, PRUNE_WITHDRAWN,
+        STRUCK, WarningKind,
     },
 };
 use starling_crdt::{
@@ -18,7 +18,7 @@ use starling_crdt::{
 };
 
 use super::{join_names, shell_quote, short_key};
-use crate::sync_record::Reason;
+use starling_crdt::internal::Source;
 
 /// A host that joins with a stolen secret is struck like an honest one, so no warning suggests a key to grant.
 const GRANT_CAUTION: &str = "; a thief can choose any name, so use `starling grant KEY` only with the key that \
@@ -29,9 +29,21 @@ const GRANT_CAUTION: &str = "; a thief can choose any name, so use `starling gra
 pub(crate) struct RecoverySnapshot {
     pub(crate) report: Recovery,
     pub(crate) retention: RetentionStatus,
-    pub(crate) awaits_sync: Option<Reason>,
-    /// The names of current and former members, if there are incidents.
+    pub(crate) awaits_sync: Option<Source>,
+    /// The names of current and former members, if a warning needs them.
     pub(crate) names: BTreeMap<AuthorKey, String>,
+}
+
+/// The warnings that report incidents.
+pub(crate) const INCIDENT_WARNINGS: [WarningKind; 5] =
+    [HIDDEN_CHANGES, LATE_CHANGES, STRUCK, PRUNE_REFUSED, PRUNE_WITHDRAWN];
+
+/// The warning of a node that has lost its store, and has no secret to join with again.
+pub(super) fn store_lost() -> Warning {
+    let mut warning = NOT_SYNCED
+        .warn("this node has lost its store, and with it every space; restore a backup, or join again");
+    "starling join TICKET".clone_into(&mut warning.command);
+    warning
 }
 
 /// Returns the warning that reports an incident.
@@ -82,7 +94,8 @@ impl RecoverySnapshot {
         kinds
             .into_iter()
             .filter_map(of_kind)
-            .chain(self.not_synced(space))
+            .chain(self.not_synced(space, space_flag))
+            .chain(self.invalid_prune(space, space_flag))
             .chain(self.no_keeper(space, space_flag))
             .collect()
     }
@@ -97,16 +110,49 @@ impl RecoverySnapshot {
         Some(warning)
     }
 
-    fn not_synced(&self, space: &SpaceReport) -> Option<Warning> {
-        let (reason, name) = (self.awaits_sync.filter(|_| space.membership.is_some())?, &space.name);
-        Some(NOT_SYNCED.warn(match reason {
-            _ if self.report.withholds => format!(
-                "this node exchanges no documents of {name:?} until a member shows that the previous bootstrap \
-                 secret was withdrawn: its own was issued without a node, and may lack revocations"
+    fn invalid_prune(&self, space: &SpaceReport, space_flag: &str) -> Option<Warning> {
+        let (id, prune) = self.retention.invalid_prune.zip(self.retention.last_prune)?;
+        let mut warning = PRUNE_INVALID.warn(format!(
+            "this node's last prune of {:?} no longer counts, because {} is no longer a keeper",
+            space.name,
+            self.name(prune.keeper)
+        ));
+        warning.command = format!(
+            "starling space retention --accept-prune {}{space_flag}",
+            starling_crdt::id::StatementId(id)
+        );
+        Some(warning)
+    }
+
+    fn not_synced(&self, space: &SpaceReport, space_flag: &str) -> Option<Warning> {
+        let (source, name) = (self.awaits_sync.filter(|_| space.membership.is_some())?, &space.name);
+        let cause = match source {
+            Source::Restored => {
+                format!("this node was restored or copied, and has not synced {name:?} since")
+            }
+            Source::Lost => format!(
+                "this node has lost its store, so it counts as restored, and has not synced {name:?} since"
             ),
-            Reason::Restored => format!("this node was restored or copied, and has not synced {name:?} since"),
-            Reason::Bootstrapped | Reason::Joined => format!("this node has never synced {name:?}"),
-        }))
+            _ => format!("this node has never synced {name:?}"),
+        };
+        let members = join_names(self.report.awaited_members.iter().map(|key| self.name(*key)));
+        let awaited = match members {
+            _ if self.report.withholds && self.report.is_own_seed => {
+                "it exchanges no documents until a member shows that the previous \
+                bootstrap secret was withdrawn: its own was issued without a node, and may lack revocations"
+                    .to_owned()
+            }
+            _ if self.report.withholds => {
+                "it waits for a current seed, and exchanges no documents with other members".to_owned()
+            }
+            Some(members) => format!("it waits for {members}"),
+            None => "it waits for a current member".to_owned(),
+        };
+        Some(
+            NOT_SYNCED.warn(format!(
+                "{cause}; {awaited} (`starling dismiss not-synced{space_flag}` ends the wait)"
+            )),
+        )
     }
 
     /// Returns a description of an incident and the command that repairs it.

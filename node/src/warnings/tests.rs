@@ -96,6 +96,7 @@ fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
         slow_watch: None,
         erase_pending: false,
         first_syncs: Vec::new(),
+        lost_spaces: 0,
         memory_shortage: None,
         built: Built { bytes: 3 << 20, ..Built::default() },
         version: "1.0.0",

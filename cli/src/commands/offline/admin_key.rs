@@ -39,6 +39,8 @@ pub(crate) enum Intent<'a> {
     Remove(&'a Removable),
     Grant(&'a Grant),
     Dismiss,
+    /// The ID of the prune.
+    AcceptPrune(&'a str),
     Retention(&'a RetentionPolicy),
     /// The request, and the names that the node says it covers.
     Erase(&'a Erase, &'a [String]),
@@ -167,7 +169,7 @@ impl Intent<'_> {
                 Self::Retention(_) => {
                     signed.is_empty() || count(|kind| matches!(kind, StatementKind::Retention(_))) == 1
                 }
-                Self::Remove(_) | Self::Grant(_) | Self::Dismiss => true,
+                Self::Remove(_) | Self::Grant(_) | Self::Dismiss | Self::AcceptPrune(_) => true,
             }
     }
 
@@ -179,6 +181,9 @@ impl Intent<'_> {
             (Self::Remove(_) | Self::Dismiss | Self::Erase(..), StatementKind::Frontier(_))
             | (Self::Remove(_) | Self::Retention(_), StatementKind::AcceptBaseline(_))
             | (Self::Erase(..), StatementKind::Erasure(_)) => true,
+            (Self::AcceptPrune(asked), StatementKind::AcceptBaseline(accepted)) => {
+                asked.parse() == Ok(starling_crdt::id::StatementId(accepted.baseline()))
+            }
             (Self::Retention(asked), StatementKind::Retention(policy)) => asked == policy,
             (Self::Remove(allowed), StatementKind::CloseInvite(close)) => {
                 allowed.invites.contains(&close.invite)

@@ -108,7 +108,7 @@ pub(crate) struct RotateAdminArgs {
     /// Proceed although members on an older release will stall until they are upgraded.
     #[arg(long)]
     force: bool,
-    /// Proceed although the node has not synced since it joined or was restored.
+    /// Proceed although the node may be out of date.
     #[arg(long)]
     allow_stale: bool,
     #[command(flatten)]
@@ -166,24 +166,24 @@ fn required(key: &AdminKeyArgs) -> Result<AdminKey, Failure> {
     })
 }
 
-/// Exports the charter, unless the node's copy may be stale. `effect` says what a stale one could cause.
+/// Exports the charter, unless `is_stale` rejects it. `effect` says what a stale one could cause.
 async fn export_current(
     session: &Session,
     space: &str,
-    allow_stale: bool,
+    is_stale: impl Fn(&CharterExport) -> bool,
     effect: &str,
 ) -> Result<CharterExport, Failure> {
     // A node that has just started is about to finish its first sync.
     for pause in [0, 200, 400, 800, 1_600] {
         tokio::time::sleep(Duration::from_millis(pause)).await;
         let export = session.client.export_charter(space).await?;
-        if allow_stale || !export.stale {
+        if !is_stale(&export) {
             return Ok(export);
         }
     }
     Err(Failure::new(Exit::Precondition, "precondition-failed", "the node may be out of date")
-        .because(format!("it has not synced since it joined or was restored, so {effect}"))
-        .next("wait until `starling status` no longer warns `not-synced`, use another node, or pass --allow-stale"))
+        .because(format!("it has not synced with a current member recently, so {effect}"))
+        .next("wait until `starling status` shows a sync with a member, use another node, or pass --allow-stale"))
 }
 
 pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Output) -> Outcome {
@@ -200,8 +200,13 @@ pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Outpu
         failure.next("name a node with --node, or issue the secret without one: --from OLD_SECRET")
     })?;
     let space = session.space().await?;
-    let export =
-        export_current(&session, &space, args.allow_stale, "the secret could lack revocations").await?;
+    let export = export_current(
+        &session,
+        &space,
+        |export| export.stale && !args.allow_stale,
+        "the secret could lack revocations",
+    )
+    .await?;
     let mut issuer = Issuer::from_export(&export, &key.0)?;
     let secret = args.right.issue(&mut issuer)?;
     let file = Staged::new(&args.out, &secret.to_text())?;
@@ -225,9 +230,13 @@ pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &
 async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output) -> Outcome {
     let (old, session) = (required(&args.key)?, Session::open(global)?);
     let space = session.space().await?;
-    let export =
-        export_current(&session, &space, args.allow_stale, "the rotation could undo newer statements")
-            .await?;
+    let export = export_current(
+        &session,
+        &space,
+        |export| (export.stale || export.unconfirmed) && !args.allow_stale,
+        "the rotation could expel newer members",
+    )
+    .await?;
     let is_old = |version: &str| !Feature::RELEASE_0_2.is_supported_by(version);
     let mut outdated = session.client.members(&space).await?.items;
     outdated.retain(|member| member.version.as_deref().is_some_and(is_old) && !args.force);

@@ -41,6 +41,9 @@ struct Record {
     directories: BTreeSet<String>,
     /// False from before a file changes until the command has succeeded.
     is_announced: bool,
+    /// A position in the store that the files come from. Release 0.3.0 recorded none.
+    #[serde(default)]
+    position: Option<String>,
 }
 
 pub(super) struct Files {
@@ -51,6 +54,7 @@ pub(super) struct Files {
     existing: Existing,
     /// True once a pass has changed a file or had no failure. Before that, the command has nothing to work on.
     is_usable: bool,
+    position: Option<String>,
     // Held for the lifetime of the sync.
     _lock: File,
 }
@@ -108,7 +112,26 @@ impl Files {
                     .next("remove it and start again with --adopt; files of deleted documents then stay"));
             }
         };
-        Ok(Self { root, path: path.to_owned(), record_name, record, existing, is_usable: false, _lock: lock })
+        Ok(Self {
+            root,
+            path: path.to_owned(),
+            record_name,
+            record,
+            existing,
+            is_usable: false,
+            position: None,
+            _lock: lock,
+        })
+    }
+
+    /// A position in the store that the files come from, if there are any. An unknown store counts as another one.
+    pub(super) fn position(&self) -> Option<String> {
+        self.made().next().map(|_| self.record.position.clone().unwrap_or_else(|| format!("{:032}-0", 0)))
+    }
+
+    /// Sets the position that the next save records.
+    pub(super) fn set_position(&mut self, position: String) {
+        self.position = Some(position);
     }
 
     pub(super) fn made(&self) -> impl Iterator<Item = &String> {
@@ -121,11 +144,12 @@ impl Files {
         if fs::metadata(&self.path).map(identity).ok() == self.root.metadata().map(identity).ok() {
             return Ok(false);
         }
-        let source = self.record.source.clone();
+        let (source, position) = (self.record.source.clone(), self.position.clone());
         *self = match source {
             Some(source) => Self::in_directory(&self.path, source, self.existing)?,
             None => Self::open(&self.path, self.record_name.clone(), self.existing)?,
         };
+        self.position = position;
         Ok(true)
     }
 
@@ -275,7 +299,8 @@ impl Files {
         Ok(())
     }
 
-    fn save(&mut self, record: Record) -> Result<(), Failure> {
+    fn save(&mut self, mut record: Record) -> Result<(), Failure> {
+        record.position = self.position.clone().or(record.position);
         if record != self.record {
             let text = serde_json::to_string(&record).map_err(io::Error::from);
             text.and_then(|text| self.write(&self.record_name, &text))

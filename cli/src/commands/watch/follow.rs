@@ -104,9 +104,17 @@ impl<'session> Feed<'session> {
 }
 
 impl Follower<'_> {
+    /// Starts again for a consumer that holds the state at `position` from an earlier run.
+    pub(crate) async fn replacing(mut self, position: String) -> Result<Self, Failure> {
+        self.feed.query.replaces = Some(position);
+        drop(self.watch);
+        self.feed.open().await
+    }
+
     /// Sends updates until the receiver closes or the node returns a permanent error.
     pub(crate) async fn run(mut self, to: Sender<Delivery>) -> Result<(), Failure> {
         let mut marker_due = self.feed.query.initial;
+        let mut has_data = false;
         let mut deliveries = Vec::from_iter(self.watch.position().cloned().map(Delivery::Reached));
         loop {
             for delivery in deliveries.drain(..) {
@@ -120,6 +128,7 @@ impl Follower<'_> {
                     deliveries.extend([Delivery::Synced(position.clone()), Delivery::Reached(position)]);
                 }
                 Ok(Update::Change(event)) => {
+                    has_data = true;
                     // An entry's position may be ahead of the documents that were delivered.
                     let reached =
                         self.watch.position().filter(|position| **position == event.position).cloned();
@@ -129,6 +138,9 @@ impl Follower<'_> {
                 Ok(Update::Synced(position)) => deliveries.push(Delivery::Reached(position)),
                 Ok(_) => {}
                 Err(error) => {
+                    if has_data && !marker_due {
+                        self.feed.query.replaces = self.watch.position().map(ToString::to_string);
+                    }
                     if self.reconnect_with_backoff(error).await? {
                         marker_due = self.feed.query.initial;
                         deliveries.extend(

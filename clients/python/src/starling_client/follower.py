@@ -116,7 +116,12 @@ class Follower:
     def _recover(self, error: Exception) -> bool:
         """Returns true if another connection is worth a try."""
         if isinstance(error, Refused) and error.code == "position-of-another-store":
+            # The node then holds back `synced` while it may be an empty replacement.
+            self._query["replaces"] = self._position if self._values else None
             self._position = None
+        elif isinstance(error, Refused) and error.status == 400 and self._query.get("replaces"):
+            # A node before 0.4.0 does not know the parameter.
+            del self._query["replaces"]
         elif not (is_transient(error) or isinstance(error, Refused) and error.status >= 500):
             with self._changed:
                 self._failure = error

@@ -92,7 +92,7 @@ impl Space {
     pub(crate) fn send_proofs(&mut self, step: &Step<'_>, notices: &mut Outbox) -> Result<(), StoreError> {
         let mut due = Vec::new();
         self.forks.unsent.retain(|peer, unsent| {
-            let may_send = self.charter.is_member(*peer) && !self.first_sync.withholds();
+            let may_send = self.charter.is_member(*peer) && !self.freshness.withholds();
             let Some(queued) = notices.queued(*peer).filter(|_| may_send) else {
                 return false;
             };
@@ -185,7 +185,7 @@ fn recover(
 ) -> Result<bool, Refusal> {
     let now = step.now.monotonic;
     let space = writer.space_mut();
-    if space.first_sync.is_awaited() {
+    if space.freshness.is_awaited() {
         // This node may have re-issued the edits after its backup was made.
         space.forks.schedule_recovery(now, document, losers);
         return Ok(false);

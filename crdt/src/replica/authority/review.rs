@@ -21,6 +21,7 @@ use std::sync::Arc;
 use self::evaluate::Exclusions;
 use crate::document::RULES;
 use crate::id::{ChangeHash, DocumentName, StatementId};
+use crate::replica::background::run_page;
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::{Counted, Note, Refusal, store_error};
 use crate::replica::space::Space;
@@ -102,7 +103,11 @@ pub(crate) fn review_if_due(
 /// Continues a space's sweep by one page. After a store error, the sweep is retried later.
 pub(crate) fn sweep_page(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) {
     let space = writer.space_mut();
-    let scanned = if space.review.queue.is_empty() { space.scan(&step.transaction) } else { Ok(()) };
+    let scanned = if space.review.queue.is_empty() {
+        space.scan(&step.transaction, step.now.monotonic)
+    } else {
+        Ok(())
+    };
     if let Err(error) = scanned.and(review_queued(writer, step)) {
         step.note(Note::StoreFault { error });
         writer.space_mut().review.retry_later(step.now.monotonic);
@@ -111,22 +116,27 @@ pub(crate) fn sweep_page(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) {
 
 fn review_queued(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
     let mut changes = 0;
-    for _ in 0..PAGE_DOCUMENTS {
+    let page = Vec::from_iter(writer.space().review.queue.iter().take(PAGE_DOCUMENTS).cloned());
+    let has_skipped = run_page(step, "review", page, |step, document| {
         if changes >= PAGE_CHANGES {
-            break;
+            return Ok(());
         }
-        let Some(document) = writer.space_mut().review.queue.pop_first() else { break };
-        if !writer.has_history(step, &document)? {
+        writer.space_mut().review.queue.remove(document);
+        if !writer.has_history(step, document)? {
             // The document is queued again once it has loaded.
-            continue;
+            return Ok(());
         }
-        review(writer, step, &document).map_err(store_error)?;
+        review(writer, step, document).map_err(store_error)?;
         let space = writer.space_mut();
-        if space.forks.affects(&document) {
+        if space.forks.affects(document) {
             // A restart may have interrupted its recovery, or a new pin may require the other branch.
-            space.forks.schedule_recovery(step.now.monotonic, &document, []);
+            space.forks.schedule_recovery(step.now.monotonic, document, []);
         }
-        changes += writer.history(&document).map_or(0, |history| history.changes());
+        changes += writer.history(document).map_or(0, |history| history.changes());
+        Ok(())
+    })?;
+    if has_skipped {
+        writer.space_mut().review.retry_later(step.now.monotonic);
     }
     Ok(())
 }

@@ -159,7 +159,7 @@ impl Core {
         };
         for statement in effective.iter().filter_map(|id| space.charter.statement(*id)) {
             let key = space.index.statement(statement.id());
-            if !space.first_sync.is_awaited() && !matches!(statement.kind(), StatementKind::Frontier(_)) {
+            if !space.freshness.is_awaited() && !matches!(statement.kind(), StatementKind::Frontier(_)) {
                 let seen = FirstSeen { commit: step.commit, time: step.now.wall };
                 step.transaction.put(Table::Meta, first_seen_key(&key), &seen);
             }

@@ -41,7 +41,7 @@ impl Entries {
             Rejection::TooManyPuts => RefusalCause::TooManyEntryPuts.into(),
             Rejection::Invalid | Rejection::Untimely | Rejection::Stale => Refusal::Internal,
         })?;
-        if !space.first_sync.withholds() {
+        if !space.freshness.withholds() {
             step.effects.push(Effect::Publish { topic: space.topic, payload });
         }
         Ok(())

@@ -98,7 +98,8 @@ impl Core {
         {
             return Ok(first_reply);
         }
-        if let Some(full) = self.quota_refusal(write.space) {
+        // A deletion adds one small change, and lets a prune free the rest.
+        if let Some(full) = self.quota_refusal(write.space).filter(|_| !matches!(write.edit, Edit::Remove)) {
             return Err(full.into());
         }
         retention::prepare_write(&mut self.document_writer(write.space)?, step, &write.document)?;

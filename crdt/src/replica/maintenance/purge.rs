@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::time::Duration;
 
+use crate::replica::background::Backoff;
 use crate::replica::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::{
@@ -18,18 +18,17 @@ use crate::time::Moment;
 
 /// Maximum number of rows removed in one step. Each holds up to 1 MiB and is read before its removal.
 const ROWS_REMOVED_MAX: usize = 64;
-/// Retry delay after the rows could not be read.
-const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The spaces that this node has left and whose rows are still in the store.
 pub(crate) struct Purge {
     spaces: BTreeSet<SpaceIndex>,
     due: Moment,
+    retry: Backoff,
 }
 
 impl Purge {
     pub(crate) fn new(now: Moment) -> Self {
-        Self { spaces: BTreeSet::new(), due: now }
+        Self { spaces: BTreeSet::new(), due: now, retry: Backoff::default() }
     }
 
     pub(crate) fn reload(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
@@ -50,7 +49,7 @@ impl Purge {
 
     /// Time of the next page, which waits out the backoff after a failed commit.
     pub(crate) fn wakeup(&self, anti_entropy: &AntiEntropy) -> Option<Moment> {
-        (!self.spaces.is_empty()).then(|| anti_entropy.after_backoff(self.due))
+        (!self.spaces.is_empty()).then(|| anti_entropy.after_backoff(self.retry.wakeup().unwrap_or(self.due)))
     }
 
     /// Removes one page of the first space whose rows can be read.
@@ -59,7 +58,7 @@ impl Purge {
         if self.wakeup(anti_entropy).is_none_or(|due| due > now) {
             return Ok(());
         }
-        self.due = now + UNREADABLE_PAUSE;
+        self.retry.take_due(now);
         let mut outcome = Ok(());
         for index in self.spaces.clone() {
             match remove_some(&mut step.transaction, index) {
@@ -68,11 +67,13 @@ impl Purge {
                         self.spaces.remove(&index);
                     }
                     self.due = now;
+                    self.retry = Backoff::default();
                     return Ok(());
                 }
                 Err(error) => outcome = Err(error),
             }
         }
+        self.retry.fail(now);
         outcome
     }
 }

@@ -12,11 +12,14 @@ use crate::charter::{Charter, Role, StatementKind, VerifiedStatement, covers};
 use crate::document::{Annotation, Json};
 use crate::history::Source;
 use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::replica::background::run_page;
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::effect::Refusal;
+use crate::replica::effect::store_error;
 use crate::replica::space::Space;
 use crate::replica::step::Step;
+use crate::retention::check_rewrite;
 use crate::retention::{Coverage, Deleted, Manifest, Names, Page, of_missed};
 use crate::store::retention::OverdueRecord;
 use crate::store::{StoreError, StoreRead, Table};
@@ -147,10 +150,10 @@ pub(super) fn erase_page(
     step: &mut Step<'_>,
     released: &BTreeSet<StatementId>,
     page: &Page,
-) -> Result<Page, Refusal> {
+) -> Result<Page, StoreError> {
     let (space, mut names) = (writer.space_mut(), Vec::new());
     let erasures = space.retention.terms.erasures.clone();
-    let next = page.next((&step.transaction, space.index), Names::All(&Manifest::new()), |source| {
+    let mut next = page.next((&step.transaction, space.index), Names::All(&Manifest::new()), |source| {
         let is_erased = erasures.last(source.name).is_some_and(|erasure| released.contains(&erasure));
         names.extend(is_erased.then(|| source.name.clone()));
         Ok(u64::from(is_erased) * ERASE_WRITES)
@@ -158,14 +161,10 @@ pub(super) fn erase_page(
     if next.is_last {
         space.retention.overdue.erase(step, space.index, &erasures, released)?;
     }
-    let mut outcome = Ok(next);
-    for name in names {
-        // The erasure stays pending, but the other documents are still erased.
-        if let Err(refusal) = erase_document(writer, step, &name, IfEmpty::Report) {
-            outcome = Err(refusal);
-        }
-    }
-    outcome
+    next.has_skipped |= run_page(step, "erase", names, |step, name| {
+        erase_document(writer, step, name, IfEmpty::Report).map_err(store_error)
+    })?;
+    Ok(next)
 }
 
 /// Drops a document's history if a pending erasure covers it, and writes its value again if the erasure is this
@@ -195,8 +194,9 @@ pub(super) fn erase_document(
         }
         _ => {}
     }
-    if value.is_some() {
+    if let Some(value) = &value {
         writer.check_permission(name)?;
+        check_rewrite(value.clone(), step.now.wall).map_err(Refusal::Edit)?;
     }
     apply_prune(writer, step, name, &prune, if value.is_some() { IfEmpty::Replace } else { if_empty })?;
     let space = writer.space_mut();

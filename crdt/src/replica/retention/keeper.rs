@@ -4,24 +4,17 @@
 //! expires nothing early, and time for which the keeper is stopped does not count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 
+use super::expiry::ages::{Ages, Sample};
 use crate::charter::RetentionPolicy;
-use crate::history::Source;
-use crate::id::{AuthorKey, DocumentName};
-use crate::store::tables::{SpaceIndex, changed_key};
-use crate::store::{KeyRange, StoreError, StoreRead, Table};
+use crate::id::AuthorKey;
 use crate::time::Moment;
 
 /// Bounds on the interval between two checks of the schedule. Each saves the clock, so a kill loses at most one.
 const CHECK_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(600));
-/// Most samples of the commit number that are kept to date documents.
-const SAMPLES_MAX: u32 = 1_024;
-/// Entries of the change feed that one step examines for expiry, and documents that it deletes.
-const EXPIRY_ROWS: usize = 64;
 
 /// The row of kind `Keeper`. Times are milliseconds of running time.
 #[derive(Default, Encode, Decode)]
@@ -34,9 +27,11 @@ pub(super) struct KeeperRecord {
     /// For each member that has not confirmed the mark, the time since which the keeper has waited for it.
     #[n(2)]
     waiting: BTreeMap<AuthorKey, u64>,
-    /// Times, each with the last commit by then.
+    /// The samples that all rules shared in 0.3.0. They move to `ages`.
     #[n(3)]
-    samples: Vec<(u64, u64)>,
+    samples: Vec<Sample>,
+    #[n(4)]
+    ages: Option<Ages>,
 }
 
 #[derive(Clone, Copy, Encode, Decode)]
@@ -57,12 +52,6 @@ pub(super) struct Keeper {
     pub(super) check_at: Moment,
     /// The moment since which only this keeper's rank has delayed a cut.
     ready_since: Option<Moment>,
-    /// The time for which this keeper leaves an expired document to the keepers before it.
-    expiry_delay: Duration,
-    /// For each expiry rule, the last key of the change feed that was examined.
-    cursors: BTreeMap<String, Vec<u8>>,
-    /// Set if a deletion failed, so that the next scan starts over.
-    has_failed: bool,
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -71,15 +60,7 @@ fn millis(duration: Duration) -> u64 {
 
 impl Keeper {
     pub(super) fn resume(record: KeeperRecord, now: Moment) -> Self {
-        Self {
-            record,
-            read_at: now,
-            check_at: now,
-            ready_since: None,
-            expiry_delay: Duration::ZERO,
-            cursors: BTreeMap::new(),
-            has_failed: false,
-        }
+        Self { record, read_at: now, check_at: now, ready_since: None }
     }
 
     pub(super) fn record(&self) -> &KeeperRecord {
@@ -94,22 +75,24 @@ impl Keeper {
         self.record.clock.saturating_add(millis(now.since(self.read_at)))
     }
 
-    /// Advances the clock and schedules the next check. `commit` is the current one.
-    pub(super) fn advance(&mut self, now: Moment, commit: u64, policy: &RetentionPolicy, rank: u32) {
+    /// Advances the clock and schedules the next check. `commit` is the current one. Returns, for each expiry rule, the last
+    /// commit that has reached its age.
+    pub(super) fn advance(
+        &mut self,
+        now: Moment,
+        commit: u64,
+        policy: &RetentionPolicy,
+        rank: u32,
+    ) -> BTreeMap<String, u64> {
         let clock = self.clock(now);
         (self.record.clock, self.read_at) = (clock, now);
-        let ages = || policy.expiry().map(|(_, age)| age);
-        let shortest = ages().chain(policy.period()).min().unwrap_or_default();
+        let shortest = policy.expiry().map(|(_, age)| age).chain(policy.period()).min().unwrap_or_default();
         self.check_at = now + (shortest / 16).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
 
-        let (samples, longest) = (&mut self.record.samples, ages().max().unwrap_or_default());
-        let is_due = |(at, _): &(u64, u64)| clock - at > millis(longest / SAMPLES_MAX);
-        if samples.last().is_none_or(is_due) {
-            samples.push((clock, commit));
-        }
-        self.expiry_delay = (2 * (longest / SAMPLES_MAX) + 8 * self.check_at.since(now)) * rank;
-        let old = samples.partition_point(|(at, _)| clock - at >= millis(longest + self.expiry_delay));
-        samples.drain(..old.saturating_sub(usize::from(!longest.is_zero())));
+        let rules = policy.expiry().map(|(prefix, age)| (prefix.as_str().to_owned(), millis(age)));
+        let ages = self.record.ages.get_or_insert_default();
+        ages.set_rules(&rules.collect(), &std::mem::take(&mut self.record.samples));
+        ages.advance((clock, commit), rank.into(), millis(8 * self.check_at.since(now)))
     }
 
     pub(super) fn set_mark(&mut self, now: Moment, id: u64, arrival: u64) {
@@ -165,52 +148,27 @@ impl Keeper {
         }
         now.since(*self.ready_since.get_or_insert(now)) >= (period / 2).min(6 * CHECK_INTERVAL.1) * rank
     }
+}
 
-    /// Returns some of the documents that have expired, and true if there may be more. The longest prefix decides.
-    pub(super) fn expired(
-        &mut self,
-        (store, space): (&dyn StoreRead, SpaceIndex),
-        policy: &RetentionPolicy,
-    ) -> Result<(Vec<DocumentName>, bool), StoreError> {
-        let rule = |name: &DocumentName| {
-            let prefixes = policy.expiry().map(|(prefix, _)| prefix.as_str());
-            prefixes.filter(|prefix| name.as_str().starts_with(prefix)).max_by_key(|prefix| prefix.len())
-        };
-        for (prefix, age) in policy.expiry().map(|(prefix, age)| (prefix.as_str(), age)) {
-            let is_old = |(at, _): &&(u64, u64)| self.record.clock - at >= millis(age + self.expiry_delay);
-            let Some((_, commit)) = self.record.samples.iter().rfind(is_old) else { continue };
-            let (start, end) = (
-                self.cursors.entry(prefix.to_owned()).or_insert_with(|| space.all()),
-                space.changed_from(commit + 1),
-            );
-            let range = KeyRange { start: Bound::Excluded(start), end: Bound::Excluded(&end) };
-            let rows = store.rows(Table::Changed, range, EXPIRY_ROWS)?;
-            let Some((last, _)) = rows.last() else { continue };
-            start.clone_from(last);
-            let mut expired = Vec::new();
-            for (_, name) in rows
-                .iter()
-                .filter_map(|(key, _)| changed_key(key))
-                .filter(|(_, name)| rule(name) == Some(prefix))
-            {
-                if (Source { store, space, name: &name }).record()?.is_some_and(|record| !record.deleted) {
-                    expired.push(name);
-                }
-            }
-            return Ok((expired, true));
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::charter::Prefix;
+    use crate::codec;
+
+    #[test]
+    fn the_ages_in_a_stored_record_carry_over() {
+        let age = Duration::from_secs(5);
+        let policy =
+            RetentionPolicy::new(age, age, vec![AuthorKey([1; 32])], vec![(Prefix::new("a").unwrap(), age)])
+                .unwrap();
+        // At 6 s of running time, with commit 7 sampled at the start: as 0.3.0 stores it, and as 0.4.0 does.
+        for row in [
+            &b"\xa3\x00\x19\x17\x70\x02\xa0\x03\x81\x82\x00\x07"[..],
+            b"\xa4\x00\x19\x17\x70\x02\xa0\x03\x80\x04\xa1\x61a\x82\x19\x13\x88\x81\x82\x00\x07",
+        ] {
+            let mut keeper = Keeper::resume(codec::decode(row, "keeper").unwrap(), Moment(0));
+            assert_eq!(keeper.advance(Moment(0), 9, &policy, 0), [("a".to_owned(), 7)].into());
         }
-        if std::mem::take(&mut self.has_failed) {
-            self.rescan();
-        }
-        Ok((Vec::new(), false))
-    }
-
-    pub(super) fn retry_expiry(&mut self) {
-        self.has_failed = true;
-    }
-
-    /// Examines every document for expiry again.
-    pub(super) fn rescan(&mut self) {
-        self.cursors.clear();
     }
 }

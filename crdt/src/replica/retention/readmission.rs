@@ -101,7 +101,7 @@ impl Space {
         retention.progress == Progress::Complete
             && retention.rivals.is_empty()
             && retention.pending_erasures().next().is_none()
-            && !self.first_sync.is_awaited()
+            && !self.freshness.is_awaited()
             && self.counts_repeats_once()
     }
 }

@@ -24,6 +24,8 @@ pub struct RetentionStatus {
     pub keepers: Vec<AuthorKey>,
     /// The last prune that this node has installed.
     pub last_prune: Option<Prune>,
+    /// The digest of that prune's baseline if other nodes ignore it, because its keeper lost the role and no admin accepted it.
+    pub invalid_prune: Option<[u8; 32]>,
     /// True while this node fetches, makes or installs a baseline, or applies an erasure.
     pub is_busy: bool,
     /// On a keeper, the running time until its next cut, unless a member holds that up.
@@ -147,6 +149,11 @@ impl Space {
             policy: policy.cloned(),
             keepers: retention.terms.keepers.clone(),
             last_prune: retention.last_prune(),
+            invalid_prune: retention
+                .installed
+                .as_ref()
+                .filter(|header| !retention.stands(&self.charter, header))
+                .map(|header| header.digest()),
             is_busy: !matches!(retention.work.stage, Stage::Idle)
                 || retention.progress == Progress::Unfinished,
             erasure: retention.terms.erasures.ids().next_back().map(|id| self.erasure_status(id)),

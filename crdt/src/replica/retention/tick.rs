@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::advance::advance_work;
+use super::expiry::{Expiry, expire};
 use super::keeper::{Keeper, KeeperRecord};
 use super::readmission::readmit_own;
 use super::work::{Cutting, Stage};
 use super::{Progress, Retention};
-use crate::document::{Annotation, Edit};
 use crate::exchange::Signed;
 use crate::exchange::retention::{ABSENT_MAX, ERASED_MAX, Receipt, Summary};
 use crate::id::AuthorKey;
 use crate::identity::Identity;
 use crate::presence::ShortKey;
+use crate::replica::background::Backoff;
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::Note;
 use crate::replica::space::Space;
@@ -27,8 +28,6 @@ use crate::store::tables::REWRITE_KEY;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::{Moment, Now};
 
-/// Bounds on the delay before work that failed is tried again.
-const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60 * 60));
 /// The pause between two rounds of sessions that spread news, for each member of the space.
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
 /// The delay before a keeper merges or repairs a baseline, for each keeper before it in the policy.
@@ -40,8 +39,7 @@ pub(super) struct Schedule {
     is_dirty: bool,
     /// Set when the charter changed.
     has_new_terms: bool,
-    retry_at: Option<Moment>,
-    retry_delay: Duration,
+    retry: Backoff,
     /// The state that peers were last told about, and the earliest time to tell them again.
     announced: Summary,
     announce_at: Moment,
@@ -54,8 +52,6 @@ pub(super) struct Schedule {
     sign_at: Option<Moment>,
     /// Set until unused rows have been removed.
     pub(super) has_garbage: bool,
-    /// Set if the installation has skipped a damaged document.
-    has_damage: bool,
 }
 
 impl Schedule {
@@ -65,18 +61,14 @@ impl Schedule {
 
     pub(super) fn restart(&mut self) {
         (self.is_dirty, self.has_new_terms) = (true, true);
-        (self.retry_at, self.retry_delay) = (None, Duration::ZERO);
-    }
-
-    fn back_off(&mut self, now: Moment) {
-        self.retry_delay = (self.retry_delay * 2).clamp(RETRY.0, RETRY.1);
-        self.retry_at = Some(now + self.retry_delay);
+        self.retry = Backoff::default();
     }
 }
 
 impl Retention {
     pub(crate) fn wakeup(&self, now: Moment) -> Option<Moment> {
-        let Schedule { is_dirty, retry_at, has_news, announce_at, sign_at, .. } = self.schedule;
+        let Schedule { is_dirty, retry, has_news, announce_at, sign_at, .. } = self.schedule;
+        let retry_at = retry.wakeup();
         let is_idle = matches!(self.work.stage, Stage::Idle) && retry_at.is_none();
         let timers = [
             (is_dirty || self.work.is_ready()).then_some(now),
@@ -84,6 +76,7 @@ impl Retention {
             has_news.then_some(announce_at),
             sign_at.filter(|_| is_idle),
             self.overdue.readmission.wakeup(),
+            self.expiry.wakeup(),
             self.keeper.as_ref().map(|keeper| keeper.check_at),
         ];
         timers.into_iter().chain(self.links.values().map(|link| link.wakeup())).flatten().min()
@@ -167,7 +160,7 @@ impl Space {
         if !released.is_empty() {
             return Stage::Erase(released);
         }
-        let may_cut = retention.pending_erasures().next().is_none() && !self.first_sync.is_awaited();
+        let may_cut = retention.pending_erasures().next().is_none() && !self.freshness.is_awaited();
         if let Some(stage) = self.next_cut(now, own, may_cut, is_cut_due) {
             return stage;
         }
@@ -237,6 +230,7 @@ impl Space {
             rival: rival.map(|rival| rival.baseline.clone()),
             signers: [retention.installed.as_ref(), rival.map(|rival| &rival.header)]
                 .map(|header| header.map_or(own, Signed::author)),
+            policy: retention.terms.policy.clone().unwrap_or_default(),
             unconfirmed: members.into_iter().filter(is_unconfirmed).collect(),
             erasures: retention.terms.erasures.clone(),
         };
@@ -262,6 +256,7 @@ impl Space {
             baseline: baseline.unwrap_or_else(ledger_only),
             erasures: retention.terms.erasures.clone(),
             pending: retention.pending_erasures().collect(),
+            expiring_keepers: self.charter.expiring_keepers(),
             ordered_from: match retention.rivals.is_empty() {
                 true => retention.installed.as_ref().map_or(0, |header| header.last_merge),
                 false => u64::MAX,
@@ -329,7 +324,7 @@ pub(crate) fn tick(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Opti
         step.note(Note::StoreFault { error });
         let retention = &mut writer.space_mut().retention;
         retention.work = Stage::Idle.into();
-        retention.schedule.back_off(step.now.monotonic);
+        retention.schedule.retry.fail(step.now.monotonic);
     }
     blob_source
 }
@@ -342,21 +337,22 @@ fn tend(
     let (now, own) = (step.now.monotonic, writer.own_key());
     let retention = &mut writer.space_mut().retention;
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
-    let is_dirty = is_dirty | retention.schedule.retry_at.take_if(|at| *at <= now).is_some();
+    let is_dirty = is_dirty | retention.schedule.retry.take_due(now);
     if is_dirty {
         let Space { retention, index, charter, .. } = writer.space_mut();
         retention.overdue.discard_dismissed(step, *index, || charter.dismissed(own));
     }
     step.attempt(|step| readmit_own(writer, step));
-    let is_cut_due = keep(writer, step)?;
+    let is_cut_due = keep(writer, step);
+    step.attempt(|step| expire(writer, step));
 
     let space = writer.space_mut();
     let retention = &mut space.retention;
     if retention.work.missing().is_some_and(|(id, _)| !retention.links.values().any(|link| link.offers(id))) {
         retention.work = Stage::Idle.into();
-        retention.schedule.back_off(now);
+        retention.schedule.retry.fail(now);
     }
-    let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry_at.is_none();
+    let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry.wakeup().is_none();
     if is_idle && (is_dirty || is_cut_due.is_some() || retention.schedule.sign_at.is_some()) {
         space.retention.work = space.next_stage(step.now, own, is_cut_due == Some(true)).into();
     }
@@ -371,27 +367,29 @@ fn tend(
 }
 
 /// Runs a keeper's periodic check if it is due. The result is true if it is time to cut.
-fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<Option<bool>, StoreError> {
+fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Option<bool> {
     let (now, own) = (step.now.monotonic, writer.own_key());
     let (space, mut node) = writer.space_and_node();
     let (key, rank) = (Kind::Keeper.key(space.index, &[]), space.retention.rank(own));
-    let Retention { keeper, terms, schedule, receipts, .. } = &mut space.retention;
+    let Retention { keeper, expiry, terms, schedule, receipts, .. } = &mut space.retention;
     if std::mem::take(&mut schedule.has_new_terms) {
         receipts.retain(step, space.index, |key| space.charter.is_member(key));
         if let Some(keeper) = keeper {
-            keeper.rescan();
             keeper.check_at = now;
         }
     }
     let Some((rank, policy)) = rank.zip(terms.policy.as_ref()) else {
-        keeper.take().inspect(|_| step.transaction.remove(Table::Meta, key));
-        return Ok(None);
+        if keeper.take().is_some() {
+            step.transaction.remove(Table::Meta, key);
+            *expiry = Expiry::default();
+        }
+        return None;
     };
     let keeper = keeper.get_or_insert_with(|| Keeper::resume(KeeperRecord::default(), now));
     if keeper.check_at > now {
-        return Ok(None);
+        return None;
     }
-    keeper.advance(now, step.commit, policy, rank);
+    expiry.start(now, keeper.advance(now, step.commit, policy, rank));
     let mark = keeper.mark().map_or_else(|| node.random_id(), |mark| mark.id);
     if keeper.mark().is_none() {
         keeper.set_mark(now, mark, node.arrival);
@@ -399,32 +397,5 @@ fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<Option<b
     let others = space.presence.members().map(|(key, _)| key).filter(|key| *key != own);
     keeper.wait_for(now, others.filter(|key| !receipts.has_confirmed(*key, mark)).collect());
     step.transaction.put(Table::Meta, key, keeper.record());
-    let is_cut_due = keeper.is_due(now, policy, rank);
-
-    // A keeper that is out of touch may not have seen that a document changed.
-    let is_alone = space.presence.members().all(|(key, _)| key == own);
-    let is_in_touch = space.first_sync.is_done() && space.presence.isolated_since().is_none();
-    if !space.first_sync.is_awaited() && (is_alone || is_in_touch) {
-        let (expired, has_more) = keeper.expired((&step.transaction, space.index), policy)?;
-        if has_more {
-            keeper.check_at = now;
-        }
-        expire(writer, step, expired);
-    }
-    Ok(Some(is_cut_due))
-}
-
-fn expire(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>, documents: Vec<crate::id::DocumentName>) {
-    let annotation = Annotation::default().with_message("expired").unwrap_or_default();
-    for document in documents {
-        // The change feed does not show this step's changes yet.
-        if step.touched.contains_key(&(writer.space().id, document.clone())) {
-            continue;
-        }
-        if writer.write(step, &document, Edit::Remove, &annotation).is_err()
-            && let Some(keeper) = &mut writer.space_mut().retention.keeper
-        {
-            keeper.retry_expiry();
-        }
-    }
+    Some(keeper.is_due(now, policy, rank))
 }

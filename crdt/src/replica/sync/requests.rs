@@ -4,7 +4,6 @@
 
 use minicbor::bytes::ByteVec;
 
-use super::first_sync::Freshness;
 use super::server::queue::Fetch;
 use super::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused, store_failing_response};
 use super::sessions::discovery::tagged;
@@ -19,6 +18,7 @@ use crate::exchange::{
 };
 use crate::gossip::{ScreenedNotice, ScreenedRequest};
 use crate::id::{AuthorKey, SpaceId};
+use crate::replica::freshness::Claim;
 
 use crate::replica::authority::admission::WitnessFault;
 use crate::replica::cause::JOIN_OF_REVOKED_KEY;
@@ -217,11 +217,13 @@ impl Core {
             self.record_greeting(step, *space, peer);
             self.membership().on_mark(*space, peer, greeting, &tagged);
         }
-        let ends_wait = |(space, greeting): (&SpaceId, &Greeting)| {
-            self.spaces.get(space).is_some_and(|space| space.first_sync.is_awaited())
-                && Freshness::of(&tagged, greeting.tag) == Freshness::Current
-        };
-        if common.iter().any(ends_wait) {
+        let mut may_confirm = false;
+        for (space, greeting) in &common {
+            let theirs = Claim::of(&tagged, greeting.tag);
+            may_confirm |=
+                self.spaces.get_mut(space).is_some_and(|space| space.freshness.on_claim(peer, theirs));
+        }
+        if may_confirm {
             self.sessions().sync_soon(step.now.monotonic, peer);
         }
         let (own, is_metered) = (self.identity.key(), self.peers.policy().is_metered());

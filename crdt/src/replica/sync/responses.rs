@@ -175,6 +175,9 @@ impl Core {
             }
         } else if let InFlight::Task(Task::Retention { space }) = in_flight {
             // The peer runs an older release, or withholds this space. Continue with the other spaces.
+            if code == RefusalCode::NotAdmitted {
+                self.spaces.entry(space).and_modify(|space| space.freshness.on_withheld(key));
+            }
             self.anti_entropy.leave_incomplete(key, space);
             if self.sessions().next_task(step, key).is_ok() {
                 return;
@@ -297,7 +300,7 @@ impl Core {
             theirs.iter().all(|(space, theirs)| self.items_fingerprint(*space) == Some(theirs.items));
         self.anti_entropy.record_progress(step, key, is_equal);
         self.sessions().plan_statements(key, &theirs);
-        self.sessions().plan_first_syncs(key, &theirs, greetings);
+        self.sessions().plan_coverage(key, &theirs, greetings);
         self.sessions().plan_reconciliations(step.now.monotonic, key, &theirs, greetings);
     }
 

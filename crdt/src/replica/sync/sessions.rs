@@ -44,11 +44,11 @@ use crate::identity::Identity;
 use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
 use crate::replica::effect::Counted;
+use crate::replica::freshness::Coverage;
 use crate::replica::options::Options;
 use crate::replica::space::QuotaState;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
-use crate::replica::sync::first_sync::Freshness;
 use crate::store::StoreError;
 use crate::time::Moment;
 
@@ -158,8 +158,8 @@ pub(crate) struct AntiEntropy {
     is_metered: bool,
     /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
     last_fingerprint: u64,
-    /// The sessions of this step that may complete the first sync of a space.
-    completed: Vec<(SpaceId, AuthorKey, Freshness)>,
+    /// The sessions that completed in this step.
+    completed: Vec<(SpaceId, AuthorKey, Coverage)>,
 }
 
 /// The parts of the replica that sync sessions use.
@@ -204,7 +204,7 @@ impl AntiEntropy {
         completed.clear();
         for peer in peers.values_mut() {
             peer.stalls.clear();
-            peer.first_syncs.clear();
+            peer.covered.clear();
         }
     }
 
@@ -275,14 +275,39 @@ impl AntiEntropy {
         }
     }
 
-    pub(crate) fn take_completed(&mut self) -> Vec<(SpaceId, AuthorKey, Freshness)> {
+    pub(crate) fn take_completed(&mut self) -> Vec<(SpaceId, AuthorKey, Coverage)> {
         std::mem::take(&mut self.completed)
     }
 
     /// Records that the current session with a peer leaves some of a space's changes unfetched.
     pub(crate) fn leave_incomplete(&mut self, key: AuthorKey, space: SpaceId) {
         if let Some(peer) = self.peers.get_mut(&key) {
-            peer.first_syncs.remove(&space);
+            peer.covered.remove(&space);
+        }
+    }
+
+    /// Records that the quota keeps the current session with a peer from fetching some of a space's changes.
+    fn leave_over_quota(&mut self, key: AuthorKey, space: SpaceId) {
+        if let Some(coverage) = self.coverage(key, space) {
+            coverage.is_partial = true;
+        }
+    }
+
+    fn coverage(&mut self, key: AuthorKey, space: SpaceId) -> Option<&mut Coverage> {
+        self.peers.get_mut(&key)?.covered.get_mut(&space)
+    }
+
+    pub(crate) fn is_fetching(&self, space: SpaceId) -> bool {
+        self.fetching
+            .range((space, ItemKey::LOWEST)..)
+            .next()
+            .is_some_and(|((fetched, _), _)| *fetched == space)
+    }
+
+    /// Schedules a session now, unless the last one failed and its backoff applies.
+    pub(crate) fn request_session(&mut self, now: Moment, key: AuthorKey) {
+        if let Some(peer) = self.peers.get_mut(&key).filter(|peer| peer.failures == 0) {
+            peer.due = peer.due.min(now);
         }
     }
 
@@ -501,7 +526,7 @@ impl<'a> Sessions<'a> {
         if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| should_yield && peer.running) {
             // Requeue behind the waiting peers. The next session reconciles again.
             peer.tasks.clear();
-            peer.first_syncs.clear();
+            peer.covered.clear();
             peer.introduced.clear();
             peer.due = step.now.monotonic;
         }
@@ -545,17 +570,16 @@ impl<'a> Sessions<'a> {
                 self.state.failures.clear(step, key);
             }
             if self.state.backoff.is_unwritable() {
-                peer.first_syncs.clear();
-            }
-            for (space, theirs) in std::mem::take(&mut peer.first_syncs) {
-                // Items that were left to another peer arrive with that peer's session.
-                let next_fetch = self.state.fetching.range((space, ItemKey::LOWEST)..).next();
-                if next_fetch.is_none_or(|((fetched, _), _)| *fetched != space) {
-                    self.state.completed.push((space, key, theirs));
-                }
+                peer.covered.clear();
             }
             // Keep an earlier sync that was requested during this session.
             peer.due = peer.due.min(step.now.monotonic + pause);
+            for (space, coverage) in std::mem::take(&mut peer.covered) {
+                // Items that were left to another peer arrive with that peer's session.
+                if !self.state.is_fetching(space) {
+                    self.state.completed.push((space, key, coverage));
+                }
+            }
         }
         Ok(())
     }

@@ -202,6 +202,26 @@ fn an_overdue_undo_is_not_added_to_the_same_undo_that_was_pruned() {
 }
 
 #[test]
+fn an_erased_edit_does_not_return_from_a_backup_of_its_original() {
+    for is_pruned in [false, true] {
+        let mut fleet = Fleet::with_keepers(2, &[0]);
+        diverge(&mut fleet, "doc", ["inc /n 3", r#"inc /n 1; set /a "card""#]);
+        let backup = fleet.mesh.nodes[1].backup();
+        if !is_pruned {
+            fleet.mesh.set_retention(fleet.space, [10_000, 10_000], &[0]);
+        }
+        fleet.heal();
+        fleet.run(0, "doc", "set /a 0");
+        fleet.wait_for_prune();
+        fleet.mesh.erase(0, fleet.space, "doc");
+        fleet.mesh.restore(1, fleet.space, &backup);
+        fleet.heal();
+        assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc")), (counters("#14"), vec![]));
+        assert!(!crate::retention::holds(&fleet.mesh, 1, "card"));
+    }
+}
+
+#[test]
 fn edits_of_an_erased_document_wait_for_a_person() {
     let mut fleet = Fleet::with_keepers(2, &[0]);
     diverge(

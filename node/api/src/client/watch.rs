@@ -201,7 +201,7 @@ impl<'client> Watch<'client> {
 
     async fn connect(&mut self) -> Result<Open, ClientError> {
         let query = &self.query;
-        let path = |entries: bool, present: bool| {
+        let path = |entries: bool, present: bool, replaces: bool| {
             let parameters = [
                 ("prefix", query.prefix.as_deref()),
                 ("since", query.since.as_deref()),
@@ -211,19 +211,22 @@ impl<'client> Watch<'client> {
                 ("entries", entries.then_some("true")),
                 ("where", query.filter.as_deref()),
                 ("present", present.then_some("true")),
+                ("replaces", query.replaces.as_deref().filter(|_| replaces)),
             ];
             route::with_query(&route::watch(&self.space), &parameters)
         };
         let last = self.position.as_ref().map(|position| position.0.as_str());
         let is_from_now = last.is_none() && query.since.is_none() && !query.initial;
         let (mut entries, mut present) = (query.entries, query.entries && is_from_now);
+        let mut replaces = true;
         let (response, connection) = loop {
-            match self.client.open_watch(&path(entries, present), last).await {
+            match self.client.open_watch(&path(entries, present, replaces), last).await {
                 // A 0.1 node has no entries, and a 0.2 node does not list the present ones.
                 Err(error) if entries && error.is_unknown_parameter("entries") => {
                     (entries, present) = (false, false)
                 }
                 Err(error) if present && error.is_unknown_parameter("present") => present = false,
+                Err(error) if replaces && error.is_unknown_parameter("replaces") => replaces = false,
                 opened => break opened?,
             }
         };

@@ -65,7 +65,7 @@ impl Backend {
         for (document, poison) in unbuilt {
             self.quarantine(space, document, poison);
         }
-        result.map_err(|problem| self.host.readiness.note_unfinished_join(space, ServiceError(problem)))
+        result.map_err(|problem| self.freshness().note_unfinished_join(space, ServiceError(problem)))
     }
 
     /// Waits for the caller's allowance, and then for the node's permits.

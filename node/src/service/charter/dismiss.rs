@@ -7,11 +7,12 @@ use starling_api::{
     Code,
     recovery::{Dismiss, Dismissed},
     space::Role,
-    warning::{HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK},
+    warning::NOT_SYNCED,
 };
-use starling_crdt::{admin::PlanError, replica::Command};
+use starling_crdt::admin::PlanError;
 
 use super::{Signing, key, would_stall};
+use crate::warnings::recovery::INCIDENT_WARNINGS;
 use crate::{
     service::{Service, ServiceError, access::Part, refused},
     warnings::warning_for,
@@ -24,16 +25,10 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let mut dismissed = Dismissed::default();
         if request.code == NOT_SYNCED.code {
-            if node.awaits_sync(space).is_some() {
-                node.command(space, Command::AssumeSynced).await?;
-                dismissed.incidents = 1;
-            }
+            dismissed.incidents = node.freshness().dismiss(space).await?.into();
             return Ok(dismissed);
         }
-        if ![HIDDEN_CHANGES, LATE_CHANGES, STRUCK, PRUNE_REFUSED, PRUNE_WITHDRAWN]
-            .iter()
-            .any(|kind| kind.code == request.code)
-        {
+        if !INCIDENT_WARNINGS.iter().any(|kind| kind.code == request.code) {
             let detail = "only hidden-changes, late-changes, struck, prune-refused, prune-withdrawn and not-synced can be dismissed";
             return Err(refused(Code::BadRequest, detail));
         }

@@ -21,11 +21,12 @@ use starling_crdt::{
 };
 
 use self::holders::Holders;
+use crate::service::freshness::Need;
 use crate::service::{
     Service, ServiceError,
     access::Part,
     backend::{Backend, turns::ReadTarget},
-    first_sync, read,
+    read,
     roster::{PREFIX_DIGITS_MIN, Roster},
 };
 
@@ -162,13 +163,12 @@ impl Selection<'_> {
     }
 
     async fn refuse_if_stale(&self, hidden: &[HiddenChange]) -> Result<(), ServiceError> {
-        if hidden.iter().any(|hidden| hidden.is_cut || hidden.is_overdue)
-            && self.node.is_stale(self.space).await
-        {
-            return Err(first_sync::stale(
-                "it could write cut or overdue edits a second time",
-                "dismiss that warning",
-            ));
+        if hidden.iter().any(|hidden| hidden.is_cut || hidden.is_overdue) {
+            let effect = "it could write cut or overdue edits a second time";
+            self.node
+                .freshness()
+                .require(self.space, Need::First, effect, "dismiss the warning `not-synced`")
+                .await?;
         }
         Ok(())
     }

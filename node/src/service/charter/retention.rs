@@ -20,9 +20,16 @@ use starling_crdt::{
 };
 
 use super::{Signed, Signing, key, malformed};
-use crate::service::{
-    Service, ServiceError, access::Part, backend::Backend, first_sync, read, report, roster::Roster,
-};
+use crate::service::freshness::{ALLOW_STALE, Need};
+use crate::service::{Service, ServiceError, access::Part, backend::Backend, read, report, roster::Roster};
+use starling_crdt::view::Reader;
+use std::collections::BTreeMap;
+
+/// The effect of ending a keeper's role on an old copy.
+pub(super) const UNDOES_PRUNES: &str =
+    "it may lack a keeper's latest prunes, which would stop counting on every member";
+/// Documents that one read lists for a count.
+const COUNT_PAGE: usize = 1_000;
 
 impl Service {
     /// The retention policy, and the progress of pruning and of the last erasure.
@@ -41,32 +48,28 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        if !request.allow_stale && !request.dry_run && node.is_stale(space).await {
-            return Err(first_sync::stale(
-                "it may not know the current policy and members",
-                "pass --allow-stale",
-            ));
+        let (own, freshness, dry_run) = (node.key(), node.freshness(), request.dry_run);
+        let needs_sync = !request.allow_stale && !dry_run;
+        let plan =
+            move |planner: &Planner<'_>, roster: &Roster| plan_retention(planner, roster, &request, own);
+        if needs_sync {
+            freshness
+                .require(space, Need::First, "it may not know the current policy and members", ALLOW_STALE)
+                .await?;
+            let ((_, policy), _) = signing.preview().run(node, space, plan.clone()).await?;
+            let RetentionStatus { policy: old, mut keepers, .. } = node.retention(space).await?;
+            if old.is_some_and(|old| old != policy)
+                && (keepers != policy.keepers() || policy.period().is_none())
+            {
+                keepers.retain(|keeper| !policy.keepers().contains(keeper));
+                freshness.require(space, Need::of_keepers(&keepers, own), UNDOES_PRUNES, ALLOW_STALE).await?;
+            }
         }
-        let own = node.key();
-        let planned = signing.run(node, space, move |planner, roster| {
-            let charter = planner.charter();
-            let policy = requested_policy(charter, &request, own, |text| {
-                roster.resolve_unique(text, |key| !charter.is_member(key))
-            })?;
-            let mut change = RetentionChange::default();
-            change.policy = describe_policy(&policy, roster);
-            let drafts = planner.retention(policy)?.drafts;
-            change.statement = drafts.last().map(|draft| draft.id().to_string());
-            if !drafts.is_empty() {
-                (change.opts_in, change.outdated) = opt_in(planner, roster);
-            }
-            if !request.force && !request.dry_run {
-                refuse_outdated(&change.outdated)?;
-            }
-            Ok((change, drafts))
-        });
-        let (mut change, Signed { applied, drafts }) = planned.await?;
+        let ((mut change, policy), Signed { applied, drafts }) = signing.run(node, space, plan).await?;
         (change.applied, change.drafts) = (applied, drafts);
+        if dry_run {
+            change.covered = node.run_blocking(move |reader| count_covered(reader, space, &policy)).await??;
+        }
         Ok(change)
     }
 
@@ -81,11 +84,11 @@ impl Service {
         };
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        if !request.allow_stale && !request.dry_run && node.is_stale(space).await {
-            return Err(first_sync::stale(
-                "it could keep an old value and miss changes",
-                "pass --allow-stale",
-            ));
+        if !request.allow_stale && !request.dry_run {
+            let need = Need::of_keepers(&node.retention(space).await?.keepers, node.key());
+            node.freshness()
+                .require(space, need, "it could keep an old value and erase newer ones", ALLOW_STALE)
+                .await?;
         }
         let own = node.key();
         let planned = signing.run(node, space, move |planner, roster| {
@@ -118,6 +121,63 @@ impl Backend {
         self.command(space, Command::Retention).await?;
         Ok(self.handle.recovery().retention(space))
     }
+}
+
+fn plan_retention(
+    planner: &Planner<'_>,
+    roster: &Roster,
+    request: &SetRetention,
+    own: AuthorKey,
+) -> super::Planned<(RetentionChange, RetentionPolicy)> {
+    let charter = planner.charter();
+    let (policy, plan) = match &request.accept_prune {
+        Some(id) => {
+            let id: starling_crdt::id::StatementId =
+                id.parse().map_err(|_| malformed("a prune's ID has 64 hex digits"))?;
+            let policy =
+                charter.retention_policy().ok_or_else(|| malformed("the space has never had a retention"))?;
+            (policy.clone(), planner.accept_baseline(id.0)?)
+        }
+        None => {
+            let policy = requested_policy(charter, request, own, |text| {
+                roster.resolve_unique(text, |key| !charter.is_member(key))
+            })?;
+            (policy.clone(), planner.retention(policy)?)
+        }
+    };
+    let mut change = RetentionChange::default();
+    change.policy = describe_policy(&policy, roster);
+    change.statement = plan.drafts.last().map(|draft| draft.id().to_string());
+    if !plan.drafts.is_empty() {
+        (change.opts_in, change.outdated) = opt_in(planner, roster);
+    }
+    if !request.force && !request.dry_run {
+        refuse_outdated(&change.outdated)?;
+    }
+    Ok(((change, policy), plan.drafts))
+}
+
+/// Counts the documents that each expiry rule covers. Blocks.
+fn count_covered(
+    reader: &Reader,
+    space: SpaceId,
+    policy: &RetentionPolicy,
+) -> Result<BTreeMap<String, u64>, ServiceError> {
+    let mut counts = BTreeMap::new();
+    for prefix in policy.expiry().map(|(prefix, _)| prefix.as_str()) {
+        let (count, mut after) = (counts.entry(prefix.to_owned()).or_default(), None::<String>);
+        loop {
+            let page = reader.list(space, prefix, after.as_deref(), COUNT_PAGE, false)?;
+            *count +=
+                page.documents.iter().filter(|(name, _)| policy.expiry_prefix(name) == Some(prefix)).count()
+                    as u64;
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(counts)
 }
 
 /// The policy that a request asks for, with the charter's values for the settings that it omits. `node` is the keeper

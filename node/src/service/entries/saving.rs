@@ -10,13 +10,12 @@ use starling_crdt::{entry::Saved, id::SpaceId, replica::Command};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    entries::{Contents, FIRST_SYNC_MAX},
+    entries::{ARRIVAL_MAX, Contents},
     service::{Service, access::Target, backend::Backend},
-    sync_record::Reason,
 };
 
 /// Interval at which refreshes are saved. A restarted node awaits a newer version for as long.
-const REFRESH_PERIOD: Duration = FIRST_SYNC_MAX;
+const REFRESH_PERIOD: Duration = ARRIVAL_MAX;
 /// Long-term rate of background writes: about 350 MB a day.
 const BYTES_PER_SECOND: usize = 4 * 1024;
 /// Bounds on the share of the budget that one write uses. A small write wears the disk by more than its size.
@@ -62,7 +61,7 @@ impl Service {
 
 /// Restores one space. Returns true if an entry of another node needs a refresh to stay alive.
 async fn restore(node: &Backend, space: SpaceId, mut saved: Vec<Saved>) -> bool {
-    if node.awaits_sync(space) == Some(Reason::Restored) {
+    if node.freshness().awaits_sync(space).is_some_and(|source| source.has_lost_data()) {
         // The file is as old as the backup, so only its removals are certain.
         saved.retain(|version| version.expiry().is_none());
     }
@@ -70,7 +69,7 @@ async fn restore(node: &Backend, space: SpaceId, mut saved: Vec<Saved>) -> bool 
     let runs_out = |version: &Saved| {
         let (expiry, (name, ttl)) = (version.expiry()?, version.name_and_ttl()?);
         let remaining = Duration::from_millis(u64::try_from(expiry.0.saturating_sub(now.0)).unwrap_or(0));
-        (remaining < FIRST_SYNC_MAX).then_some((version.author(), name, ttl))
+        (remaining < ARRIVAL_MAX).then_some((version.author(), name, ttl))
     };
     let running_out: Vec<_> = saved.iter().filter_map(runs_out).collect();
     // After a failure, the entries return from peers or with their next refresh.

@@ -32,7 +32,7 @@ use super::{
     selection::{Earlier, Selection},
     spaces::Followed,
 };
-use crate::service::{Service, ServiceError, read::parse_value, readiness::CHECK_PERIOD, report};
+use crate::service::{Service, ServiceError, freshness::readiness::CHECK_PERIOD, read::parse_value, report};
 
 /// Larger values are left out of events, because clients limit an event's size.
 const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -94,7 +94,15 @@ impl Service {
             Some(entries) if query.present || selection.is_some() => entries.list_present(),
             _ => {}
         }
-        let marker = if watch.awaits_sync() { Marker::AwaitingFirstSync } else { Marker::AwaitingEntries };
+        let replaced = query.replaces.as_deref().map(Positions::parse).transpose()?;
+        let replaces_other = replaced.is_some_and(|(position, _)| {
+            !starling_crdt::internal::is_of_store(position, watch.node.store().store_id())
+        });
+        let marker = if watch.awaits_sync(replaces_other) {
+            Marker::AwaitingFirstSync { replaces_other }
+        } else {
+            Marker::AwaitingEntries
+        };
         let progress = Progress {
             reader: watch.node.reader().clone(),
             spaces: watch.spaces.clone(),
@@ -131,9 +139,11 @@ impl Service {
 }
 
 impl Watch {
-    fn awaits_sync(&self) -> bool {
+    /// `replaces_other` is true if the watcher holds a state from another store, which an empty one must not replace.
+    fn awaits_sync(&self, replaces_other: bool) -> bool {
+        let freshness = self.node.freshness();
         let awaits =
-            |space| self.node.host.readiness.is_unsynced(space) || self.node.awaits_sync(space).is_some();
+            |space| freshness.is_incomplete(space) || (replaces_other && freshness.is_assumed(space));
         self.spaces.list().is_ok_and(|spaces| spaces.into_iter().any(awaits))
     }
 }
@@ -167,7 +177,9 @@ type Step = (Update, Option<Position>);
 #[derive(Clone, Copy)]
 enum Marker {
     /// The node has not finished its first sync, so its documents are incomplete.
-    AwaitingFirstSync,
+    AwaitingFirstSync {
+        replaces_other: bool,
+    },
     /// The node may still be fetching entries from its peers.
     AwaitingEntries,
     /// The marker is sent as soon as the pending entries have been.
@@ -202,7 +214,7 @@ impl Source {
             }
             // Nothing is ready to send. Advance the marker, or wait and check it again.
             match self.marker {
-                Marker::AwaitingFirstSync if !self.watch.awaits_sync() => {
+                Marker::AwaitingFirstSync { replaces_other } if !self.watch.awaits_sync(replaces_other) => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     (self.marker, self.watch.behind) = (Marker::AwaitingEntries, true);
                     continue;
@@ -215,7 +227,7 @@ impl Source {
                     self.marker = Marker::Sent;
                     return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
                 }
-                Marker::AwaitingFirstSync | Marker::AwaitingEntries | Marker::Sent => {}
+                Marker::AwaitingFirstSync { .. } | Marker::AwaitingEntries | Marker::Sent => {}
             }
             let entries = self.entries.as_mut();
             tokio::select! {

@@ -5,18 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::findings::Findings;
 use crate::charter::Warrant;
 use crate::history::ItemKey;
 use crate::id::{Actor, DocumentName};
+use crate::replica::background::Backoff;
 use crate::time::Moment;
 
 /// Maximum number of cached warrants. The cache is cleared when full.
 const WARRANTS_MAX: usize = 65_536;
-/// Delay before retrying a sweep after a store error or while the space is full.
-const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The position of a sweep.
 #[derive(Clone)]
@@ -35,7 +33,7 @@ pub(crate) struct Review {
     pub(super) cursor: Option<Cursor>,
     /// Documents found by the last page of the sweep and not yet reviewed.
     pub(super) queue: BTreeSet<DocumentName>,
-    retry_at: Option<Moment>,
+    retry: Backoff,
     pub(crate) findings: Findings,
 }
 
@@ -46,16 +44,24 @@ impl Review {
         // The sweep would miss a document whose late changes are no longer late.
         self.queue.extend(self.findings.documents().cloned());
         self.cursor = Some(Cursor::Items(ItemKey::LOWEST));
-        self.retry_at = None;
+        self.retry = Backoff::default();
+    }
+
+    /// Starts the sweep again after a failure.
+    pub(super) fn retry(&mut self, now: Moment) {
+        let retry = self.retry;
+        self.restart();
+        self.retry = retry;
+        self.retry.take_due(now);
     }
 
     /// Returns the time at which the sweep continues. Until this is `None`, any document may need a review.
     pub(crate) fn wakeup(&self, now: Moment) -> Option<Moment> {
-        if self.cursor.is_some() || !self.queue.is_empty() { Some(now) } else { self.retry_at }
+        if self.cursor.is_some() || !self.queue.is_empty() { Some(now) } else { self.retry.wakeup() }
     }
 
     pub(crate) fn retry_later(&mut self, now: Moment) {
-        self.retry_at = Some(now + RETRY_DELAY);
+        self.retry.fail(now);
     }
 
     pub(super) fn warrant(&self, actor: Actor) -> Option<Option<Arc<Warrant>>> {

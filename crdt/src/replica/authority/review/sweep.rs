@@ -55,12 +55,12 @@ impl Space {
         Ok(cutoff.is_some_and(|cutoff| cutoff.seq < delta.first_seq))
     }
 
-    pub(super) fn scan(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+    pub(super) fn scan(&mut self, store: &dyn StoreRead, now: crate::time::Moment) -> Result<(), StoreError> {
         match self.review.cursor.take() {
             Some(Cursor::Items(from)) => self.scan_items(store, from),
             Some(Cursor::Quarantine(from)) => self.scan_quarantine(store, &from),
             None => {
-                self.review.restart();
+                self.review.retry(now);
                 Ok(())
             }
         }

@@ -1,7 +1,6 @@
 //! The transitions of the state machine in `work`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::super::Progress;
 use super::super::apply::install_document;
@@ -9,16 +8,18 @@ use super::super::erase::erase_page;
 use super::super::job::Output;
 use super::super::work::{Candidate, Cutting, Stage, Work};
 use crate::exchange::Signed;
-use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::id::{AuthorKey, StatementId};
+use crate::replica::background::{Backoff, run_page};
 use crate::replica::document_writer::DocumentWriter;
-use crate::replica::effect::{Note, store_error};
+use crate::replica::effect::store_error;
 use crate::replica::event::Action;
 use crate::replica::space::Space;
 use crate::replica::step::Step;
-use crate::retention::{Baseline, Checked, Cut, CutPage, Deleted, Garbage, Header, Page, Plan, Rules};
+use crate::retention::{Baseline, Checked, Cut, CutPage, Deleted, Garbage, Header, Page, Rules};
 use crate::store::retention::{BlobId, Kind};
 use crate::store::tables::REWRITE_KEY;
 use crate::store::{StoreError, Table};
+use std::collections::BTreeMap;
 
 /// Most unused blobs removed in one step.
 const BLOBS_REMOVED_MAX: usize = 512;
@@ -81,12 +82,17 @@ impl Space {
         step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(self.index, &[]), Vec::new());
         let generation = header.generation;
         (retention.installed, retention.ledger) = (Some(header), Some(baseline.ledger.clone()));
-        (retention.progress, retention.schedule.has_damage) = (Progress::Unfinished, false);
+        retention.progress = Progress::Unfinished;
         let deleted = retention.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });
         Stage::Install(Arc::new(self.rules(step.now, own, Some(baseline), deleted))).into()
     }
 
-    fn finish_install(&mut self, step: &mut Step<'_>, rules: &Rules) -> Result<Work, StoreError> {
+    fn finish_install(
+        &mut self,
+        step: &mut Step<'_>,
+        rules: &Rules,
+        last: &Page,
+    ) -> Result<Work, StoreError> {
         let retention = &mut self.retention;
         retention.schedule.has_garbage = true;
         if rules.deleted == Deleted::DropUnused {
@@ -94,11 +100,12 @@ impl Space {
             retention.save(step, self.index);
             return Ok(Work::default());
         }
-        if retention.schedule.has_damage {
+        if last.has_skipped {
             retention.progress = Progress::Damaged;
-            retention.schedule.back_off(step.now.monotonic);
+            retention.schedule.retry.fail(step.now.monotonic);
         } else {
-            (retention.progress, retention.schedule.retry_delay) = (Progress::Complete, Duration::ZERO);
+            retention.progress = Progress::Complete;
+            retention.schedule.retry = Backoff::default();
             step.transaction.remove(Table::Meta, Kind::Unfinished.key(self.index, &[]));
         }
         retention.overdue.clear_applied(step, self.index, &rules.baseline.ledger)?;
@@ -208,8 +215,8 @@ fn transition(
             }
         }
         (Stage::Open(header), Some(Output::Damaged(baseline))) => {
-            let work = space.begin_install(step, own, Candidate { header, baseline });
-            space.retention.schedule.has_damage = true;
+            let mut work = space.begin_install(step, own, Candidate { header, baseline });
+            work.page.has_skipped = true;
             work
         }
         (Stage::Open(header), _) if space.retention.is_installed(&header) => {
@@ -232,42 +239,29 @@ fn transition(
             if next.is_last { sign_cut(writer, step, *cutting)? } else { at(Stage::Cut(cutting), next) }
         }
         (Stage::Install(rules), Some(Output::Planned(_, next))) if next.is_last => {
-            space.finish_install(step, &rules)?
+            space.finish_install(step, &rules, &next)?
         }
-        (Stage::Install(rules), Some(Output::Planned(plans, next))) => {
-            install_page(writer, step, &rules, plans)?;
+        (Stage::Install(rules), Some(Output::Planned(plans, mut next))) => {
+            let mut plans = BTreeMap::from_iter(plans);
+            next.has_skipped |=
+                run_page(step, "prune", Vec::from_iter(plans.keys().cloned()), |step, name| {
+                    install_document(writer, step, name, &rules, plans.remove(name).transpose()?)
+                        .map_err(store_error)
+                })?;
             at(Stage::Install(rules), next)
         }
-        (Stage::Erase(erasures), _) => {
-            match erase_page(writer, step, &erasures, &page).map_err(store_error)? {
-                next if next.is_last => Stage::Collect(erasures, None).into(),
-                next => at(Stage::Erase(erasures), next),
+        (Stage::Erase(erasures), _) => match erase_page(writer, step, &erasures, &page)? {
+            next if next.is_last && next.has_skipped => {
+                writer.space_mut().retention.schedule.retry.fail(step.now.monotonic);
+                Work::default()
             }
-        }
+            next if next.is_last => Stage::Collect(erasures, None).into(),
+            next => at(Stage::Erase(erasures), next),
+        },
         (Stage::Collect(erasures, _), Some(Output::Garbage(garbage)))
         | (Stage::Collect(erasures, Some(garbage)), _) => space.collect(step, erasures, garbage),
         _ => Work::default(),
     })
-}
-
-fn install_page(
-    writer: &mut DocumentWriter<'_>,
-    step: &mut Step<'_>,
-    rules: &Rules,
-    plans: Vec<(DocumentName, Result<Plan, StoreError>)>,
-) -> Result<(), StoreError> {
-    for (name, plan) in plans {
-        match plan
-            .and_then(|plan| install_document(writer, step, &name, rules, Some(plan)).map_err(store_error))
-        {
-            Err(error @ StoreError::Corrupt(_)) => {
-                step.note(Note::StoreFault { error });
-                writer.space_mut().retention.schedule.has_damage = true;
-            }
-            outcome => outcome?,
-        }
-    }
-    Ok(())
 }
 
 /// Signs a finished cut, unless it would change nothing. The header is published only after it passes the check.

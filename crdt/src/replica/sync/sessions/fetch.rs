@@ -21,6 +21,7 @@ impl Sessions<'_> {
         mut goals: Goals,
     ) -> Option<(InFlight, Request)> {
         if self.is_quota_exhausted(space) {
+            self.state.leave_over_quota(peer, space);
             // Fork proofs are fetched even when the quota is full.
             goals.retain(|_, goal| matches!(goal, Goal::ProveFork(_)));
         }

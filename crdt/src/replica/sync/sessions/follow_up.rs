@@ -20,7 +20,7 @@ impl Sessions<'_> {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         peer.running = false;
         peer.tasks.clear();
-        peer.first_syncs.clear();
+        peer.covered.clear();
         let doubled = RETRY_DELAY * 2_u32.pow(peer.failures.min(RETRY_DOUBLINGS_MAX));
         peer.failures = peer.failures.saturating_add(1);
         let delay = retry.map_or(doubled, |retry| retry.clamp(BUSY_DELAY.0, BUSY_DELAY.1));
@@ -54,8 +54,15 @@ impl Sessions<'_> {
         let now = step.now.monotonic;
         let forked: Vec<_> =
             forked.into_iter().filter_map(|item| Some((item, self.unproven_fork(space, item)?))).collect();
-        let Some(peer) = self.state.peers.get(&key) else { return };
         let has_quota = !self.is_quota_exhausted(space);
+        let is_checking = self.context.spaces.get(&space).is_some_and(|space| space.freshness.is_checking());
+        if let Some(coverage) = self.state.coverage(key, space) {
+            coverage.is_partial |= !has_quota && !wants.is_empty();
+            if is_checking {
+                coverage.wanted.extend(wants.clone());
+            }
+        }
+        let Some(peer) = self.state.peers.get(&key) else { return };
         let wants =
             wants.into_iter().filter(|(item, seq)| has_quota && !peer.is_refused(now, (space, *item), *seq));
         let mut goals: Goals = wants.map(|(item, seq)| (item, Goal::Reach(seq))).collect();

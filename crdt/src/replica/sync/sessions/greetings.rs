@@ -11,9 +11,9 @@ use crate::charter::VerifiedStatement;
 use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::jitter::between;
+use crate::replica::freshness::{Claim, Coverage};
 use crate::replica::members::metered;
 use crate::replica::space::Space;
-use crate::replica::sync::first_sync::Freshness;
 use crate::time::Moment;
 
 /// One in this many reconciliations of a large space uses a random salt, and so hashes all items.
@@ -87,8 +87,8 @@ impl Sessions<'_> {
         }
     }
 
-    /// Records the spaces whose first sync the current session may complete, or whose receipts wait for one.
-    pub(crate) fn plan_first_syncs(
+    /// Records the spaces that the current session covers.
+    pub(crate) fn plan_coverage(
         &mut self,
         key: AuthorKey,
         theirs: &BTreeMap<SpaceId, Greeting>,
@@ -96,14 +96,11 @@ impl Sessions<'_> {
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for (id, greeting) in theirs {
-            if self
-                .context
-                .spaces
-                .get(id)
-                .is_some_and(|space| !space.first_sync.is_done() || space.retention.is_enabled())
-            {
-                peer.first_syncs.insert(*id, Freshness::of(greetings, greeting.tag));
-            }
+            let is_partial =
+                self.context.spaces.get(id).is_some_and(|space| space.freshness.withholds_from(key));
+            let theirs = if is_partial { Claim::Waiting } else { Claim::of(greetings, greeting.tag) };
+            let began = peer.session_started_at;
+            peer.covered.insert(*id, Coverage { theirs, began, is_partial, wanted: Vec::new() });
         }
     }
 
@@ -159,11 +156,13 @@ impl Sessions<'_> {
                 self.state.leave_incomplete(key, *id);
             } else if fingerprints.mine == fingerprints.theirs {
                 equal.insert(*id);
-            } else if !self.is_stalled(now, key, *id, greeting.items) {
+            } else if space.freshness.is_checking() || !self.is_stalled(now, key, *id, greeting.items) {
                 tasks.push(match total.filter(|total| self.begin_listing(*id, *total)) {
                     Some(total) => Task::List(ListTask { space: *id, fingerprints, total, after: None }),
                     None => self.reconcile_task(key, space, fingerprints),
                 });
+            } else if self.is_quota_exhausted(*id) {
+                self.state.leave_over_quota(key, *id);
             }
         }
         let own = self.context.identity.key();
@@ -173,12 +172,16 @@ impl Sessions<'_> {
         }
         // Both sides start a session on connect. In that first session the node with the lower key reconciles
         // immediately. The other waits, unless it awaits a sync or the peer is far behind and would take long.
-        let is_awaited = |id| self.context.spaces.get(id).is_some_and(|space| space.first_sync.is_awaited());
+        let is_awaited = |id| {
+            self.context.spaces.get(id).is_some_and(|space| {
+                space.freshness.claim() != Claim::Current || space.freshness.is_checking()
+            })
+        };
         if !peer.is_first_session || own < key || !peer.far_behind.is_empty() || theirs.keys().any(is_awaited)
         {
             peer.tasks.extend(tasks);
         } else if !tasks.is_empty() {
-            peer.first_syncs.retain(|space, _| equal.contains(space));
+            peer.covered.retain(|space, _| equal.contains(space));
             let due = now + between(self.context.rng, SYNC_LATER.1, SYNC_LATER.1 * 2);
             peer.due = peer.due.min(due);
         }
@@ -201,7 +204,7 @@ pub(crate) fn greetings_for<'s>(
             statements: space.charter.fingerprint(),
             items: space.items.fingerprint(),
         });
-        extra.extend(space.first_sync.greeting(tag));
+        extra.extend(space.freshness.claim().greeting(tag));
         extra.extend((is_metered && space.charter.is_member(peer)).then(|| metered::mark(tag, space, own)));
     }
     greetings.append(&mut extra);

@@ -12,7 +12,7 @@ use crate::address::Address;
 use crate::history::ItemKey;
 use crate::id::SpaceId;
 use crate::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
-use crate::replica::sync::first_sync::Freshness;
+use crate::replica::freshness::Coverage;
 use crate::time::Moment;
 
 /// Maximum number of offered items queued for fetching, per peer and space. The next reconciliation finds the rest.
@@ -71,8 +71,8 @@ pub(crate) struct Peer {
     pub(super) far_behind: BTreeMap<SpaceId, Moment>,
     /// True until the first session on this connection completes. The peer starts one at the same time.
     pub(super) is_first_session: bool,
-    /// Spaces without a sync in this run that the current session covers, with the freshness of the peer's copy.
-    pub(super) first_syncs: BTreeMap<SpaceId, Freshness>,
+    /// The spaces that the current session syncs completely, as far as is known.
+    pub(super) covered: BTreeMap<SpaceId, Coverage>,
 }
 
 impl Peer {
@@ -104,7 +104,7 @@ impl Peer {
             stalls: BTreeMap::new(),
             far_behind: BTreeMap::new(),
             is_first_session: true,
-            first_syncs: BTreeMap::new(),
+            covered: BTreeMap::new(),
         }
     }
 
@@ -185,7 +185,7 @@ impl Peer {
         self.discovery.probed.remove(&space);
         self.stalls.remove(&space);
         self.far_behind.remove(&space);
-        self.first_syncs.remove(&space);
+        self.covered.remove(&space);
         self.refused.retain(|(space_id, _), _| *space_id != space);
         self.deferred.retain(|(space_id, _), _| *space_id != space);
     }

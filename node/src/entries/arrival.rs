@@ -9,13 +9,13 @@ use starling_crdt::{id::SpaceId, time::Moment};
 use super::Key;
 
 /// A node that has just started gets at least this long to fetch entries from its peers.
-const FIRST_SYNC_MIN: Duration = Duration::from_secs(3);
+const ARRIVAL_MIN: Duration = Duration::from_secs(3);
 /// A wait ends once no new name has arrived for this long.
-const FIRST_SYNC_QUIET: Duration = Duration::from_secs(2);
+const ARRIVAL_QUIET: Duration = Duration::from_secs(2);
 /// Ends a wait in a partition, and in a fleet where new names never stop.
-pub(crate) const FIRST_SYNC_MAX: Duration = Duration::from_secs(30);
+pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(30);
 
-pub(super) struct FirstSync {
+pub(super) struct Arrival {
     start: Wait,
     /// The spaces that await their first peer, or have synced with it.
     spaces: BTreeMap<SpaceId, Wait>,
@@ -36,23 +36,23 @@ struct Refresh {
 
 impl Wait {
     fn new(uptime: Duration, length: Duration) -> Self {
-        Self { end: uptime + length, end_max: uptime + FIRST_SYNC_MAX }
+        Self { end: uptime + length, end_max: uptime + ARRIVAL_MAX }
     }
 
     fn extend(&mut self, uptime: Duration) {
         if uptime < self.end {
-            self.end = (uptime + FIRST_SYNC_QUIET).clamp(self.end, self.end_max);
+            self.end = (uptime + ARRIVAL_QUIET).clamp(self.end, self.end_max);
         }
     }
 }
 
-impl FirstSync {
+impl Arrival {
     pub(super) fn new(uptime: Duration) -> Self {
-        Self { start: Wait::new(uptime, FIRST_SYNC_MIN), spaces: BTreeMap::new(), refreshes: BTreeMap::new() }
+        Self { start: Wait::new(uptime, ARRIVAL_MIN), spaces: BTreeMap::new(), refreshes: BTreeMap::new() }
     }
 
     pub(super) fn await_peer(&mut self, space: SpaceId, uptime: Duration) {
-        self.spaces.entry(space).or_insert(Wait::new(uptime, FIRST_SYNC_MAX));
+        self.spaces.entry(space).or_insert(Wait::new(uptime, ARRIVAL_MAX));
     }
 
     pub(super) fn await_refresh(
@@ -62,12 +62,12 @@ impl FirstSync {
         ttl: Duration,
         uptime: Duration,
     ) {
-        self.refreshes.insert(key, Refresh { deadline, end: uptime + ttl.min(FIRST_SYNC_MAX) });
+        self.refreshes.insert(key, Refresh { deadline, end: uptime + ttl.min(ARRIVAL_MAX) });
     }
 
     /// Records a space's first sync of documents. Its entries arrive at about the same time.
     pub(super) fn on_synced(&mut self, space: SpaceId, uptime: Duration) {
-        self.spaces.insert(space, Wait::new(uptime, FIRST_SYNC_QUIET));
+        self.spaces.insert(space, Wait::new(uptime, ARRIVAL_QUIET));
     }
 
     pub(super) fn on_new_name(&mut self, space: SpaceId, uptime: Duration) {
@@ -108,14 +108,14 @@ mod tests {
     const SPACE: SpaceId = SpaceId([1; 32]);
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn end(sync: &FirstSync, prefix: &str) -> u32 {
+    fn end(sync: &Arrival, prefix: &str) -> u32 {
         (0..).find(|second| !sync.is_running(&[SPACE], prefix, *second * SECOND)).expect("an end")
     }
 
     #[test]
-    fn the_first_sync_lasts_while_names_arrive_and_never_starts_again() {
+    fn the_wait_lasts_while_names_arrive_and_never_starts_again() {
         for (arrivals, expected) in [(10..11, 13), (10..18, 19), (10..100, 40), (14..100, 13)] {
-            let mut sync = FirstSync::new(10 * SECOND);
+            let mut sync = Arrival::new(10 * SECOND);
             arrivals.for_each(|second| sync.on_new_name(SPACE, second * SECOND));
             assert_eq!(end(&sync, ""), expected);
         }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_slow_peer_is_awaited_but_a_partition_is_not() {
-        let mut sync = FirstSync::new(Duration::ZERO);
+        let mut sync = Arrival::new(Duration::ZERO);
         sync.await_peer(SPACE, Duration::ZERO);
         assert_eq!(end(&sync, ""), 30);
         sync.on_synced(SPACE, 7 * SECOND);
@@ -136,7 +136,7 @@ mod tests {
     fn a_saved_entry_is_awaited_for_one_ttl_or_until_its_author_is_heard() {
         let key = (SPACE, "svc/a".to_owned());
         for (deadline, now, expected) in [(None, 5, 20), (Some(5), 1, 20), (None, 1, 3), (Some(9), 6, 3)] {
-            let mut sync = FirstSync::new(Duration::ZERO);
+            let mut sync = Arrival::new(Duration::ZERO);
             sync.await_refresh(key.clone(), Some(Moment(5)), 20 * SECOND, Duration::ZERO);
             sync.on_version(&key, deadline.map(Moment), Moment(now));
             assert_eq!([end(&sync, "svc/"), end(&sync, "other/")], [expected, 3], "{deadline:?} at {now}");

@@ -1,0 +1,130 @@
+//! Nodes that are behind, restored or empty: what they say, and what they refuse.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Stdio;
+
+use crate::restoring::{on, stop};
+use crate::retention::{Fleet, TIMEOUT, ask, connect, json, text, warning};
+use crate::schema::fits;
+use crate::support::{Node, until, wait_for};
+
+fn is_ready(fleet: &Fleet, name: &str) -> bool {
+    let (mut socket, mut reply) =
+        (UnixStream::connect(fleet.path(&format!("{name}/api.sock"))).unwrap(), String::new());
+    socket.write_all(b"GET /readyz?synced HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+    socket.read_to_string(&mut reply).unwrap();
+    reply.starts_with("HTTP/1.1 200")
+}
+
+fn until_state(node: &Node, state: &str) {
+    until(state, TIMEOUT, || json(node, "status")["freshness"][0]["state"] == state);
+}
+
+#[test]
+fn an_empty_first_host_replaces_no_files_and_ends_no_wait() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, "put f/a {} --confirm 1");
+    let sync = format!("sync f/ --to {} --once", fleet.path("files"));
+    text(&hub, &sync);
+    text(&till, &format!("backup --with-identity {}", fleet.path("backup")));
+    text(&hub, "put f/b {}");
+    stop(till);
+    stop(hub);
+    let empty = fleet.start("empty");
+    let mut waiting = empty.command(&Vec::from_iter(sync.split(' '))).stderr(Stdio::null()).spawn().unwrap();
+    until("the first host is ready", TIMEOUT, || is_ready(&fleet, "empty"));
+    until_state(&empty, "assumed");
+    // Files that come from this very store are replaced without a member.
+    text(&empty, "put own/a {}");
+    (0..2).for_each(|_| drop(text(&empty, &format!("sync own/ --to {} --once", fleet.path("own")))));
+    assert!(waiting.try_wait().unwrap().is_none());
+
+    on(Path::new(&fleet.path("restored")), &["restore", &fleet.path("backup")]).expect(0);
+    let restored = fleet.start("restored");
+    connect(&restored, &empty);
+    until("it waits only for the hub", TIMEOUT, || {
+        warning(&restored, "not-synced").unwrap().contains("waits for hub ")
+    });
+    until_state(&empty, "waiting");
+    assert!(!is_ready(&fleet, "restored"));
+    ask(&restored, "undo --author hub --since 1h --yes").expect(5);
+    text(&restored, "undo --author hub --since 1h --prefix none/ --yes --allow-stale");
+    let hub = fleet.start("hub");
+    connect(&empty, &hub);
+    until_state(&restored, "confirmed");
+    assert!(wait_for(&mut waiting, TIMEOUT).unwrap().success());
+    assert_eq!(
+        fs::read_dir(fleet.path("files"))
+            .unwrap()
+            .flatten()
+            .filter(|file| !file.file_name().to_string_lossy().starts_with('.'))
+            .count(),
+        2
+    );
+}
+
+#[test]
+fn readiness_outlives_a_restart_but_not_the_store() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&till, "put a {} --confirm 1");
+    until_state(&hub, "confirmed");
+    until("the hub is ready", TIMEOUT, || is_ready(&fleet, "hub"));
+    text(&till, "space create other");
+    let ticket = text(&till, "--space other invite");
+    stop(till);
+    stop(hub);
+    let hub = Node::start(fleet.path("hub").as_ref(), &["--join", &ticket]);
+    assert!(is_ready(&fleet, "hub"));
+    fits("status", &json(&hub, "status"));
+    assert!(text(&hub, "status").contains("ago, before this node started"));
+    stop(hub);
+
+    fs::remove_file(fleet.path("hub/store.redb")).unwrap();
+    let hub = Node::start(fleet.path("hub").as_ref(), &[]);
+    assert!(warning(&hub, "not-synced").unwrap().contains("lost its store"));
+    stop(hub);
+    let hub = fleet.start("hub");
+    assert!(warning(&hub, "not-synced").unwrap().contains("counts as restored") && !is_ready(&fleet, "hub"));
+    text(&hub, "--space * dismiss not-synced");
+    assert_eq!(warning(&hub, "not-synced"), None);
+}
+
+#[test]
+fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced_end() {
+    let (fleet, hub, till) = Fleet::new();
+    (0..2).for_each(|_| drop(text(&hub, "inc s/a /n 1 --confirm 1")));
+    let rules = "space retention 5s --expire s/=1d --expire s/a=2d --dry-run --output json";
+    assert_eq!(fleet.admin(&hub, rules).expect(0).json()["covered"], serde_json::json!({"s/": 0, "s/a": 1}));
+    fleet.admin(&till, "space retention 1h --grace 5s --keeper hub --yes").expect(0);
+    until("the policy arrives", TIMEOUT, || json(&hub, "space retention")["policy"].is_object());
+    text(&till, "peers block hub");
+    fleet.admin(&hub, "space retention 5s --yes").expect(0);
+    for line in [
+        "erase s/a --yes",
+        "revoke hub --yes",
+        "space retention off --yes",
+        "space retention 1h --keeper till --yes",
+    ] {
+        assert!(fleet.admin(&till, line).expect(5).stderr.contains("--allow-stale"), "{line}");
+    }
+    until("a prune", TIMEOUT, || json(&hub, "space retention")["last_prune"].is_object());
+    // Two statements make this side's policy the later one.
+    fleet.admin(&till, "space retention 2h --yes").expect(0);
+    fleet.admin(&till, "space retention off --yes --allow-stale").expect(0);
+    text(&till, "peers unblock hub");
+    until("the warning", TIMEOUT, || warning(&hub, "prune-invalid").is_some());
+    let warnings = json(&hub, "status")["warnings"].take();
+    let invalid = warnings.as_array().unwrap().iter().find(|one| one["code"] == "prune-invalid").unwrap();
+    fleet.admin(&till, invalid["command"].as_str().unwrap().trim_start_matches("starling ")).expect(0);
+    until("the repair", TIMEOUT, || {
+        warning(&hub, "prune-invalid").is_none() && json(&till, "space retention")["last_prune"].is_object()
+    });
+
+    stop(hub);
+    stop(till);
+    let till = fleet.start("till");
+    fleet.admin(&till, &format!("space rotate-admin --out {}", fleet.path("new.pem"))).expect(5);
+}

@@ -1,0 +1,63 @@
+//! The rule for background jobs that work through documents: skip one that fails, report it, and retry with backoff.
+
+use std::time::Duration;
+
+use super::effect::Note;
+use super::step::Step;
+use crate::id::DocumentName;
+use crate::store::StoreError;
+use crate::time::Moment;
+
+/// Bounds on the delay before a retry.
+const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60 * 60));
+
+/// A retry timer whose delay doubles. The default has no retry pending.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Backoff {
+    at: Option<Moment>,
+    delay: Duration,
+}
+
+impl Backoff {
+    /// Schedules a retry, unless one is pending.
+    pub(crate) fn fail(&mut self, now: Moment) {
+        if self.at.is_none() {
+            self.delay = (self.delay * 2).clamp(RETRY.0, RETRY.1);
+            self.at = Some(now + self.delay);
+        }
+    }
+
+    pub(crate) fn wakeup(&self) -> Option<Moment> {
+        self.at
+    }
+
+    /// Returns true once for each retry, when it is due.
+    pub(crate) fn take_due(&mut self, now: Moment) -> bool {
+        self.at.take_if(|at| *at <= now).is_some()
+    }
+}
+
+/// Runs `work` on one page of documents. Returns true if any failed, so that the job must be retried after its last page.
+/// `verb` names the job in the report.
+///
+/// A failure of the disk ends the page instead, because it would hit every document.
+pub(crate) fn run_page(
+    step: &mut Step<'_>,
+    verb: &str,
+    names: impl IntoIterator<Item = DocumentName>,
+    mut work: impl FnMut(&mut Step<'_>, &DocumentName) -> Result<(), StoreError>,
+) -> Result<bool, StoreError> {
+    let mut has_skipped = false;
+    for name in names {
+        match work(step, &name) {
+            Err(StoreError::Corrupt(why)) => {
+                let error =
+                    StoreError::Corrupt(format!("cannot {verb} {:?}, and will retry: {why}", name.as_str()));
+                step.note(Note::StoreFault { error });
+                has_skipped = true;
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(has_skipped)
+}
