@@ -68,6 +68,7 @@ const ADDED: &[(u32, &str)] = &[
     (retention::UNNOTICED, "pruning-goes-unnoticed"),
     (retention::ERASURE, "erased-values-are-gone"),
     (separation::NUMBER, "spaces-stay-separate"),
+    (retention::EXPIRY, "only-idle-documents-expire"),
 ];
 
 /// Number and name of every property, in numeric order.

@@ -22,6 +22,7 @@ pub(crate) struct Change {
     pub(crate) author: usize,
     pub(crate) born: Time,
     pub(crate) deletes: bool,
+    pub(crate) is_expiry: bool,
     /// True if it is a client's write, and not one that readmits, endorses or follows an erasure.
     pub(crate) is_write: bool,
     /// The changes that it writes again, as a readmission or as the first change after an erasure.
@@ -99,6 +100,11 @@ impl Archive {
             ..Change::default()
         };
         change.deletes = chunk.deletes();
+        // The message of a deletion is on the change before it.
+        let carries = |below: &usize| self.changes[*below].is_expiry && !self.changes[*below].deletes;
+        change.is_expiry = Annotation::of(&chunk).message() == Some("expired")
+            || (change.deletes && change.dependencies.iter().any(carries));
+        change.is_write &= !change.is_expiry;
         if self.creates(&change) {
             for unseen in self.select(|other| self.creates(other) && !other.held.contains_key(&author)) {
                 (change.is_contested, self.changes[unseen].is_contested) = (true, true);

@@ -1,4 +1,4 @@
-//! Properties 29 to 34: pruning and erasure remove what they should, and nothing else.
+//! Properties 29 to 34 and 36: pruning and erasure remove what they should, and nothing else.
 
 use crate::oracle::archive::{Archive, Changes};
 
@@ -14,13 +14,16 @@ pub(crate) const TWIN: u32 = 32;
 pub(crate) const UNNOTICED: u32 = 33;
 /// An erasure keeps the present value, and leaves earlier ones in no row.
 pub(crate) const ERASURE: u32 = 34;
+/// A keeper deletes no document early, or while a member that it can reach has a newer change.
+pub(crate) const EXPIRY: u32 = 36;
 
 /// The properties whose checks need stores that hold every change. A run that prunes lists them as not checked.
 pub(crate) const NOT_APPLICABLE: &[u32] = &[3, 4, 5, 6, 8, 15, 19, 21];
 
 /// Returns true if a view has changes that a deletion removed, without the deletion or an edit concurrent with it.
 pub(crate) fn undoes(archive: &Archive, view: &Changes, deletion: usize) -> bool {
-    if view.contains(&deletion) {
+    // An expiry that no longer applies is dropped.
+    if view.contains(&deletion) || archive.changes[deletion].is_expiry {
         return false;
     }
     let deleted = archive.past([deletion]);

@@ -6,10 +6,8 @@ mod judge;
 mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use starling_crdt::admin::Erased;
-use starling_crdt::charter::RetentionPolicy;
 use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::id::StatementId;
 use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, Write};
@@ -19,12 +17,11 @@ use super::workload;
 use crate::oracle::archive::{Archive, Erasure};
 use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
 use crate::record::{FaultRecord, FaultSpan};
-use crate::scenario::Role;
 use crate::world::chance::Purpose;
-use crate::world::founding::document_name;
 use crate::world::link::ppm;
 use crate::world::process::Death;
 use crate::world::queue::{SECOND, Time};
+use starling_crdt::id::{DocumentName, SpaceId};
 
 /// Interval at which every node is asked for its incidents.
 const POLL: Time = 2 * SECOND;
@@ -50,12 +47,15 @@ pub(super) enum Due {
 pub(super) struct Retention {
     /// One for each document, by number. Empty unless the scenario prunes or erases.
     archives: Vec<Archive>,
+    /// Their names: those of every space, and then the short-lived ones, which are in the shared space.
+    names: Vec<DocumentName>,
+    first_short_lived: usize,
     /// The (node, document) pairs that were written and have not been read since.
     unread: BTreeSet<(usize, usize)>,
     /// The planned erasures, each with its document.
     erasures: Vec<(usize, StatementId)>,
     /// Each node's latest incidents.
-    incidents: BTreeMap<usize, Vec<Incident>>,
+    incidents: BTreeMap<(usize, SpaceId), Vec<Incident>>,
     /// True once a node has reported that it gave up a baseline.
     is_withdrawn: bool,
     /// The first time at which a node showed a deletion undone, by (document, deletion, node).
@@ -91,8 +91,16 @@ impl Run<'_> {
             return;
         }
         let short_lived = extensions.retention.as_ref().map_or(0, |retention| retention.short_lived);
-        let documents = self.scenario.workload.documents + short_lived;
-        self.retention.archives.resize_with(documents as usize, Archive::default);
+        let planned = self.layout.spaces.iter().flat_map(|space| space.documents());
+        let mut names = Vec::from_iter(planned.map(|document| self.layout.name(document).clone()));
+        self.retention.first_short_lived = names.len();
+        if let Some(retention) = &extensions.retention {
+            let name =
+                |number| DocumentName::new(format!("{}{number:04}", retention.short_lived_prefix())).ok();
+            names.extend((names.len()..).take(short_lived as usize).filter_map(name));
+        }
+        self.retention.archives.resize_with(names.len(), Archive::default);
+        self.retention.names = names;
         self.findings.not_applicable = NOT_APPLICABLE;
         let policy = extensions.retention.iter().map(|retention| (retention.at.0, Due::Policy));
         let erasures = (0..).zip(&extensions.erase).map(|(event, erase)| (erase.at.0, Due::Erase(event)));
@@ -113,7 +121,11 @@ impl Run<'_> {
             Due::Write(number) => _ = self.write_short_lived(number),
             Due::Poll => {
                 self.put(now + POLL, Agenda::Retention(Due::Poll));
-                self.sound().into_iter().for_each(|node| _ = self.world.command(node, Command::Recovery));
+                for node in self.sound() {
+                    for space in self.oracle.ledger.spaces_of(node) {
+                        self.world.command_in(self.spaces[space].id, node, Command::Recovery);
+                    }
+                }
             }
             Due::PowerOn(node) => {
                 if self.world.kill_pending(node) {
@@ -125,28 +137,43 @@ impl Run<'_> {
         }
     }
 
+    fn name_of(&self, document: usize) -> DocumentName {
+        self.retention.names[document].clone()
+    }
+
+    /// Returns true if a node is a member of a document's space.
+    fn replicates(&self, node: usize, document: usize) -> bool {
+        self.oracle.ledger.replicates(node, self.retention.names[document].as_str())
+    }
+
+    /// The number of the document that an `[[erase]]` names. It counts only those of the shared space.
+    fn erased_document(&self, number: u32) -> usize {
+        number
+            .checked_sub(self.scenario.workload.documents)
+            .map_or(number as usize, |rank| self.retention.first_short_lived + rank as usize)
+    }
+
+    /// Sets the policy in each space in which a keeper may write everything.
     fn set_policy(&mut self) {
         let Some(retention) = &self.extensions.retention else { return };
-        let keepers = retention.keepers(self.scenario).into_iter().map(|node| self.world.node(node).key);
-        let [period, grace] = [retention.period, retention.grace].map(|span| Duration::from_micros(span.0));
-        let policy = RetentionPolicy::new(period, grace, keepers.collect(), Vec::new()).ok();
-        let founder = self.plans.iter().position(|plan| plan.group.role != Role::Reader).unwrap_or(0);
-        if policy
-            .and_then(|policy| {
-                self.world.administer(self.founding.space, founder, |plan| plan.retention(policy))
-            })
-            .is_none()
-        {
-            self.findings
-                .undecided
-                .push("the retention was not set: its node was down or refused".to_owned());
+        for (plan, space) in self.layout.spaces.iter().zip(self.spaces) {
+            let mut keepers = retention.keepers(self.scenario);
+            keepers.retain(|node| plan.members.get(node).is_some_and(|rights| rights.may_write("")));
+            let keys = keepers.into_iter().map(|node| self.world.node(node).key).collect();
+            if let Some((policy, founder)) = retention.policy(keys).ok().zip(plan.founder())
+                && self.world.administer(space.id, founder, |plan| plan.retention(policy)).is_none()
+            {
+                self.findings
+                    .undecided
+                    .push("the retention was not set: its node was down or refused".to_owned());
+            }
         }
     }
 
     fn erase(&mut self, event: usize) {
         let erase = &self.extensions.erase[event];
-        let (admin, document) = (erase.by.candidates(self.scenario)[0], erase.document as usize);
-        let (erased, key) = (Erased::Document(document_name(erase.document)), self.world.node(admin).key);
+        let (admin, document) = (erase.by.candidates(self.scenario)[0], self.erased_document(erase.document));
+        let (erased, key) = (Erased::Document(self.name_of(document)), self.world.node(admin).key);
         let Some(statement) =
             self.world.administer(self.founding.space, admin, |planner| planner.erase(&erased, key))
         else {
@@ -163,7 +190,7 @@ impl Run<'_> {
         archive.erasures.push(Erasure { view, held, rewrite: None });
         self.retention.erasures.push((document, statement));
         self.retention.unread.extend((0..self.world.nodes().len()).map(|node| (node, document)));
-        let words = format!("erase {} at {}", document_name(erase.document), self.plans[admin].name);
+        let words = format!("erase {} at {}", self.name_of(document), self.plans[admin].name);
         self.note_action("erase", words, &[admin]);
     }
 
@@ -172,8 +199,9 @@ impl Run<'_> {
         nodes.retain(|node| self.is_honest(*node) && !self.is_harmed(*node));
         for &node in &nodes {
             self.retention.readmitted.insert(node, self.world.now());
-            (0..self.retention.archives.len())
-                .for_each(|document| self.world.readmit(node, document_name(document as u32)));
+            for name in &self.retention.names {
+                self.world.readmit(node, self.space_id(name.as_str()), name.clone());
+            }
         }
         self.note_action("readmit", format!("readmit at {}", self.named(&nodes)), &nodes);
     }
@@ -193,8 +221,9 @@ impl Run<'_> {
             self.put(next, Agenda::Retention(Due::Write(number + 1)));
         }
         let node = *draws.pick(&workload::writers(self.scenario, &chance))?;
-        let index = draws.between(plan.documents.into(), self.retention.archives.len() as u64 - 1);
-        let (space, document) = (self.founding.space, document_name(index as u32));
+        let index =
+            draws.between(self.retention.first_short_lived as u64, self.retention.archives.len() as u64 - 1);
+        let (space, document) = (self.founding.space, self.name_of(index as usize));
         let present = self.world.node(node).reader()?.document(space, &document).is_ok_and(|it| !it.deleted);
         let (text, at) = (format!("short-{number:06}"), |field: &str| Pointer::root().child(field));
         let value = Json::String(text.clone());

@@ -14,6 +14,8 @@ use toml::Value;
 use super::drill::Action;
 use super::shape::{Field, Shape};
 use super::{Preset, Role, Scenario, Selector, Span};
+use starling_crdt::charter::{Prefix, RetentionError, RetentionPolicy};
+use starling_crdt::id::AuthorKey;
 
 /// The added keys of a scenario. It is read from the whole file and ignores all other keys.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -91,11 +93,23 @@ pub(crate) struct Retention {
     pub(super) keepers: Vec<Selector>,
     #[serde(default)]
     pub(crate) short_lived: u32,
+    pub(crate) expire: Option<Span>,
     #[serde(default)]
     pub(crate) power_cuts: f64,
 }
 
 impl Retention {
+    /// The prefix of the short-lived documents.
+    pub(crate) fn short_lived_prefix(&self) -> &'static str {
+        if self.expire.is_some() { "expiring/" } else { "doc/" }
+    }
+
+    pub(crate) fn policy(&self, keepers: Vec<AuthorKey>) -> Result<RetentionPolicy, RetentionError> {
+        let time = |span: Span| std::time::Duration::from_micros(span.0);
+        let rule = Prefix::new(self.short_lived_prefix()).ok().zip(self.expire.map(time));
+        RetentionPolicy::new(time(self.period), time(self.grace), keepers, Vec::from_iter(rule))
+    }
+
     /// The keepers, in order.
     pub(crate) fn keepers(&self, scenario: &Scenario) -> Vec<usize> {
         self.keepers.iter().flat_map(|keepers| keepers.candidates(scenario)).collect()

@@ -114,6 +114,11 @@ const RETENTION: Shape = Shape::Table(&[
         Shape::Whole(0, 10_000),
         "Extra documents that writers create, edit, delete and create again. Default 0.",
     ),
+    may(
+        "expire",
+        Shape::Span,
+        "The keepers delete a short-lived document that has not changed for this long.",
+    ),
     may("power_cuts", SHARE, "Fraction of a prune's commits after which the node loses power. Default 0."),
 ]);
 

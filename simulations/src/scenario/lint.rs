@@ -4,9 +4,8 @@ mod spaces;
 mod workload;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use starling_crdt::charter::{Label, RetentionPolicy};
+use starling_crdt::charter::Label;
 
 use super::extensions::Extensions;
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
@@ -92,10 +91,11 @@ impl Lint<'_> {
             if keepers.iter().any(|keeper| nodes[*keeper].group.role == Role::Reader) {
                 self.complain(&["retention", "keepers"], "a reader cannot be a keeper");
             }
-            let [period, grace] =
-                [retention.period, retention.grace].map(|span| Duration::from_micros(span.0));
+            if retention.expire.is_some() && retention.short_lived == 0 {
+                self.complain(&["retention", "expire"], "this needs \"short_lived\" documents");
+            }
             let keys = keepers.into_iter().map(|keeper| identity(keeper).key()).collect();
-            if let Err(error) = RetentionPolicy::new(period, grace, keys, Vec::new()) {
+            if let Err(error) = retention.policy(keys) {
                 self.complain(&["retention"], error.to_string());
             }
         }

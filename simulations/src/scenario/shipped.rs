@@ -46,6 +46,7 @@ embed![
     "prune-long-absence",
     "prune-rival-keepers",
     "prune-restores",
+    "expire-absent-keepers",
     "prune-revoked-keeper",
     "prune-power-cuts",
     "churning-laptops",

@@ -11,8 +11,8 @@ use super::World;
 pub(crate) struct Reports {
     /// Number of baselines installed.
     pub(crate) prunes: u64,
-    /// The last reply to [`Command::Recovery`].
-    pub(crate) incidents: Option<Vec<Incident>>,
+    /// The last reply to [`Command::Recovery`] in each space.
+    pub(crate) incidents: std::collections::BTreeMap<SpaceId, Vec<Incident>>,
     /// The keys of the rows that it wrote or removed.
     pub(crate) keys: Vec<Vec<u8>>,
 }
@@ -21,7 +21,9 @@ impl Reports {
     pub(super) fn note(&mut self, action: &Action) {
         match action {
             Action::Pruned(..) => self.prunes += 1,
-            Action::Recovery(_, recovery) => self.incidents = Some(recovery.incidents.clone()),
+            Action::Recovery(space, recovery) => {
+                drop(self.incidents.insert(*space, recovery.incidents.clone()))
+            }
             _ => {}
         }
     }
@@ -39,7 +41,7 @@ impl World {
         self.command_in(self.space, node, command)
     }
 
-    fn command_in(&mut self, space: SpaceId, node: usize, command: Command) -> Option<u64> {
+    pub(crate) fn command_in(&mut self, space: SpaceId, node: usize, command: Command) -> Option<u64> {
         self.nodes[node].process.as_ref()?;
         self.tickets += 1;
         let ticket = RequestTicket(self.tickets);
@@ -63,13 +65,17 @@ impl World {
     }
 
     /// Readmits the hidden changes of one document.
-    pub(crate) fn readmit(&mut self, node: usize, document: DocumentName) {
-        let hidden = self.nodes[node].reader().map(|reader| reader.hidden(self.space, &document, |_| true));
+    pub(crate) fn readmit(&mut self, node: usize, space: SpaceId, document: DocumentName) {
+        let hidden = self.nodes[node].reader().map(|reader| reader.hidden(space, &document, |_| true));
         if let Some(hidden) = hidden.and_then(Result::ok).filter(|hidden| !hidden.is_empty()) {
             let changes = || hidden.iter().map(|hidden| hidden.change).collect();
-            self.command(node, Command::ReadmitAll { document: document.clone(), changes: changes() });
+            self.command_in(
+                space,
+                node,
+                Command::ReadmitAll { document: document.clone(), changes: changes() },
+            );
             if hidden.iter().any(|hidden| hidden.is_overdue) {
-                self.command(node, Command::ReadmitForced { document, changes: changes() });
+                self.command_in(space, node, Command::ReadmitForced { document, changes: changes() });
             }
         }
     }

@@ -9,13 +9,12 @@ use crate::oracle::archive::Change;
 use crate::oracle::contents::Contents;
 use crate::properties::Finding;
 use crate::properties::retention::{
-    self, ERASURE, EXACT_COUNTERS, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
+    self, ERASURE, EXACT_COUNTERS, EXPIRY, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
 };
 use crate::report::figures;
 use crate::runner::run::Run;
 use crate::runner::workload::PlannedEdit;
 use crate::world::disk::rows_of;
-use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};
 
 /// Time that nodes may need to reconnect and sync after a fault.
@@ -35,6 +34,7 @@ impl Run<'_> {
             self.check_store(node);
         }
         for document in 0..self.retention.archives.len() {
+            let nodes = Vec::from_iter(nodes.iter().copied().filter(|node| self.replicates(*node, document)));
             for &node in &nodes {
                 let contents = self.check_twin(node, document);
                 self.check_counter(node, document, contents.and_then(|contents| contents.value));
@@ -57,9 +57,7 @@ impl Run<'_> {
     pub(super) fn judge(&mut self, property: u32, node: usize, document: usize, failure: Option<String>) {
         self.count_check(property);
         if let Some(words) = failure {
-            self.find(
-                Finding::at(property, node, words).in_document(document_name(document as u32).as_str()),
-            );
+            self.find(Finding::at(property, node, words).in_document(self.name_of(document).as_str()));
         }
     }
 
@@ -86,10 +84,10 @@ impl Run<'_> {
 
     /// Compares a document with the twin of its view, and returns its contents.
     pub(super) fn check_twin(&mut self, node: usize, document: usize) -> Option<Contents> {
-        let (archive, name) = (&self.retention.archives[document], document_name(document as u32));
+        let (archive, name) = (&self.retention.archives[document], self.name_of(document));
         let twin = Contents::of(&archive.twin(archive.views.get(&node).filter(|view| !view.is_empty())?));
         let reader = self.world.node(node).reader()?;
-        let read = reader.view(self.founding.space, &name, |view, _| Contents::of(view.document()));
+        let read = reader.view(self.space_id(name.as_str()), &name, |view, _| Contents::of(view.document()));
         let failure = match &read {
             Ok((contents, _)) => contents.difference(&twin),
             Err(_) if self.is_harmed(node) => return None,
@@ -98,6 +96,46 @@ impl Run<'_> {
         self.count_check(1);
         self.judge(TWIN, node, document, failure);
         read.ok().map(|(contents, _)| contents)
+    }
+
+    /// Checks an expiry that a keeper has just made.
+    pub(super) fn check_expiry(&mut self, keeper: usize, document: usize, expiry: usize) {
+        let Some(age) = self.extensions.retention.as_ref().and_then(|retention| retention.expire) else {
+            return;
+        };
+        let archive = &self.retention.archives[document];
+        let last = archive.changes[expiry]
+            .dependencies
+            .iter()
+            .filter_map(|below| archive.changes[*below].shown.get(&keeper))
+            .max();
+        // The keeper's clock may run fast.
+        let due = last.map_or(0, |last| last + age.0 - age.0 / 10);
+        let is_reached = |other: usize| {
+            self.world.healthy_connections().any(|ends| ends == (keeper, other) || ends == (other, keeper))
+                && self.world.node(keeper).connected().any(|key| key == self.world.node(other).key)
+        };
+        let shown = archive
+            .views
+            .iter()
+            .filter(|(other, _)| self.is_honest(**other) && !self.is_harmed(**other) && is_reached(**other));
+        let missed = shown.flat_map(|(other, view)| view.iter().map(move |number| (other, *number))).find(
+            |(other, number)| {
+                let change = &archive.changes[*number];
+                !change.deletes
+                    && !change.held.contains_key(&keeper)
+                    && change.shown.get(other).is_some_and(|at| *at < due)
+            },
+        );
+        let missed = missed.map(|(other, number)| {
+            format!(
+                "expired it although {} had {}",
+                self.world.node(*other).name,
+                self.describe(document, number)
+            )
+        });
+        let early = (self.world.now() < due).then(|| "expired it before its age".to_owned());
+        self.judge(EXPIRY, keeper, document, missed.or(early));
     }
 
     /// The acknowledged increments of a document: each one's change and amount.
@@ -143,17 +181,22 @@ impl Run<'_> {
     }
 
     /// Returns true if a node warns about the changes that it hides.
-    fn warns(&self, node: usize) -> bool {
-        self.retention.incidents.get(&node).into_iter().flatten().any(|incident| match &incident.kind {
-            IncidentKind::Overdue(holders, _) => holders.contains(&self.world.node(node).key),
-            kind => matches!(kind, IncidentKind::Excluded(..)),
+    fn warns(&self, node: usize, document: usize) -> bool {
+        let space = self.space_id(self.retention.names[document].as_str());
+        self.retention.incidents.get(&(node, space)).into_iter().flatten().any(|incident| {
+            match &incident.kind {
+                IncidentKind::Overdue(holders, _) => holders.contains(&self.world.node(node).key),
+                kind => matches!(kind, IncidentKind::Excluded(..)),
+            }
         })
     }
 
     fn check_loss(&mut self, node: usize, document: usize, nodes: &[usize]) {
         let archive = &self.retention.archives[document];
-        let listed =
-            nodes.iter().filter(|node| self.warns(**node)).flat_map(|node| self.listed(*node, document));
+        let listed = nodes
+            .iter()
+            .filter(|node| self.warns(**node, document))
+            .flat_map(|node| self.listed(*node, document));
         let listed = archive.with_replaced(listed.collect());
         let held = archive.select(|change| nodes.iter().any(|node| change.held.contains_key(node)));
         let view = archive.views.get(&node).cloned().unwrap_or_default();
@@ -221,7 +264,8 @@ impl Run<'_> {
 
     fn check_overdue(&mut self, document: usize) {
         let (archive, until) = (&self.retention.archives[document], self.in_touch_until());
-        let erasures = self.extensions.erase.iter().filter(|erase| erase.document as usize == document);
+        let erasures =
+            self.extensions.erase.iter().filter(|erase| self.erased_document(erase.document) == document);
         let until = erasures.map(|erase| erase.at.0).fold(until, Time::min);
         let is_contested =
             |number: &usize| archive.past([*number]).iter().any(|below| archive.changes[*below].is_contested);

@@ -11,7 +11,6 @@ use crate::oracle::archive::{Changes, Erasure};
 use crate::properties::Finding;
 use crate::properties::retention::{self, ERASURE, NO_RESURRECTION, UNNOTICED};
 use crate::runner::run::Run;
-use crate::world::founding::document_name;
 use crate::world::queue::Time;
 
 /// Start of the reason that a node gives for a replaced base.
@@ -28,10 +27,12 @@ struct Stored {
     hidden: Vec<KeptOut>,
 }
 
-/// The number of the document that a row's key names.
-fn document_in(key: &[u8]) -> Option<usize> {
-    let digits = &key[key.windows(4).position(|part| part == b"doc/")? + 4..];
-    str::from_utf8(digits.split(|byte| !byte.is_ascii_digit()).next()?).ok()?.parse().ok()
+/// The numbers of the documents that a row's key may name.
+fn documents_in(key: &[u8]) -> impl Iterator<Item = usize> {
+    key.split(|byte| *byte == b'/').skip(1).filter_map(|rest| {
+        let digits = rest.split(|byte| !byte.is_ascii_digit()).next().filter(|digits| digits.len() >= 4)?;
+        str::from_utf8(digits).ok()?.parse().ok()
+    })
 }
 
 impl Run<'_> {
@@ -41,29 +42,32 @@ impl Run<'_> {
         if self.harm.destroyed.remove(&node) {
             self.harm.bare.insert(node);
         }
-        self.retention.incidents.remove(&node);
+        self.retention.incidents.retain(|(of, _), _| *of != node);
         self.observe_all(node);
     }
 
     pub(super) fn observe_all(&mut self, node: usize) {
-        self.retention.unread.extend((0..self.retention.archives.len()).map(|document| (node, document)));
+        let held = Vec::from_iter(
+            (0..self.retention.archives.len()).filter(|document| self.replicates(node, *document)),
+        );
+        self.retention.unread.extend(held.into_iter().map(|document| (node, document)));
         self.observe_step(node);
     }
 
     /// Collects a node's reports, and reads the documents that it has written.
     pub(in crate::runner) fn observe_step(&mut self, node: usize) {
         let (reports, documents) = (self.world.take_reports(node), self.retention.archives.len());
-        let written = reports.keys.iter().filter_map(|key| document_in(key)).filter(|one| *one < documents);
+        let written = reports.keys.iter().flat_map(|key| documents_in(key)).filter(|one| *one < documents);
         self.retention.unread.extend(written.map(|document| (node, document)));
         self.retention.prunes += reports.prunes;
-        if let Some(incidents) = reports.incidents {
+        for (space, incidents) in reports.incidents {
             incidents.iter().for_each(|incident| self.note_incident(node, &incident.kind));
-            self.retention.incidents.insert(node, incidents);
+            self.retention.incidents.insert((node, space), incidents);
         }
         let unread = Vec::from_iter(self.retention.unread.range((node, 0)..(node + 1, 0)).map(|pair| pair.1));
         for &document in &unread {
             // A store that has just failed is read after a later step.
-            if let Some(stored) = self.stored(node, &document_name(document as u32)) {
+            if let Some(stored) = self.stored(node, &self.name_of(document)) {
                 self.retention.unread.remove(&(node, document));
                 self.archive(node, document, &stored);
             }
@@ -71,8 +75,9 @@ impl Run<'_> {
         if !unread.is_empty() {
             self.note_progress(node);
         }
-        let prefix = [b"retention/", self.oracle.space_index().all().as_slice()].concat();
-        let mut kinds = reports.keys.iter().filter_map(|key| key.strip_prefix(prefix.as_slice())?.first());
+        let index_bytes = self.oracle.space_index().all().len();
+        let mut kinds =
+            reports.keys.iter().filter_map(|key| key.strip_prefix(b"retention/")?.get(index_bytes));
         if kinds.any(|kind| PRUNE_ROWS.contains(kind)) {
             self.maybe_cut_power(node);
         }
@@ -88,7 +93,9 @@ impl Run<'_> {
     }
 
     fn note_progress(&mut self, node: usize) {
-        let mut initial = self.retention.archives.iter().take(self.scenario.workload.documents as usize);
+        let mut initial = (0..self.retention.first_short_lived)
+            .filter(|document| self.replicates(node, *document))
+            .map(|document| &self.retention.archives[document]);
         if initial.all(|archive| archive.views.get(&node).is_some_and(|view| !view.is_empty()))
             && self.harm.bare.remove(&node)
         {
@@ -101,13 +108,14 @@ impl Run<'_> {
     }
 
     fn stored(&self, node: usize, name: &DocumentName) -> Option<Stored> {
-        let (reader, space) = (self.world.node(node).reader()?, self.founding.space);
+        let (reader, space) = (self.world.node(node).reader()?, self.space_id(name.as_str()));
         let (heads, exists) = match reader.document(space, name) {
             Ok(record) => (record.heads, !record.deleted),
             Err(ReadFault::UnknownDocument(_)) => (Vec::new(), false),
             Err(_) => return None,
         };
-        let (prefix, mut changes) = (self.oracle.space_index().document_rows(name), Vec::new());
+        let (prefix, mut changes) =
+            (self.oracle.index_of(reader.store(), name.as_str()).document_rows(name), Vec::new());
         for (_, row) in oracle::rows(reader.store(), Table::Deltas, &prefix).ok()? {
             let delta = record::<DeltaRecord>(&row, "delta record").ok()?;
             changes.extend(delta.changes.into_iter().take(delta.admitted as usize).map(Vec::from));
@@ -124,9 +132,10 @@ impl Run<'_> {
     }
 
     fn archive(&mut self, node: usize, document: usize, stored: &Stored) {
-        let (now, name) = (self.world.now(), document_name(document as u32));
+        let (now, name) = (self.world.now(), self.name_of(document));
         let archive = &mut self.retention.archives[document];
         let (mut held, mut left) = (Changes::new(), Vec::from_iter(&stored.changes));
+        let known = archive.changes.len();
         // Rows are not in causal order.
         for _ in &stored.changes {
             left.retain(|bytes| archive.add(bytes, node, now).map(|number| held.insert(number)).is_none());
@@ -157,9 +166,13 @@ impl Run<'_> {
         };
         let has_erased = archive.erasures.iter().any(is_back);
         archive.views.insert(node, view);
+        let expiry = (known..archive.changes.len()).find(|number| archive.changes[*number].is_expiry);
         let base = stored.base.as_ref().and_then(|heads| archive.numbers(heads));
         if base.is_some_and(|base| archive.bases.insert(base)) && self.is_honest(node) {
             self.check_twin(node, document);
+        }
+        if let Some(expiry) = expiry {
+            self.check_expiry(node, document, expiry);
         }
         if has_erased && self.is_honest(node) {
             self.judge(ERASURE, node, document, Some("stored an erased change again".to_owned()));
@@ -174,7 +187,10 @@ impl Run<'_> {
     fn note_hidden(&mut self, node: usize, document: usize, hidden: &[KeptOut]) {
         let Some(reader) = self.world.node(node).reader().filter(|_| !hidden.is_empty()) else { return };
         let awaits_erasure = self.retention.erasures.iter().any(|(erased, statement)| {
-            let key = self.oracle.space_index().statement(*statement);
+            let key = self
+                .oracle
+                .index_of(reader.store(), self.retention.names[*erased].as_str())
+                .statement(*statement);
             *erased == document && reader.store().value(Table::Statements, &key) == Ok(None)
         });
         let (archive, now) = (&mut self.retention.archives[document], self.world.now());
@@ -196,13 +212,19 @@ impl Run<'_> {
     /// The changes to a document that a node lists as overdue or quarantined.
     pub(super) fn listed(&self, node: usize, document: usize) -> Changes {
         let archive = &self.retention.archives[document];
-        let hidden = self.stored(node, &document_name(document as u32)).map(|stored| stored.hidden);
+        let hidden = self.stored(node, &self.name_of(document)).map(|stored| stored.hidden);
         hidden.into_iter().flatten().filter_map(|kept| archive.number(&kept.change)).collect()
     }
 
     /// Counts the changes made by `until` that a node has never had, although an honest node shows them.
     pub(in crate::runner) fn unreceived(&self, node: usize, until: Time) -> u64 {
-        let missing = self.retention.archives.iter().flat_map(|archive| {
+        let held = self
+            .retention
+            .archives
+            .iter()
+            .enumerate()
+            .filter(|(document, _)| self.replicates(node, *document));
+        let missing = held.flat_map(|(_, archive)| {
             let is_shown = |number: &usize| {
                 archive.views.iter().any(|(other, view)| view.contains(number) && self.is_honest(*other))
             };

@@ -32,7 +32,7 @@ impl Lint<'_> {
             }
             self.space(space, &index.to_string());
         }
-        self.unsupported_with_spaces();
+        self.unsupported_with_prefixes();
         // The remaining checks expand the tables, and would only repeat the errors so far.
         if self.found.len() == before && (count > 0 || self.extensions.has_prefixes()) {
             let spaces = layout::spaces(self.scenario, self.extensions);
@@ -94,23 +94,18 @@ impl Lint<'_> {
         }
     }
 
-    /// Reports the features whose checks assume one space, or writers without a prefix.
-    fn unsupported_with_spaces(&mut self) {
+    /// Reports the features whose checks assume writers without a prefix.
+    fn unsupported_with_prefixes(&mut self) {
         let extensions = self.extensions;
-        let (prefixes, spaces) = (extensions.has_prefixes(), !extensions.spaces.is_empty());
-        let rows: [(&[&str], bool, bool); 5] = [
-            (&["retention"], extensions.retention.is_some(), spaces),
-            (&["erase"], !extensions.erase.is_empty(), spaces),
-            (&["equivocate"], !extensions.equivocate.is_empty(), false),
-            (&["workload", "races"], extensions.workload.races > 0, false),
-            (&["workload", "entries"], extensions.workload.entries > 0, false),
+        let rows: [(&[&str], bool); 5] = [
+            (&["retention"], extensions.retention.is_some()),
+            (&["erase"], !extensions.erase.is_empty()),
+            (&["equivocate"], !extensions.equivocate.is_empty()),
+            (&["workload", "races"], extensions.workload.races > 0),
+            (&["workload", "entries"], extensions.workload.entries > 0),
         ];
-        for (path, _, with_spaces) in rows.into_iter().filter(|(_, is_used, _)| *is_used) {
-            if with_spaces {
-                self.complain(path, "this cannot be combined with [[space]]");
-            } else if prefixes {
-                self.complain(path, "this cannot be combined with a group's \"prefix\"");
-            }
+        for (path, _) in rows.into_iter().filter(|(_, is_used)| *is_used && extensions.has_prefixes()) {
+            self.complain(path, "this cannot be combined with a group's \"prefix\"");
         }
     }
 
@@ -231,7 +226,6 @@ mod tests {
             ("confirm = 1", "confirm = 3", "a writer in \"shop-0\" has only 2 other nodes"),
             ("[expect]", again, "two spaces called \"shop-3\""),
             ("[expect]", &format!("{}[expect]", copies.repeat(140)), "at most 4000 spaces"),
-            ("[expect]", "[[erase]]\nat = '1s'\nby = 'hub-0'\n[expect]", "cannot be combined with [[space]]"),
         ];
         for (from, to, expected) in rows {
             let found = load_text("sites", &sites.replacen(from, to, 1), None).map(|_| ()).expect_err(to);
