@@ -107,7 +107,11 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Revoke(args) => interruptible(commands::revoke::run(global, args, out)),
         Command::Readmit(args) => interruptible(commands::readmit::run(global, args, out)),
         Command::Dismiss(args) => interruptible(commands::dismiss::run(global, args, out)),
-        Command::Charter(args) => interruptible(commands::charter::run(global, args, out)),
+        Command::Charter(args) => {
+            interruptible(across::run(global, out, Layout::List, async |global, out| {
+                commands::charter::run(global, args.clone(), out).await
+            }))
+        }
         Command::Put(args) => interruptible(commands::put::run(global, args, out)),
         Command::Get(args) => interruptible(commands::get::run(global, args, out)),
         Command::Ls(args) => interruptible(across::run(global, out, Layout::List, async |global, out| {

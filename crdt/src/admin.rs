@@ -18,11 +18,13 @@ pub use frontier::{LateRun, late_runs};
 pub use retention::Erased;
 
 use crate::charter::{
-    Accepted, Amendment, Charter, CloseInvite, Draft, Drafts, Grant, InviteState, Prefix, Revoke, Right,
-    Role, StatementBody, StatementKind, Succession,
+    Accepted, Amendment, Charter, CloseInvite, Draft, Grant, InviteState, Prefix, Revoke, Right, Role,
+    StatementBody, StatementKind, Succession,
 };
 use crate::id::DocumentName;
 use crate::id::{AuthorKey, StatementId};
+use crate::presence::SightingRecord;
+use crate::store::Table;
 use crate::store::tables::{SpaceIndex, SpaceRecord};
 use crate::store::{StoreError, StoreRead};
 use crate::time::WallTime;
@@ -82,6 +84,8 @@ pub struct Removal {
     /// Accept neither this statement, nor any that cites it, nor the joins by the closed invites that reached this node
     /// after it.
     pub reject_from: Option<StatementId>,
+    /// Record that the members are revoked from all of the issuer's spaces.
+    pub is_from_all_spaces: bool,
 }
 
 impl Removal {
@@ -161,9 +165,32 @@ impl<'a> Planner<'a> {
         if !self.charter.is_member(self.issuer) {
             return Err(PlanError::NotAdmin);
         }
-        let tips = self.charter.tips_for(self.issuer);
-        let mut drafts = Drafts::new(self.charter.space(), self.issuer, tips, self.time);
+        let mut drafts = self.drafts();
         drafts.frontier(incidents.into_iter().map(Accepted::marker).collect());
+        Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
+    }
+
+    /// Plans the write-off of members that are gone. With `is_forced`, they no longer hold back newer features.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`], or an error of the store.
+    pub fn write_off(&self, members: &[AuthorKey], is_forced: bool) -> Result<Plan, PlanError> {
+        if !self.charter.is_admin(self.issuer) {
+            return Err(PlanError::NotAdmin);
+        }
+        let mut markers = Vec::new();
+        for member in members {
+            let row =
+                self.store.value(Table::Sightings, &[self.index.all().as_slice(), &member.0].concat())?;
+            let last = row.and_then(|row| {
+                crate::store::tables::record::<SightingRecord>(&row, "sighting record").ok()?.beacon
+            });
+            let last = last
+                .and_then(|bytes| crate::codec::decode::<crate::presence::Beacon>(&bytes, "heartbeat").ok());
+            markers.push(Accepted::write_off(*member, last.map_or(0, |last| last.counter), is_forced));
+        }
+        let mut drafts = self.drafts();
+        drafts.frontier(markers);
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
 
@@ -175,13 +202,19 @@ impl<'a> Planner<'a> {
         let member = grant.member;
         let has_right =
             crate::charter::covers(&self.charter.rights_of(member), grant.role, grant.prefix.as_ref());
-        let draft = self.charter.draft(self.issuer, self.time, StatementBody::Grant(grant));
-        let drafts = vec![draft.map_err(|_| PlanError::NotAdmin)?];
+        let plan = self.grant_again(grant)?;
         // A grant to a successor is never redundant: it outlasts a rival succession by the old key.
-        if has_right && self.charter.lineage(member).len() == 1 {
-            return Ok(Plan::default());
-        }
-        Ok(Plan { drafts, granted: vec![member], ..Plan::default() })
+        Ok(if has_right && self.charter.lineage(member).len() == 1 { Plan::default() } else { plan })
+    }
+
+    /// Like [`Self::grant`], even if the key has the right.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`].
+    pub fn grant_again(&self, grant: Grant) -> Result<Plan, PlanError> {
+        let granted = vec![grant.member];
+        let draft = self.charter.draft(self.issuer, self.time, StatementBody::Grant(grant));
+        Ok(Plan { drafts: vec![draft.map_err(|_| PlanError::NotAdmin)?], granted, ..Plan::default() })
     }
 
     /// Plans revocations and invite closes that accept every change visible in this store.
@@ -216,6 +249,9 @@ impl<'a> Planner<'a> {
                 return Vec::new();
             }
             let mut drafts = base.drafts_citing_all(self.issuer, self.time);
+            if removal.is_from_all_spaces && removal.scope.is_none() {
+                drafts.frontier(removal.members.iter().copied().map(Accepted::all_spaces).collect());
+            }
             let frontier = drafts.frontier(accepted);
             acceptance.clone().map(|accepted| drafts.amend(accepted));
             for &invite in &invites {

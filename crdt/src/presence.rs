@@ -48,6 +48,7 @@ pub(crate) use view::{Liveness, ShortKey};
 use self::deadlines::Deadlines;
 use self::health::Health;
 use self::schedule::{HEARTBEAT_RATE, HeartbeatSchedule, REPORT_JITTER};
+use crate::charter::WriteOff;
 use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::{Identity, Signature};
@@ -81,6 +82,7 @@ pub struct Presence {
     /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
+    write_offs: BTreeMap<AuthorKey, WriteOff>,
     connected: BTreeSet<AuthorKey>,
     /// Time at which a connection last closed, even to a non-member: the peer may have just been revoked.
     last_loss: Option<Moment>,
@@ -104,6 +106,7 @@ impl Presence {
             last_sent: None,
             belongs: false,
             members: BTreeMap::new(),
+            write_offs: BTreeMap::new(),
             connected: BTreeSet::new(),
             last_loss: None,
             deadlines: Deadlines::default(),
@@ -352,12 +355,28 @@ impl Presence {
         self.members.iter().map(|(author, sighting)| (*author, sighting))
     }
 
-    /// The other members that are not known to support a feature. Away and left members count, because they may return.
+    /// The other members that are not known to support a feature. Away and left members count, because they may return,
+    /// unless an admin has forced their write-off.
     pub fn lacking(&self, feature: Feature) -> impl Iterator<Item = AuthorKey> {
         let supports = move |beacon: &VerifiedBeacon| feature.is_supported_by(beacon.facts.version.as_str());
         self.members()
             .filter(move |(_, seen)| !seen.beacon.as_ref().is_some_and(supports))
             .map(|(key, _)| key)
+            .filter(|key| !self.write_off(*key).is_some_and(|write_off| write_off.is_forced))
+    }
+
+    pub(crate) fn set_write_offs(&mut self, write_offs: BTreeMap<AuthorKey, WriteOff>) {
+        self.write_offs = write_offs;
+    }
+
+    /// A member's write-off, unless it has been heard from since. The admin's node may have missed its last heartbeats.
+    pub(crate) fn write_off(&self, member: AuthorKey) -> Option<&WriteOff> {
+        let (write_off, seen) = (self.write_offs.get(&member)?, self.members.get(&member)?);
+        let is_heard = seen
+            .beacon
+            .as_ref()
+            .is_some_and(|last| last.counter > write_off.counter && last.time > write_off.time);
+        (!is_heard && !self.connected.contains(&member)).then_some(write_off)
     }
 
     /// Looks up a member.

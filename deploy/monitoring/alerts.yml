@@ -92,7 +92,7 @@ groups:
           summary: "{{ $labels.instance }} is not a member of its space"
           runbook: docs/monitoring.md#starlingnotjoined
       - alert: StarlingRecoveryNeeded
-        expr: starling_warnings{code=~"hidden-changes|late-changes|struck|prune-refused|prune-invalid|prune-withdrawn"} > 0
+        expr: starling_warnings{code=~"hidden-changes|late-changes|struck|prune-refused|partly-rotated|prune-invalid|prune-withdrawn"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:

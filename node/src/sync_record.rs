@@ -151,11 +151,15 @@ struct Contents {
     spaces: BTreeMap<String, SpaceEntry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ready: Option<Ready>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    left: BTreeSet<String>,
 }
 
 #[derive(Clone, Default)]
 struct State {
     spaces: BTreeMap<SpaceId, SpaceEntry>,
+    /// The spaces that this node has left while it still has a bootstrap secret for them.
+    left: BTreeSet<String>,
     /// The strictest check that the node has passed.
     ready: Option<Ready>,
 }
@@ -175,7 +179,8 @@ fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Contents::default(), true),
         opened => opened.ok().and_then(parse).unwrap_or_default(),
     };
-    let mut state = State { ready: stored.ready.filter(|_| is_original), ..State::default() };
+    let mut state =
+        State { ready: stored.ready.filter(|_| is_original), left: stored.left, ..State::default() };
     for space in read::space_names(reader).map_err(io::Error::other)?.into_keys() {
         let mut entry = stored.spaces.remove(&space.to_string()).unwrap_or_default();
         entry.joining |= marker(directory, space).exists();
@@ -265,12 +270,17 @@ impl SyncRecord {
     pub(crate) fn begin(&self, space: SpaceId, source: Source) {
         let mut entry = SpaceEntry::default();
         entry.set_source(Some(source));
-        self.state().spaces.entry(space).or_insert(entry);
+        let mut state = self.state();
+        state.left.remove(&space.to_string());
+        state.spaces.entry(space).or_insert(entry);
     }
 
     /// Adds the space of a bootstrap secret. `own` is this node's key.
     pub(crate) fn add_secret(&self, secret: &Bootstrap, reader: &Reader, own: AuthorKey) {
         let space = secret.ticket().genesis.space_id();
+        if self.state().left.contains(&space.to_string()) {
+            return;
+        }
         let founding = if self.seeds.may_be_first { Source::Assumed } else { Source::Founding };
         self.begin(space, if secret.is_reissued() { Source::Joined } else { founding });
         if let Some(key) = secret.replaced_key()
@@ -299,8 +309,22 @@ impl SyncRecord {
         std::mem::replace(ready, Some(check).max(*ready)) < Some(check)
     }
 
-    pub(crate) fn forget(&self, space: SpaceId) {
+    /// Drops the secrets of the spaces that this node has left. It forgets such a space once no secret names it, so that
+    /// a secret that is added later joins again.
+    pub(crate) fn skip_left(&self, secrets: &mut Vec<(PathBuf, Bootstrap)>) {
+        let (left, mut named) = (&mut self.state().left, BTreeSet::new());
+        secrets.retain(|(path, secret)| {
+let Some(space) = left.get(&secret.ticket().genesis.space_id().to_string()) else { return true };
+tracing::info!(event = "bootstrap_skipped", space, file = %path.display(), "this node has left the secret's space");
+named.insert(space.clone());
+false
+});
+        *left = named;
+    }
+
+    pub(crate) fn leave(&self, space: SpaceId) {
         let mut state = self.state();
+        state.left.insert(space.to_string());
         state.spaces.remove(&space);
         if state.spaces.is_empty() {
             state.ready = None;
@@ -323,7 +347,7 @@ impl SyncRecord {
             entry.confirmed_at = report.confirmed.map(|last| last.time.0).or(entry.confirmed_at);
         }
         let spaces = state.spaces.iter().map(|(space, entry)| (space.to_string(), entry.clone())).collect();
-        let ready = state.ready;
+        let (ready, left) = (state.ready, state.left.clone());
         drop(state);
         let Some(directory) = &self.directory else { return Ok(()) };
         let commit = read::position(reader).map_err(io::Error::other)?.commit;
@@ -338,6 +362,7 @@ impl SyncRecord {
                 commit,
                 spaces,
                 ready,
+                left,
             })?)?;
             file.sync_all()?;
             fs::rename(&temporary, directory.join(SYNC_FILE))?;
@@ -393,7 +418,7 @@ mod tests {
         let old = r#"{"file":{"inode":7,"created":[1,2]},"store":"s","commit":3,"spaces":{"a":{"awaits":"restored","replaced_key":"k","synced_at":4}}}"#;
         let new = old.replace(
             "4}}}",
-            r#"4,"confirmed_at":5,"joining":true,"assumed":true,"lost":true}},"ready":"synced"}"#,
+            r#"4,"confirmed_at":5,"joining":true,"assumed":true,"lost":true}},"ready":"synced","left":["b"]}"#,
         );
         for text in [old, &new] {
             let contents: Contents = serde_json::from_str(text).expect("a record");

@@ -156,7 +156,8 @@ impl NodeSnapshot {
         warnings.extend(self.erase_pending.then(erase_pending));
         warnings.extend((self.spaces.is_empty() && self.lost_spaces > 0).then(recovery::store_lost));
         for space in &self.spaces {
-            if let Some(warning) = revoked(&space.report) {
+            if let Some(mut warning) = revoked(&space.report) {
+                warning.message.extend(space.recovery.unsent(self.status.key));
                 // A revoked node's membership view is no longer updated, so skip the other checks.
                 warnings.push(warning);
                 continue;
@@ -185,6 +186,7 @@ impl NodeSnapshot {
         warnings.extend(self.bad_secrets.iter().map(|fault| BAD_BOOTSTRAP.warn(fault.as_str())));
         let current = self.spaces.iter().filter(|space| revoked(&space.report).is_none());
         warnings.extend(hosts::partly_revoked(current.clone(), self.time));
+        warnings.extend(hosts::partly_rotated(current.clone()));
         warnings.extend(hosts::warnings(current, self.version));
         // The sort is stable, so spaces keep their order within a kind.
         warnings.sort_by_key(|warning| warning::place(&warning.code));

@@ -15,7 +15,7 @@ use crate::output::Output;
 /// close that did not know of it cancelled it.
 ///
 /// Piped columns: statement, time, signer, kind, state, description.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct CharterArgs {
     /// Order the entries by their arrival on this node, and show that time instead of the signer's. It is empty for
     /// those that came with the node's first sync.

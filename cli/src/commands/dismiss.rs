@@ -14,6 +14,7 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Layout;
 use crate::output::{Output, hint};
+use starling_api::warning::MEMBERS_AWAY;
 
 /// Clear a warning that you have reviewed.
 ///
@@ -28,9 +29,14 @@ use crate::output::{Output, hint};
 #[derive(Debug, Args)]
 pub(crate) struct DismissArgs {
     /// The warning's code, from `starling status`.
-    #[arg(value_parser = [HIDDEN_CHANGES, LATE_CHANGES, STRUCK, PRUNE_REFUSED, PRUNE_WITHDRAWN, NOT_SYNCED].map(|kind| kind.code))]
+    #[arg(value_parser = [HIDDEN_CHANGES, LATE_CHANGES, STRUCK, PRUNE_REFUSED, PRUNE_WITHDRAWN, NOT_SYNCED, MEMBERS_AWAY].map(|kind| kind.code))]
     code: String,
-    /// Proceed although members on an older release will stall until they are upgraded.
+    /// With members-away: write off this member (name, key or key prefix). It keeps its rights, and counts as having left
+    /// until it is heard from. Repeatable.
+    #[arg(long, value_name = "MEMBER", required_if_eq("code", MEMBERS_AWAY.code))]
+    member: Vec<String>,
+    /// Proceed although members on an older release will stall until they are upgraded. A member that is written off then no
+    /// longer holds back the features of newer releases.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -47,6 +53,7 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
     let (space, mut request) = (session.space().await?, Dismiss::default());
     (request.code, request.force, request.issuer) =
         (args.code.clone(), args.force, key.as_ref().map(|key| key.public()));
+    request.members.clone_from(&args.member);
     let mut dismissed = session.client.dismiss(&space, &request).await?;
     if let Some(key) = key {
         key.submit(&session, &space, dismissed.drafts.take(), Intent::Dismiss).await?;

@@ -8,10 +8,12 @@ use starling_api::charter::{LateQuery, Readmit};
 use starling_api::recovery::{ReadmitAll, ReadmitPage, Readmitted};
 use starling_api::undo::DocumentDiff;
 
+use crate::across;
 use crate::args::Global;
 use crate::commands::{bulk, counted};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
+use crate::output::Layout;
 use crate::output::{Output, activity_indicator, hint, note};
 
 /// Errors that are printed. The rest are only counted.
@@ -28,7 +30,7 @@ const ERRORS_MAX: usize = 10;
 /// it stays in quarantine and the command exits 5.
 ///
 /// Piped columns with --all, --author or --prefix: document, author, author's key, cause, changes.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("many").multiple(true).conflicts_with("doc"))]
 pub(crate) struct ReadmitArgs {
     /// The document's name.
@@ -60,6 +62,18 @@ pub(crate) struct ReadmitArgs {
 }
 
 pub(crate) async fn run(global: &Global, mut args: ReadmitArgs, out: &mut Output) -> Outcome {
+    let Some(spaces) = across::matching(global).await? else { return run_in_one(global, args, out).await };
+    if args.doc.is_none() && !args.dry_run && !args.yes {
+        bulk::confirm(&format!("restore the hidden changes in {}", across::names(&spaces)))?;
+        args.yes = true;
+    }
+    across::each(global, out, Layout::List, &spaces, async |global, out| {
+        run_in_one(global, args.clone(), out).await
+    })
+    .await
+}
+
+async fn run_in_one(global: &Global, mut args: ReadmitArgs, out: &mut Output) -> Outcome {
     bulk::check_prefix(args.prefix.as_deref())?;
     let session = Session::open(global)?;
     match args.doc.take().zip(args.change.take()) {

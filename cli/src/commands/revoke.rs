@@ -94,6 +94,7 @@ async fn run_in_one(global: &Global, args: RevokeArgs, out: &mut Output) -> Outc
     (request.members, request.away_for_s) = (args.members, args.away_for.map(|time| time.as_secs()));
     (request.prefix, request.keep_invites, request.reject_from) =
         (args.prefix, args.keep_invite, args.reject_from);
+    request.all_spaces = args.all_spaces && args.away_for.is_none();
     if args.close_invites {
         let session = Session::open(global)?;
         let invites = session.client.invites(&session.space().await?).await?.items.into_iter();
@@ -119,7 +120,24 @@ pub(crate) async fn remove(
         Some(key) => Some(key.charter(&session, &space).await?),
         None => None,
     };
-    let mut change = session.client.revoke(&space, &request).await?;
+    let mut change = match session.client.revoke(&space, &request).await {
+        // A node before 0.4.0 does not know the field.
+        Err(error)
+            if request.all_spaces
+                && error
+                    .problem()
+                    .is_some_and(|problem| problem.status < 500 && problem.detail.contains("all_spaces")) =>
+        {
+            request.all_spaces = false;
+            session.client.revoke(&space, &request).await?
+        }
+        change => change?,
+    };
+    for Holder { key, name } in &change.senior {
+        note(&format!(
+            "{name} is a more senior admin and stays; write it off with `starling dismiss members-away --member {key}`"
+        ));
+    }
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));
         confirm("revoking", "nobody was revoked")?;

@@ -7,12 +7,14 @@ use starling_api::changes::ChangesQuery;
 use starling_api::undo::Undo;
 use starling_api::{Client, ExitCode as Exit};
 
+use crate::across;
 use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::bulk::{self, Report};
 use crate::commands::unit::Unit;
 use crate::commands::{moment, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
+use crate::output::Layout;
 use crate::output::{Output, activity_indicator};
 
 /// Documents named in the error for an ambiguous change.
@@ -26,7 +28,7 @@ const CANDIDATES_MAX: usize = 8;
 /// It is safe to run again: no change is undone twice. The undo is itself a unit, which you can undo.
 ///
 /// Piped columns: document, effect.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct UndoArgs {
     /// Change hashes from `history` (at least four digits), or unit IDs as printed by `import`, `batch` and
     /// `rm --prefix`. Units are undone one after another, so name the newest first.
@@ -69,7 +71,19 @@ fn changes(text: &str) -> Result<String, &'static str> {
     text.split(',').all(is_valid).then(|| text.to_owned()).ok_or(expected)
 }
 
-pub(crate) async fn run(global: &Global, args: UndoArgs, out: &mut Output) -> Outcome {
+pub(crate) async fn run(global: &Global, mut args: UndoArgs, out: &mut Output) -> Outcome {
+    let Some(spaces) = across::matching(global).await? else { return run_in_one(global, args, out).await };
+    if args.author.is_some() && !args.dry_run && !args.yes {
+        bulk::confirm(&format!("undo the changes in {}", across::names(&spaces)))?;
+        args.yes = true;
+    }
+    across::each(global, out, Layout::Lines, &spaces, async |global, out| {
+        run_in_one(global, args.clone(), out).await
+    })
+    .await
+}
+
+async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcome {
     bulk::check_prefix(args.prefix.as_deref())?;
     let mut session = Session::open(global)?;
     let space = session.space().await?;

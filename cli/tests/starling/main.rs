@@ -46,6 +46,7 @@ mod past;
 mod refusals;
 mod remote;
 mod repairing;
+mod replacing;
 mod restoring;
 mod retention;
 mod revoking;

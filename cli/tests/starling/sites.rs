@@ -155,11 +155,42 @@ fn the_guide_keeps_shops_apart_through_a_lost_hub_and_a_theft() {
     chain.shell("shop-8", "grep -rqa only-in-shop-8 hosts/shop-8").expect(0);
     chain.follow("Add a shop", "shop-9");
 
+    chain.running.remove("shop-9").unwrap().kill();
+    fs::remove_dir_all(chain.directory("shop-9")).unwrap();
+    chain.until("hub-2", "starling --space shop-9 get sales/1");
+    chain.follow("Replace a shop's hardware", "shop-9");
+    chain.shell("shop-9", "starling --space shop-9 get sales/1").expect(0);
+    chain.until("hub-2", "[ $(starling --space '*' members | cut -f2 | grep -c shop-9) = 2 ]");
+    for line in [
+        "revoke shop-9 --all-spaces --admin-key prices/admin.pem",
+        "--space 'shop-*' undo --author shop-9 --since 1h",
+    ] {
+        assert!(
+            chain.shell("office", &format!("starling {line} --yes")).stderr.contains("2 members"),
+            "{line}"
+        );
+    }
+    chain.follow("Close a shop", "shop-8");
+    hang_up(chain.running.get_mut("hub-2").unwrap());
+    until("the reload", TIMEOUT, || chain.running["hub-2"].log().contains("bootstrap_skipped"));
+    chain.shell("hub-2", "starling space show shop-8").expect(3);
+    chain
+        .shell("office", "starling --space '*' charter && starling --space '*' readmit --all --dry-run")
+        .expect(0);
+
     let grant = "starling --space shop-9 invite --admin-key";
     chain.follow("Replace the admin key", "");
     chain.shell("office", &format!("{grant} prices/admin.pem")).expect(4);
     chain.shell("office", &format!("{grant} admin-2.pem")).expect(0);
     assert!(chain.home.path().join("hubs-2/shop-9").is_file());
+    chain.shell("hub-2", "starling status | grep -q 'partly-rotated.*site-'").expect(0);
+    chain
+        .shell(
+            "office",
+            "starling --space '*' space rotate-admin --admin-key prices/admin.pem --to admin-2.pem",
+        )
+        .expect(0);
+    chain.shell("hub-2", "starling status | grep -q partly-rotated").expect(1);
 }
 
 /// A node with the spaces `prices`, `shop-1` and `shop-2`, each with the document `a`.

@@ -69,7 +69,7 @@ impl Planner<'_> {
             .map(|header| Amendment::AcceptBaseline(AcceptBaseline { baseline: header.digest() })))
     }
 
-    fn drafts(&self) -> Drafts {
+    pub(super) fn drafts(&self) -> Drafts {
         Drafts::new(self.charter.space(), self.issuer, self.charter.tips_for(self.issuer), self.time)
     }
 

@@ -1,20 +1,60 @@
 //! Markers: frontier entries with sequence number 0, which accept no change.
 //!
-//! A frontier part that no removal names has no effect, and every release since 0.2.0 replicates it. Two features use
+//! A frontier part that no removal names has no effect, and every release since 0.2.0 replicates it. These features use
 //! that instead of a new kind of statement, on which older members would stall:
 //!
 //! - An *anchor* only cites. A chain of anchors lets a removal accept more tips than one statement can cite.
 //! - A *dismissal* lists the IDs of incidents that an operator has reviewed.
+//! - A *write-off* dismisses the absence of one member.
+//! - One before a revocation says that it is meant for all of its issuer's spaces.
 
 use std::collections::BTreeSet;
 
+use super::StatementKind;
 use super::{Accepted, Charter, Drafts};
+use crate::codec::Signable;
 use crate::history::ItemKey;
 use crate::id::AuthorKey;
 use crate::limits::TIPS_MAX;
 use crate::time::WallTime;
+use std::collections::BTreeMap;
+
+const WRITE_OFF: &str = "starling/write-off";
+const ALL_SPACES: &str = "starling/all-spaces";
+
+fn marker_id(domain: &'static str, member: AuthorKey) -> [u8; 16] {
+    let hash = Signable::new(domain).bytes(&member.0).hash();
+    std::array::from_fn(|at| hash[at])
+}
+
+/// An admin's statement that a member is gone.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteOff {
+    /// The counter of the last heartbeat that the admin's node had.
+    pub(crate) counter: u64,
+    pub(crate) time: WallTime,
+    /// True if the member no longer holds back the features of newer releases.
+    pub(crate) is_forced: bool,
+}
+
+/// A revocation from all spaces.
+pub(crate) struct Revocation {
+    pub(crate) member: AuthorKey,
+    /// Its issuer, and the issuer's earlier keys.
+    admins: Vec<AuthorKey>,
+    time: WallTime,
+}
 
 impl Accepted {
+    pub(crate) fn write_off(member: AuthorKey, counter: u64, is_forced: bool) -> Self {
+        let hash = (u128::from(is_forced) << 64 | u128::from(counter)).to_be_bytes();
+        Self { hash, ..Self::marker(marker_id(WRITE_OFF, member)) }
+    }
+
+    pub(crate) fn all_spaces(member: AuthorKey) -> Self {
+        Self::marker(marker_id(ALL_SPACES, member))
+    }
+
     pub(crate) fn marker(id: [u8; 16]) -> Self {
         Self { item: ItemKey(id), seq: 0, hash: [0; 16] }
     }
@@ -39,15 +79,68 @@ impl Charter {
     /// The incidents that an admin has dismissed for every node, or that `own` has dismissed for itself.
     pub(crate) fn dismissed(&self, own: AuthorKey) -> BTreeSet<[u8; 16]> {
         let own_keys = self.lineage(own);
-        let is_dismissal = |at: &usize| {
-            self.entries(*at).first().is_some_and(|entry| entry.seq == 0)
-                && self.authority.stands(*at)
-                && (self.authority.is_by_admin(*at) || own_keys.contains(&self.graph.statement(*at).issuer))
+        let counts =
+            |at: usize| self.authority.is_by_admin(at) || own_keys.contains(&self.graph.statement(at).issuer);
+        self.markers().filter(|(at, _)| counts(*at)).map(|(_, entry)| entry.item.0).collect()
+    }
+
+    /// The standing markers, each with the position of its statement.
+    fn markers(&self) -> impl Iterator<Item = (usize, &Accepted)> {
+        let has_markers = |at: &usize| {
+            self.entries(*at).first().is_some_and(|entry| entry.seq == 0) && self.authority.stands(*at)
         };
         (0..self.len())
-            .filter(is_dismissal)
-            .flat_map(|at| self.entries(at))
-            .map(|entry| entry.item.0)
-            .collect()
+            .filter(has_markers)
+            .flat_map(|at| self.entries(at).iter().map(move |entry| (at, entry)))
+    }
+
+    /// The last write-off of each member.
+    pub(crate) fn write_offs(&self) -> BTreeMap<AuthorKey, WriteOff> {
+        let mut markers = Vec::from_iter(self.markers().filter(|(at, _)| self.authority.is_by_admin(*at)));
+        if markers.is_empty() {
+            return BTreeMap::new();
+        }
+        markers.sort_by_key(|(at, _)| self.graph.rank(*at));
+        let members =
+            BTreeMap::from_iter(self.nodes().map(|member| (marker_id(WRITE_OFF, member.key), member.key)));
+        let read = |(at, entry): (usize, &Accepted)| {
+            let (fields, time) = (u128::from_be_bytes(entry.hash), self.graph.statement(at).time);
+            Some((
+                *members.get(&entry.item.0)?,
+                WriteOff { counter: fields as u64, time, is_forced: fields >> 64 == 1 },
+            ))
+        };
+        markers.into_iter().filter_map(read).collect()
+    }
+
+    pub(crate) fn revocations_from_all_spaces(&self) -> Vec<Revocation> {
+        // The statements of one plan have the same issuer and time.
+        let plan = |at| (self.graph.statement(at).issuer, self.graph.statement(at).time);
+        let marked = BTreeSet::from_iter(self.markers().map(|(at, entry)| (plan(at), entry.item.0)));
+        let read = |at| {
+            let StatementKind::Revoke(revoke) = self.graph.statement(at).kind() else { return None };
+            let (issuer, time) = plan(at);
+            marked.contains(&((issuer, time), marker_id(ALL_SPACES, revoke.member))).then(|| Revocation {
+                member: revoke.member,
+                admins: self.lineage(issuer).into_iter().collect(),
+                time,
+            })
+        };
+        self.authority.removals().filter(|at| self.authority.stands(*at)).filter_map(read).collect()
+    }
+
+    /// Returns true if another space's revocation applies here: its issuer is an admin, and the member was not granted since.
+    /// It never applies to an admin, who may be the more senior here.
+    pub(crate) fn is_subject_to(&self, revocation: &Revocation) -> bool {
+        let mut admins = self
+            .members()
+            .filter(|member| self.is_admin(member.key))
+            .flat_map(|member| self.lineage(member.key));
+        let mut later = self
+            .statements()
+            .filter(|statement| statement.time > revocation.time && self.stands(statement.id()));
+        !self.is_admin(revocation.member)
+&& admins.any(|key| revocation.admins.contains(&key))
+&& !later.any(|statement| matches!(statement.kind(), StatementKind::Grant(grant) if grant.member == revocation.member))
     }
 }

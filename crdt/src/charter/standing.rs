@@ -131,6 +131,23 @@ impl Charter {
         })
     }
 
+    /// The keys that a standing rotation has replaced.
+    pub(crate) fn replaced_keys(&self) -> impl Iterator<Item = AuthorKey> {
+        let standing = self
+            .authority
+            .removals()
+            .filter(|at| self.authority.stands(*at))
+            .map(|at| self.graph.statement(at));
+        standing
+            .filter(|statement| matches!(statement.kind(), StatementKind::Succession(_)))
+            .map(|statement| statement.issuer)
+    }
+
+    /// The admin keys that run no node.
+    pub(crate) fn offline_admins(&self) -> impl Iterator<Item = AuthorKey> {
+        self.offline_keys.iter().map(|(key, _)| *key).filter(|key| self.is_admin(*key))
+    }
+
     /// Returns true if `key` was once admitted and has no right left.
     #[must_use]
     pub fn is_removed(&self, key: AuthorKey) -> bool {

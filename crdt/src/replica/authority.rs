@@ -5,6 +5,7 @@
 //! has had one.
 
 pub(super) mod admission;
+pub(super) mod all_spaces;
 pub(super) mod forks;
 pub(super) mod gossip_key;
 pub(super) mod readmit;

@@ -150,6 +150,7 @@ impl Core {
                 (space.views, space.metered, space.routes) = (old.views, old.metered, old.routes);
                 space.views.reload();
                 (space.join_refused, space.freshness) = (old.join_refused, old.freshness.reloaded());
+                space.all_spaces = old.all_spaces;
                 space.members_changed(now.monotonic);
             }
             // The space may have survived a failed attempt to leave it, or have regained a member.

@@ -43,8 +43,10 @@ impl Core {
                     }
                     ScreenedMessage::Deltas(deltas) => self.gossiped_deltas(step, from, space, deltas),
                     ScreenedMessage::Entry(version) => match space.and_then(|id| self.spaces.get(&id)) {
-                        Some(space) => self.entries.on_gossip(step.now, space, version),
-                        None => Verdict::Ignore,
+                        Some(space) if !space.all_spaces.refused().contains(&from) => {
+                            self.entries.on_gossip(step.now, space, version)
+                        }
+                        _ => Verdict::Ignore,
                     },
                     ScreenedMessage::ConfirmRequest(request) => {
                         self.receive_confirm_request(step.now.monotonic, from, space, request)

@@ -304,7 +304,12 @@ pub(super) fn tick(
 ) -> Vec<SpaceId> {
     let now = step.now.monotonic;
     for (id, peer, coverage) in anti_entropy.take_completed() {
-        let Some(space) = spaces.get_mut(&id).filter(|space| space.charter.is_member(peer)) else { continue };
+        let Some(space) = spaces
+            .get_mut(&id)
+            .filter(|space| space.charter.is_member(peer) && !space.all_spaces.refused().contains(&peer))
+        else {
+            continue;
+        };
         let lacks =
             |(key, seq): &&(ItemKey, u64)| space.items.item(*key).is_none_or(|item| item.tip.seq < *seq);
         let unfetched = Vec::from_iter(coverage.wanted.iter().filter(lacks).map(|(key, _)| *key));

@@ -37,6 +37,16 @@ pub struct Recovery {
     pub is_alone: bool,
     /// The keys that are revoked in the whole space, each with the time that its revocation claims.
     pub revoked: Vec<(AuthorKey, WallTime)>,
+    /// The members that this node does not sync with, because another space shows them revoked from all spaces.
+    pub refused: BTreeSet<AuthorKey>,
+    /// The removed keys that joined by an invite that is closed.
+    pub closed_joins: BTreeSet<AuthorKey>,
+    /// The keys that a rotation has replaced.
+    pub replaced_keys: BTreeSet<AuthorKey>,
+    /// The admin keys that run no node.
+    pub offline_admins: BTreeSet<AuthorKey>,
+    /// The members that are written off, and no longer hold back newer features.
+    pub forced_write_offs: BTreeSet<AuthorKey>,
 }
 
 /// Hidden work or a reversed decision.

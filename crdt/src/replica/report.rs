@@ -104,6 +104,22 @@ impl Reporter<'_> {
             awaited_members: space.freshness.awaited_members(&space.charter, self.own).collect(),
             is_alone: space.charter.nodes().all(|member| member.key == self.own)
                 && space.charter.invites().all(InviteState::is_closed),
+            refused: space.all_spaces.refused().clone(),
+            closed_joins: space
+                .charter
+                .invites()
+                .filter(|state| state.is_closed())
+                .flat_map(InviteState::joined)
+                .filter(|key| space.charter.is_removed(*key))
+                .collect(),
+            replaced_keys: space.charter.replaced_keys().collect(),
+            offline_admins: space.charter.offline_admins().collect(),
+            forced_write_offs: space
+                .presence
+                .members()
+                .map(|(key, _)| key)
+                .filter(|key| space.presence.write_off(*key).is_some_and(|write_off| write_off.is_forced))
+                .collect(),
             revoked: space.charter.revoked_keys().collect(),
         })
     }
@@ -122,7 +138,13 @@ impl Reporter<'_> {
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let sighting = space.presence.member(member.key);
         let followed = sighting.filter(|_| self.peers.policy().follows(member.key));
+        let is_written_off = space.presence.write_off(member.key).is_some();
+        let lacking = self.connected.get(&member.key).filter(|peer| peer.lacking.contains(&space.id));
         let standing = followed.map(|sighting| match space.presence.isolated_since() {
+            _ if is_written_off => (State::Left, sighting.reason, sighting.since.age(now)),
+            _ if lacking.is_some() && sighting.state == State::Alive => {
+                (State::Away, Reason::Silent, sighting.since.age(now))
+            }
             // An isolated node would not learn of a failure, so it reports no member as alive.
             Some(since) if sighting.state == State::Alive => {
                 (State::Suspect, Reason::Remembered, now.since(since))
@@ -137,7 +159,7 @@ impl Reporter<'_> {
             this_node: member.key == self.own,
             state: standing.map(|(state, ..)| state),
             since: standing.map(|(.., since)| since),
-            reason: standing.map(|(_, reason, _)| reason),
+            reason: standing.map(|(_, reason, _)| reason).filter(|_| !is_written_off),
             last_word: sighting.and_then(|sighting| {
                 let word = credited(last_word(space, now, sighting)?, sighting);
                 Some(LastWord { in_sync: word.in_sync && !self.cannot_sync(member.key), ..word })

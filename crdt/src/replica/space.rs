@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rand_chacha::ChaCha8Rng;
 
 use super::Note;
+use super::authority::all_spaces::AllSpaces;
 use super::authority::forks::state::{Forks, cuts};
 use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
@@ -51,6 +52,7 @@ pub(super) struct Space {
     pub(super) key: GossipKey,
     pub(super) review: Review,
     pub(super) forks: Forks,
+    pub(super) all_spaces: AllSpaces,
     pub(super) freshness: Freshness,
     pub(super) retention: Retention,
     pub(super) topic: Topic,
@@ -172,6 +174,7 @@ impl Space {
 
             review: Review::default(),
             forks: Forks::default(),
+            all_spaces: AllSpaces::default(),
             freshness: Freshness::default(),
             retention: Retention::default(),
             usage: Usage::default(),
@@ -331,7 +334,18 @@ impl Space {
     pub(super) fn serves(&self, peer: AuthorKey) -> bool {
         let heartbeat = self.presence.member(peer).and_then(|sighting| sighting.beacon.as_ref());
         let is_old = heartbeat.is_some_and(|last| last.facts.version.as_str().starts_with("0.1."));
-        !(self.freshness.withholds_from(peer) || (is_old && self.charter.has_revocation()))
+        !(self.withholds_from(peer) || (is_old && self.charter.has_revocation()))
+    }
+
+    /// Returns true if this node exchanges no documents with a member, because it may be revoked.
+    pub(super) fn withholds_from(&self, peer: AuthorKey) -> bool {
+        self.freshness.withholds_from(peer) || self.all_spaces.refused().contains(&peer)
+    }
+
+    /// Returns true if this node gossips no documents, because a member that may be revoked has the gossip key.
+    pub(super) fn withholds_gossip(&self) -> bool {
+        self.freshness.withholds()
+            || self.all_spaces.refused().iter().any(|key| self.presence.is_connected(*key))
     }
 
     /// The way to delete a document that every member understands.
@@ -407,6 +421,8 @@ impl Space {
     pub(super) fn members_changed(&mut self, now: Moment) {
         let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
         self.presence.set_members(now, members);
+        self.presence.set_write_offs(self.charter.write_offs());
+        self.all_spaces.read(&self.charter);
     }
 
     /// Returns an actor's incarnation: this process's own from memory, any other from the store.

@@ -136,9 +136,10 @@ impl Spaces {
         self.get_mut(&id).ok_or(Refusal::UnknownSpace(id))
     }
 
-    /// Returns the space if `peer` is a member of it.
+    /// Returns the space if `peer` is a member of it that this node does not refuse.
     pub(super) fn shared_with(&self, peer: AuthorKey, id: SpaceId) -> Option<&Space> {
-        self.get(&id).filter(|space| space.charter.is_member(peer))
+        self.get(&id)
+            .filter(|space| space.charter.is_member(peer) && !space.all_spaces.refused().contains(&peer))
     }
 
     pub(super) fn by_index(&self, index: SpaceIndex) -> Option<&Space> {

@@ -22,6 +22,7 @@ impl Core {
         step.attempt(|step| self.forks_tick(step));
         self.membership().tick(step);
         if let Some(memberships) = self.peers.update_members(step, &self.spaces) {
+            super::authority::all_spaces::update(&mut self.spaces);
             for peer in Vec::from_iter(self.anti_entropy.peers().keys().copied()) {
                 self.set_memberships(peer, memberships.get(&peer).copied().unwrap_or(0));
             }

@@ -269,6 +269,38 @@ fn a_member_on_0_1_gets_no_documents_after_a_revocation_until_it_is_upgraded() {
     mesh.assert_shown(&[0, 1], space, "later", Some("{}"));
 }
 
+#[test]
+fn a_revocation_from_all_spaces_stops_the_sync_in_the_admins_other_spaces_until_a_grant() {
+    for is_from_all_spaces in [false, true] {
+        let mut mesh = Mesh::new(2, 1);
+        let [shared, site] = [(); 2].map(|()| mesh.shared_space());
+        mesh.connect_all();
+        mesh.put(1, site, "sale", "{}");
+        mesh.run(SETTLE);
+        let (mut removal, member) = (Removal::default(), mesh.nodes[1].key);
+        removal.members.insert(member);
+        removal.is_from_all_spaces = is_from_all_spaces;
+        mesh.administer(0, shared, |planner| planner.remove(&removal)).unwrap();
+        mesh.restart(0);
+        mesh.connect_all();
+        mesh.run(SETTLE);
+        mesh.put(0, site, "code", "{}");
+        mesh.put(1, site, "refund", "{}");
+        mesh.run(3 * SETTLE);
+        let has = |mesh: &Mesh| {
+            [(0, "sale"), (1, "code"), (0, "refund")]
+                .map(|(node, name)| mesh.document(node, site, name).is_some())
+        };
+        assert_eq!(has(&mesh), [true, !is_from_all_spaces, !is_from_all_spaces]);
+        mesh.administer(0, site, |planner| {
+            planner.grant_again(Grant { member, role: Role::Writer, prefix: None, name: None })
+        })
+        .unwrap();
+        mesh.run(3 * SETTLE);
+        assert_eq!(has(&mesh), [true; 3]);
+    }
+}
+
 fn restart_as_restored(mesh: &mut Mesh, index: usize, space: SpaceId) {
     let mut awaited = AwaitedSync::default();
     awaited.is_restored = true;

@@ -27,6 +27,13 @@ pub struct Revoke {
     /// Leave open the reusable invites that the members joined with.
     #[serde(default)]
     pub keep_invites: bool,
+    /// Record that the members are being revoked from all of the admin's spaces. A node that lacks the revocation in one of
+    /// them then refuses to sync with them there.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub all_spaces: bool,
+    /// Instead of a revocation, pass the rights of `issuer`, the key of a node that is gone, to this public key.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub successor: Option<String>,
     /// Do not accept this statement, later ones by the revoked members, or later joins by the closed invites.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reject_from: Option<String>,
@@ -77,6 +84,9 @@ pub struct Grant {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CharterChange {
+    /// The members that `away_for_s` selects, but that are senior to the signing key and stay.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub senior: Vec<Holder>,
     /// True if statements were committed on this node.
     pub applied: bool,
     /// The IDs of the statements. Empty if there is nothing to do.

@@ -73,8 +73,12 @@ pub struct ReadmitPage {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Dismiss {
-    /// The warning: `hidden-changes`, `late-changes`, `struck`, `prune-refused`, `prune-withdrawn` or `not-synced`.
+    /// The warning: `hidden-changes`, `late-changes`, `struck`, `prune-refused`, `prune-withdrawn`, `not-synced` or
+    /// `members-away`.
     pub code: String,
+    /// For `members-away`, the members to write off. With `force`, they no longer hold back newer features.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub members: Vec<String>,
     /// Proceed although live members run a release that would stall.
     #[serde(default)]
     pub force: bool,

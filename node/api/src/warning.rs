@@ -99,10 +99,14 @@ warnings! {
          the changes that depend on them.",
         "starling forks";
     PARTLY_REVOKED "partly-revoked"
-        "A host that was revoked in one space in the last 30 days is still a member of another.",
-        "It can still read and write there. This node may lack that revocation, for example after a restore. If the \
-         host should stay, wait for the warning to end.",
+        "A host that was revoked from all spaces, or from one in the last 30 days, is still a member of another.",
+        "This node may lack that revocation, for example after a restore. After `--all-spaces` it refuses the host \
+         there until you revoke or grant it. Otherwise the host can still read and write there.",
         "starling revoke KEY --all-spaces";
+    PARTLY_ROTATED "partly-rotated"
+        "An admin key that was replaced in one space is still valid in another.",
+        "Whoever has the old key can still administer that space. Repeat the rotation through this node.",
+        "starling --space '*' space rotate-admin --admin-key OLD --to NEW";
     STRUCK "struck"
         "A revocation, a closed invite or a membership was struck by a removal that did not know of it.",
         "A revoked host has its access back, or a member has lost its own. Repeat the decision, or accept the \
@@ -241,7 +245,7 @@ warnings! {
     MEMBERS_AWAY "members-away"
         "Some members have stopped sending heartbeats.",
         "Members that are away cannot exchange changes with this node. They catch up automatically when \
-         they return.",
+         they return. Revoke one that is gone, or use `starling dismiss members-away --member MEMBER`.",
         "starling members --state away";
     CLOCK "clock"
         "A member's clock differs significantly from this node's.",

@@ -26,8 +26,9 @@ use crate::{
     identity,
     service::{ServiceError, refused, report::role_for_core, requested_policy},
 };
+use starling_crdt::charter::{Draft, StatementKind};
 
-/// An admin key and a copy of its space's charter. It signs only statements that it builds itself.
+/// An admin key and a copy of its space's charter. It signs only statements that it builds or checks itself.
 pub struct Issuer<'a> {
     admin: &'a Identity,
     charter: Charter,
@@ -103,9 +104,32 @@ impl<'a> Issuer<'a> {
             let problem = Problem::new(Code::NotAllowed, "this is a node's key, not an offline admin key");
             return Err(problem.with_hint("stop that node and run `starling id rotate` on its host").into());
         }
+        let mut drafts = self.charter.drafts_citing_all(self.admin.key(), self.now);
+        drafts.amend(Amendment::Succession(Succession { successor: successor.key(), frontier: None }));
+        self.rotate_with(successor, drafts.finish())
+    }
+
+    /// Like [`Self::rotate`] for any admin key, with the drafts of the succession. A node's key needs those from a member,
+    /// because they list the changes that it made.
+    pub fn rotate_with(
+        &mut self,
+        successor: &'a Identity,
+        drafts: Vec<Draft>,
+    ) -> Result<Vec<StatementId>, ServiceError> {
         let open = self.charter.invites().filter(|state| !state.is_closed());
         let mut closed = Vec::from_iter(open.map(InviteState::statement));
-        self.amend(Amendment::Succession(Succession { successor: successor.key(), frontier: None }))?;
+        for draft in drafts {
+            let statement = draft.sign(self.admin).map_err(internal)?;
+            let is_succession = match statement.kind() {
+                StatementKind::Succession(succession) if succession.successor == successor.key() => true,
+                StatementKind::Frontier(_) | StatementKind::AcceptBaseline(_) => false,
+                _ => return Err(internal("the node prepared something other than this rotation")),
+            };
+            let id = self.add(statement)?;
+            if is_succession && self.charter.beyond(&[id]).next().is_some() {
+                return Err(refused(Code::Busy, "the membership log changed during the rotation"));
+            }
+        }
         self.admin = successor;
         self.grant_offline(successor.key(), Role::Admin)?;
         closed.retain(|id| self.charter.invite(*id).is_some_and(InviteState::is_closed));

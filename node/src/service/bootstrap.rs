@@ -56,7 +56,8 @@ impl Service {
         secrets: Secrets,
         host: Arc<(Identity, Label)>,
     ) -> Result<Vec<(PathBuf, ServiceError)>, ServiceError> {
-        let (node, Secrets { found, mut faults }) = (self.authorize(Role::Admin, Target::Node)?, secrets);
+        let (node, Secrets { mut found, mut faults }) = (self.authorize(Role::Admin, Target::Node)?, secrets);
+        node.freshness().record().skip_left(&mut found);
         let (backend, count) = (node.clone(), found.len());
         let joins = node.run_blocking(move |_| backend.prepare_joins(found, &host)).await??;
         let joins = stream::iter(joins).map(|(path, join)| async move {

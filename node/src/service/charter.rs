@@ -45,7 +45,11 @@ impl Service {
     /// Revokes members and closes invites. Their changes that are visible on this node at this moment remain accepted.
     pub async fn revoke(&self, space: &str, request: Revoke) -> Result<CharterChange, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
-        if request.members.is_empty() && request.invites.is_empty() && request.away_for_s.is_none() {
+        if request.members.is_empty()
+            && request.invites.is_empty()
+            && request.away_for_s.is_none()
+            && request.successor.is_none()
+        {
             return Err(refused(Code::BadRequest, "give members, away_for_s or invites"));
         }
         let signing =
@@ -89,7 +93,10 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        signing.change(node, space, move |planner, roster| plan_grant(planner, roster, request)).await
+        let refused = node.recovery(space).await.refused;
+        signing
+            .change(node, space, move |planner, roster| plan_grant(planner, roster, request, &refused))
+            .await
     }
 
     /// Adds statements that were signed elsewhere, up to the first one that is not authorised.
@@ -183,12 +190,19 @@ impl Signing {
     }
 }
 
-fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned {
+/// A member that this node has `refused` needs a new grant even of a right that it has.
+fn plan_grant(
+    planner: &Planner<'_>,
+    roster: &Roster,
+    request: Grant,
+    refused: &std::collections::BTreeSet<AuthorKey>,
+) -> Planned {
     let prefix = request.prefix.map(Prefix::new).transpose().map_err(malformed)?;
     let name = request.name.map(Label::new).transpose().map_err(malformed)?;
     let role = report::role_for_core(request.role.unwrap_or(Role::Writer));
     let member = find_member(planner.charter(), roster, &request.member)?;
-    let plan = planner.grant(charter::Grant { member, role, prefix, name })?;
+    let grant = charter::Grant { member, role, prefix, name };
+    let plan = if refused.contains(&member) { planner.grant_again(grant) } else { planner.grant(grant) }?;
     let mut change = describe(&plan, roster, [member]);
     // Older releases understand a grant, unless it cites a revocation or a rotation.
     let stalls_old_releases = !plan.drafts.is_empty()
@@ -200,11 +214,50 @@ fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned
     Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
 }
 
+/// Plans the rotation of a node's key that was saved. A node that still runs would lose its membership.
+fn plan_succession(planner: &Planner<'_>, roster: &Roster, request: &Revoke, successor: &str) -> Planned {
+    let is_alone = request.members.is_empty() && request.invites.is_empty() && request.away_for_s.is_none();
+    let old = key(request
+        .issuer
+        .as_deref()
+        .filter(|_| is_alone)
+        .ok_or_else(|| malformed("successor needs issuer, and excludes members and invites"))?)?;
+    if roster.get(old).is_some_and(super::roster::is_live) {
+        let problem = Problem::new(Code::NotAllowed, "this is the key of a node that is running");
+        return Err(problem.with_hint("stop that node and run `starling id rotate` on its host").into());
+    }
+    let plan = planner.rotate(key(successor)?)?;
+    Ok((describe(&plan, roster, [old]), plan.drafts))
+}
+
+/// Plans a removal without the members that are too senior, unless they were `named`. Also returns those members.
+fn remove_juniors(
+    planner: &Planner<'_>,
+    removal: &mut Removal,
+    named: &std::collections::BTreeSet<AuthorKey>,
+) -> Result<(Plan, Vec<AuthorKey>), PlanError> {
+    let mut senior = Vec::new();
+    loop {
+        match planner.remove(removal) {
+            Err(PlanError::Senior(key)) if !named.contains(&key) && removal.members.contains(&key) => {
+                removal.members.remove(&key);
+                senior.push(key);
+            }
+            plan => return Ok((plan?, senior)),
+        }
+    }
+}
+
 fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Planned {
+    if let Some(successor) = &request.successor {
+        return plan_succession(planner, roster, request, successor);
+    }
     let charter = planner.charter();
     let mut removal = Removal::default();
     removal.members =
         request.members.iter().map(|text| find_member(charter, roster, text)).collect::<Result<_, _>>()?;
+    let named = removal.members.clone();
+    removal.is_from_all_spaces = request.all_spaces;
     removal
         .members
         .extend(request.away_for_s.iter().flat_map(|seconds| roster.away_for(Duration::from_secs(*seconds))));
@@ -222,8 +275,10 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
     // Revoke an already revoked key again only from a more senior key, or to reject some of its statements.
     removal.members.retain(|key| request.reject_from.is_some() || !planner.is_revoked(*key));
 
-    let plan = planner.remove(&removal)?;
-    let mut change = describe(&plan, roster, requested_members);
+    let (plan, senior) = remove_juniors(planner, &mut removal, &named)?;
+    let mut change =
+        describe(&plan, roster, requested_members.into_iter().filter(|key| !senior.contains(key)));
+    change.senior = roster.holders(senior);
     name_bootstrap_keys(charter, &mut change);
     let remains = |key: &AuthorKey| plan.removed.binary_search(key).is_err();
     // A keeper's right covers the whole space, so a revocation within a prefix does not end it.
@@ -343,7 +398,12 @@ impl From<PlanError> for ServiceError {
                 Code::NotAllowed,
                 "run this on an admin's node, or pass --admin-key FILE with a current admin's key",
             ),
-            PlanError::Senior(_) => (Code::NotAllowed, "ask the admin who appointed it, or a founder"),
+            PlanError::Senior(key) => {
+                let hint = format!(
+                    "ask the admin who appointed it, or a founder; if it is gone, write it off with `starling dismiss members-away --member {key}`"
+                );
+                return Problem::new(Code::NotAllowed, error.to_string()).with_hint(hint).into();
+            }
             PlanError::LastAdmin => {
                 (Code::NotAllowed, "appoint another first: `starling grant MEMBER --role admin`")
             }

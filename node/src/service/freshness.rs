@@ -148,9 +148,10 @@ impl<'a> Freshness<'a> {
         Ok(true)
     }
 
-    pub(super) fn forget(self, space: SpaceId) {
+    pub(super) async fn leave(self, space: SpaceId) {
         self.node.handle.recovery().forget(space);
-        self.record().forget(space);
+        self.record().leave(space);
+        self.save().await;
     }
 
     fn write(self) -> io::Result<()> {

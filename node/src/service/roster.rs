@@ -16,28 +16,39 @@ use crate::network::address::author_of_peer_id;
 /// Minimum number of digits in a key or ID prefix.
 pub(super) const PREFIX_DIGITS_MIN: usize = 4;
 
-pub(super) struct Roster(BTreeMap<AuthorKey, MemberReport>);
+pub(super) struct Roster {
+    members: BTreeMap<AuthorKey, MemberReport>,
+    /// These members count as having every feature.
+    forced_write_offs: std::collections::BTreeSet<AuthorKey>,
+}
 
 impl Roster {
     pub(super) async fn load(node: &Backend, space: SpaceId) -> Result<Self, ServiceError> {
         let (current, former) = tokio::try_join!(node.members(space), node.former_members(space))?;
-        Ok(Self::new(current.into_iter().chain(former)))
+        let mut roster = Self::new(current.into_iter().chain(former));
+        if roster.members.values().any(|report| report.state == Some(State::Left)) {
+            roster.forced_write_offs = node.recovery(space).await.forced_write_offs;
+        }
+        Ok(roster)
     }
 
     pub(super) fn new(reports: impl IntoIterator<Item = MemberReport>) -> Self {
-        Self(reports.into_iter().map(|report| (report.member.key, report)).collect())
+        Self {
+            members: reports.into_iter().map(|report| (report.member.key, report)).collect(),
+            forced_write_offs: [].into(),
+        }
     }
 
     pub(super) fn get(&self, key: AuthorKey) -> Option<&MemberReport> {
-        self.0.get(&key)
+        self.members.get(&key)
     }
 
     pub(super) fn this_node(&self) -> Option<&MemberReport> {
-        self.0.values().find(|report| report.this_node)
+        self.members.values().find(|report| report.this_node)
     }
 
     pub(super) fn holder(&self, key: AuthorKey) -> Holder {
-        report::holder(key, self.0.get(&key).map_or(&[], std::slice::from_ref))
+        report::holder(key, self.members.get(&key).map_or(&[], std::slice::from_ref))
     }
 
     pub(super) fn holders(&self, keys: impl IntoIterator<Item = AuthorKey>) -> Vec<Holder> {
@@ -45,12 +56,12 @@ impl Roster {
     }
 
     pub(super) fn names(&self) -> BTreeMap<AuthorKey, String> {
-        self.0.keys().map(|key| (*key, self.holder(*key).name)).collect()
+        self.members.keys().map(|key| (*key, self.holder(*key).name)).collect()
     }
 
     /// Returns the key, as text, of the only live member with this name. Otherwise returns `text` unchanged.
     pub(super) fn prefer_live(&self, text: String) -> String {
-        live_member(self.0.values(), &text).map_or(text, |key| key.to_string())
+        live_member(self.members.values(), &text).map_or(text, |key| key.to_string())
     }
 
     /// Resolves `text` to exactly one key, for a command that changes rights.
@@ -70,8 +81,12 @@ impl Roster {
                 || report.member.name.as_ref().is_some_and(|name| name.as_str() == text)
                 || (text.len() >= PREFIX_DIGITS_MIN && report.member.key.to_string().starts_with(text))
         };
-        let found: Vec<_> =
-            self.0.values().filter(matches).filter(|report| !is_superseded(report.member.key)).collect();
+        let found: Vec<_> = self
+            .members
+            .values()
+            .filter(matches)
+            .filter(|report| !is_superseded(report.member.key))
+            .collect();
         let problem = match found.as_slice() {
             [one] => return Ok(one.member.key),
             [] => Problem::new(Code::UnknownPeer, format!("no member matches {text:?}"))
@@ -85,7 +100,8 @@ impl Roster {
 
     /// The members that ran a node once and have been gone for this long. Offline keys never ran one.
     pub(super) fn away_for(&self, time: Duration) -> impl Iterator<Item = AuthorKey> {
-        let gone = self.0.values().filter(|report| matches!(report.state, Some(State::Away | State::Left)));
+        let gone =
+            self.members.values().filter(|report| matches!(report.state, Some(State::Away | State::Left)));
         gone.filter(move |report| {
             report.last_word.is_some() && report.since.is_some_and(|since| since >= time)
         })
@@ -105,8 +121,9 @@ impl Roster {
 
     /// Returns true if a member's last heartbeat shows that it has a feature. This node has all.
     pub(super) fn supports(&self, key: AuthorKey, feature: Feature) -> bool {
-        self.0.get(&key).is_some_and(|report| {
+        self.members.get(&key).is_some_and(|report| {
             report.this_node
+                || self.forced_write_offs.contains(&key)
                 || report
                     .last_word
                     .as_ref()
@@ -116,11 +133,13 @@ impl Roster {
 
     /// Returns true if every current member has a feature.
     pub(super) fn all_support(&self, feature: Feature) -> bool {
-        self.0.iter().all(|(key, report)| report.member.rights.is_empty() || self.supports(*key, feature))
+        self.members
+            .iter()
+            .all(|(key, report)| report.member.rights.is_empty() || self.supports(*key, feature))
     }
 
     fn on_old_release(&self) -> impl Iterator<Item = &MemberReport> {
-        self.0.values().filter(|report| {
+        self.members.values().filter(|report| {
             let heartbeat = report.last_word.as_ref();
             heartbeat.is_some_and(|heartbeat| !Feature::RELEASE_0_2.is_supported_by(&heartbeat.version))
         })

@@ -61,7 +61,7 @@ impl Service {
         let report = node.space_report(id).await?;
         let members = node.members(id).await?;
         let holders = node.leave_space(id, (!query.force).then_some(LEAVE_TIME_MAX)).await?;
-        node.freshness().forget(id);
+        node.freshness().leave(id).await;
         let holders = holders.into_iter().map(|key| report::holder(key, &members)).collect();
         let left = SpaceLeft {
             id: id.to_string(),

@@ -43,7 +43,7 @@ impl Service {
                 .await?;
         }
         let (roster, own) = (Roster::load(node, space).await?, node.key());
-        request.author = request.author.map(|text| roster.prefer_live(text));
+
         let annotation = self.with_token_name(annotation);
         let plan = node.inspect(ReadTarget::Historical(space, None), roster.names(), move |inspector| {
             inspector.plan_undo(&request, own, &annotation)

@@ -16,6 +16,7 @@ use starling_crdt::{
 };
 
 use super::{SpaceSnapshot, is_alive, join_names, name};
+use starling_api::warning::PARTLY_ROTATED;
 
 /// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
 /// offset.
@@ -60,7 +61,11 @@ pub(super) fn warnings<'a>(
         [only] => format!("{:?}", only.report.name),
         _ => "this node's spaces".to_owned(),
     };
-    let hosts = Vec::from_iter(each_host(spaces.clone()).into_iter().map(|(report, _)| report));
+    let mut hosts = Vec::from_iter(each_host(spaces.clone()).into_iter().map(|(report, _)| report));
+    let forced = std::collections::BTreeSet::from_iter(
+        spaces.clone().flat_map(|space| &space.recovery.report.forced_write_offs),
+    );
+    hosts.retain(|host| host.state != Some(State::Left) || !forced.contains(&host.member.key));
     let warnings = [
         falling_behind(spaces),
         away(&hosts, &place),
@@ -76,22 +81,41 @@ pub(super) fn partly_revoked<'a>(
     spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone,
     now: WallTime,
 ) -> Vec<Warning> {
-    let mut revoked = BTreeMap::from_iter(spaces.clone().flat_map(|space| {
-        let keys = space.recovery.report.revoked.iter();
-        keys.filter(|(_, at)| now.0.saturating_sub(at.0) < PARTLY_REVOKED_MS)
-            .map(|(key, _)| (*key, &space.report.name))
-    }));
-    let members =
-        spaces.flat_map(|space| space.members.iter().map(move |member| (member, &space.report.name)));
-    let warn = |(member, space): (&MemberReport, &String)| {
+    let mut revoked = BTreeMap::<_, Vec<_>>::new();
+    for space in spaces.clone() {
+        for (key, at) in &space.recovery.report.revoked {
+            revoked.entry(*key).or_default().push((space, now.0.saturating_sub(at.0)));
+        }
+    }
+    let members = spaces.flat_map(|space| space.members.iter().map(move |member| (member, space)));
+    let warn = |(member, space): (&MemberReport, &SpaceSnapshot)| {
         let (key, host) = (member.member.key, name(member));
-        let other = revoked.remove(&key)?;
-        let mut warning =
-            PARTLY_REVOKED.warn(format!("{host} is revoked in {other:?}, but still a member of {space:?}"));
-        warning.command = format!("starling revoke {:.12} --all-spaces", key.to_string());
+        let is_refused = space.recovery.report.refused.contains(&key);
+        let (other, _) =
+            *revoked.get(&key)?.iter().find(|(_, age)| is_refused || *age < PARTLY_REVOKED_MS)?;
+        revoked.remove(&key);
+        let effect = if is_refused { ", where this node refuses it" } else { "" };
+        let mut warning = PARTLY_REVOKED.warn(format!(
+            "{host} is revoked in {:?}, but still a member of {:?}{effect}",
+            other.report.name, space.report.name
+        ));
+        let keep = if other.recovery.report.closed_joins.contains(&key) { "" } else { " --keep-invite" };
+        warning.command = format!("starling revoke {key} --all-spaces{keep}");
         Some(warning)
     };
     members.filter_map(warn).collect()
+}
+
+/// A rotation through a hub that lacks a space leaves the old admin key valid there.
+pub(super) fn partly_rotated<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone) -> Option<Warning> {
+    let replaced =
+        spaces.clone().flat_map(|space| space.recovery.report.replaced_keys.iter().copied()).collect();
+    let left = spaces.filter(|space| !space.recovery.report.offline_admins.is_disjoint(&replaced));
+    let names = join_names(left.map(|space| format!("{:?}", space.report.name)))?;
+    Some(
+        PARTLY_ROTATED
+            .warn(format!("an admin key that another space has replaced is still valid in {names}")),
+    )
 }
 
 fn falling_behind<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot>) -> Option<Warning> {

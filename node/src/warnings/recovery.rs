@@ -100,6 +100,18 @@ impl RecoverySnapshot {
             .collect()
     }
 
+    /// Describes the writes of this revoked node that the revocation did not accept.
+    pub(super) fn unsent(&self, own: AuthorKey) -> Option<String> {
+        let lost = self.report.incidents.iter().filter_map(|incident| match &incident.kind {
+            IncidentKind::Excluded(_, affected) if affected.authors.contains(&own) => self.changes(affected),
+            _ => None,
+        });
+        Some(format!(
+            "; unsent writes are now hidden: {} (`starling quarantine` lists them)",
+            join_names(lost)?
+        ))
+    }
+
     fn no_keeper(&self, space: &SpaceReport, space_flag: &str) -> Option<Warning> {
         let period =
             self.retention.policy.as_ref().filter(|_| self.retention.keepers.is_empty())?.period()?;

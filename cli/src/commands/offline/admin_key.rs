@@ -136,9 +136,22 @@ impl AdminKey {
 }
 
 async fn submit(session: &Session, space: &str, signed: &[VerifiedStatement]) -> Result<bool, Failure> {
+    submit_encoded(
+        session,
+        space,
+        &Vec::from_iter(signed.iter().map(|statement| STANDARD.encode(statement.to_bytes()))),
+    )
+    .await
+}
+
+pub(super) async fn submit_encoded(
+    session: &Session,
+    space: &str,
+    signed: &[String],
+) -> Result<bool, Failure> {
     for chunk in signed.rchunks(REQUEST_STATEMENTS).rev() {
         let mut request = Statements::default();
-        request.statements = chunk.iter().map(|statement| STANDARD.encode(statement.to_bytes())).collect();
+        request.statements = chunk.to_vec();
         session.client.submit(space, &request).await?;
     }
     Ok(!signed.is_empty())
@@ -176,7 +189,7 @@ impl Intent<'_> {
     fn covers(self, statement: &VerifiedStatement) -> bool {
         match (self, statement.kind()) {
             (Self::Remove(allowed), StatementKind::Revoke(revoke)) => {
-                revoke.member != statement.issuer && allowed.permits(revoke)
+                (revoke.member != statement.issuer || allowed.is_by_name) && allowed.permits(revoke)
             }
             (Self::Remove(_) | Self::Dismiss | Self::Erase(..), StatementKind::Frontier(_))
             | (Self::Remove(_) | Self::Retention(_), StatementKind::AcceptBaseline(_))

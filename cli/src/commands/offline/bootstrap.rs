@@ -26,6 +26,9 @@ use crate::commands::retention::{expiry_rule, short_periods};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Layout, Output, hint, note};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_api::charter::Revoke;
+use starling_crdt::charter::Draft;
 
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
@@ -139,6 +142,9 @@ pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
             (period.as_secs().max(1), args.grace.map(|grace| grace.as_secs()));
         (request.keepers, request.expire) = (args.keeper.clone(), Some(args.expire.clone()));
         issuer.set_retention(&request)?;
+        note(
+            "a retention ends the way back: release 0.2.0 cannot start on a host that has joined this space",
+        );
         let shortest = request.expire.iter().flatten().map(|rule| rule.age_s).min();
         short_periods(request.period_s, request.grace_s, shortest).for_each(|warning| note(&warning));
     }
@@ -230,6 +236,19 @@ pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &
 async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output) -> Outcome {
     let (old, session) = (required(&args.key)?, Session::open(global)?);
     let space = session.space().await?;
+    if session.client.space(&space).await?.role.is_none() {
+        return Err(Failure::new(Exit::NotAllowed, "not-allowed", "this node is not a member")
+            .because("the fleet would never hear of the rotation")
+            .next("use the node of a current member"));
+    }
+    let file = String::from_iter(args.out.iter().chain(&args.to).map(|path| path.display().to_string()));
+    if let Ok(AdminKey(new)) = AdminKey::load(file.as_ref()) {
+        let charter = old.charter(&session, &space).await?;
+        if charter.is_admin(new.key()) && !charter.is_member(old.0.key()) {
+            note("the key is already replaced");
+            return print_rotation(&new, &file, &[], out);
+        }
+    }
     let export = export_current(
         &session,
         &space,
@@ -248,30 +267,62 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
         return Err(Failure::usage("--to and --admin-key are the same key").next("pass the new key to --to"));
     }
     let mut issuer = Issuer::from_export(&export, &old.0)?;
-    let closed = Vec::from_iter(issuer.rotate(&new)?.iter().map(ToString::to_string));
+    let is_of_node = issuer.charter().is_admin(old.0.key()) && !issuer.charter().is_offline_key(old.0.key());
+    let closed = if is_of_node {
+        issuer.rotate_with(&new, succession(&session, &space, &old, &new).await?)
+    } else {
+        issuer.rotate(&new)
+    };
+    let closed = Vec::from_iter(closed?.iter().map(ToString::to_string));
     // The file comes first: without it, the rotation would leave the space without an admin.
     if let Some(path) = &args.out {
         Staged::new(path, &new.to_file())?.publish()?;
     }
-    let file = String::from_iter(args.out.iter().chain(&args.to).map(|path| path.display().to_string()));
-    session.client.submit(&space, issuer.issued()).await.map_err(|error| {
-        Failure::from(error).next(format!(
-            "keep {file}; unless `starling charter` shows the rotation, try again with `--to {file}`"
-        ))
-    })?;
+    super::admin_key::submit_encoded(&session, &space, &issuer.issued().statements).await.map_err(
+        |error| {
+            error.next(format!(
+                "keep {file}; unless `starling charter` shows the rotation, try again with `--to {file}`"
+            ))
+        },
+    )?;
+    print_rotation(&new, &file, &closed, out)?;
     if out.is_json() {
-        out.json(
-            &serde_json::json!({ "key": new.key().to_string(), "file": file, "closed_invites": closed }),
-        )?;
         return Ok(Exit::Done);
     }
-    out.fields([("key", Some(new.key().to_string())), ("file", Some(file.clone()))])?;
-    out.flush()?;
     closed.iter().for_each(|invite| note(&format!("invite {invite:.12} no longer works")));
     if args.out.is_some() {
         hint(&format!(
             "next: back up {file}, and issue a new secret with `starling space bootstrap --admin-key {file}`"
         ));
+    }
+    Ok(Exit::Done)
+}
+
+/// Asks the node for the statements that pass a node's key on and keep its changes.
+async fn succession(
+    session: &Session,
+    space: &str,
+    old: &AdminKey,
+    new: &Identity,
+) -> Result<Vec<Draft>, Failure> {
+    let mut request = Revoke::default();
+    request.issuer = Some(old.public());
+    request.successor = Some(new.key().to_string());
+    // The caller has checked that.
+    request.allow_stale = true;
+    let drafts = session.client.revoke(space, &request).await?.drafts.unwrap_or_default();
+    let drafts = drafts.iter().map(|draft| Draft::from_bytes(&STANDARD.decode(draft).ok()?).ok());
+    drafts.collect::<Option<_>>().ok_or_else(|| Failure::failed("the node sent an invalid statement"))
+}
+
+fn print_rotation(new: &Identity, file: &str, closed: &[String], out: &mut Output) -> Outcome {
+    if out.is_json() {
+        out.json(
+            &serde_json::json!({ "key": new.key().to_string(), "file": file, "closed_invites": closed }),
+        )?;
+    } else {
+        out.fields([("key", Some(new.key().to_string())), ("file", Some(file.to_owned()))])?;
+        out.flush()?;
     }
     Ok(Exit::Done)
 }

@@ -112,16 +112,30 @@ pub(super) async fn run(
     let session = Session::open(global)?;
     let memberships = Memberships::load(&session).await?;
     let named_in = matching.as_ref().unwrap_or(&memberships.spaces);
+    // The node also knows the members that a space has already revoked.
+    let mut request = Revoke::default();
+    request.issuer = args.removal.key.load()?.map(|key| key.public());
+    (request.dry_run, request.allow_stale, request.force) = (true, true, true);
     let hosts = match global.space.as_ref().filter(|_| matching.is_none() && !args.members.is_empty()) {
-        // The node also knows the members that this space has already revoked.
         Some(space) => {
-            let mut request = Revoke::default();
-            (request.members, request.issuer) =
-                (args.members.clone(), args.removal.key.load()?.map(|key| key.public()));
-            (request.dry_run, request.allow_stale, request.force) = (true, true, true);
+            request.members.clone_from(&args.members);
             session.client.revoke(space, &request).await?.members
         }
         None => {
+            for space in named_in {
+                request.members = args
+                    .members
+                    .iter()
+                    .filter(|text| memberships.of(space).any(|member| member.name == **text))
+                    .cloned()
+                    .collect();
+                if !request.members.is_empty()
+                    && let Err(error) = session.client.revoke(&space.id, &request).await
+                    && error.problem().is_some_and(|problem| problem.code == Code::AmbiguousPeer)
+                {
+                    return Err(error.into());
+                }
+            }
             args.members.iter().map(|text| memberships.resolve(named_in, text)).collect::<Result<_, _>>()?
         }
     };

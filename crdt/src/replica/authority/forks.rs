@@ -92,7 +92,9 @@ impl Space {
     pub(crate) fn send_proofs(&mut self, step: &Step<'_>, notices: &mut Outbox) -> Result<(), StoreError> {
         let mut due = Vec::new();
         self.forks.unsent.retain(|peer, unsent| {
-            let may_send = self.charter.is_member(*peer) && !self.freshness.withholds();
+            let may_send = self.charter.is_member(*peer)
+                && !self.freshness.withholds()
+                && !self.all_spaces.refused().contains(peer);
             let Some(queued) = notices.queued(*peer).filter(|_| may_send) else {
                 return false;
             };

@@ -185,7 +185,10 @@ impl Core {
         for member in admitted.iter().filter(|key| space.charter.is_member(**key)) {
             space.presence.add_member(step.now.monotonic, *member);
         }
-        if admitted.iter().any(|key| space.charter.is_offline_key(*key)) {
+        let is_marker = |statement: &VerifiedStatement| matches!(statement.kind(), StatementKind::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0));
+        if admitted.iter().any(|key| space.charter.is_offline_key(*key))
+            || effective.iter().filter_map(|id| space.charter.statement(*id)).any(is_marker)
+        {
             space.members_changed(step.now.monotonic);
         }
         if removes {

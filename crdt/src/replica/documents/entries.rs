@@ -41,7 +41,7 @@ impl Entries {
             Rejection::TooManyPuts => RefusalCause::TooManyEntryPuts.into(),
             Rejection::Invalid | Rejection::Untimely | Rejection::Stale => Refusal::Internal,
         })?;
-        if !space.freshness.withholds() {
+        if !space.withholds_gossip() {
             step.effects.push(Effect::Publish { topic: space.topic, payload });
         }
         Ok(())

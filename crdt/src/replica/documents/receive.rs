@@ -54,7 +54,7 @@ impl Core {
             .and_then(|id| self.spaces.get(&id))
             .is_some_and(|space| space.is_replayed(step.now.wall, &frame));
         let withholds =
-            space.and_then(|id| self.spaces.get(&id)).is_some_and(|space| space.freshness.withholds());
+            space.and_then(|id| self.spaces.get(&id)).is_some_and(|space| space.withholds_gossip());
         let verdict = match (space, frame) {
             (None, _) => Verdict::Ignore,
             (Some(_), ScreenedFrame::Delta(_) | ScreenedFrame::Announcement(_)) if withholds => {

@@ -67,7 +67,7 @@ impl Space {
         incarnation: Option<&Incarnation>,
     ) {
         let may_combine = deltas.len() > 1
-            && !self.freshness.withholds()
+            && !self.withholds_gossip()
             && self.presence.lacking(Feature::RELEASE_0_3).next().is_none();
         for deltas in deltas.chunks(FRAME_DELTAS_MAX) {
             let is_small = deltas.iter().map(VerifiedDelta::bytes).sum::<usize>() < GOSSIP_BYTES_MAX;
@@ -89,7 +89,7 @@ impl Space {
         delta: &VerifiedDelta,
         incarnation: Option<Incarnation>,
     ) {
-        if self.freshness.withholds() {
+        if self.withholds_gossip() {
             return;
         }
         let frame = Frame::Delta { incarnation, delta: delta.delta().clone() };

@@ -117,6 +117,22 @@ fn edits_wait_until_every_member_is_upgraded_and_keep_their_unit() {
 }
 
 #[test]
+fn a_dead_member_on_an_older_release_holds_edits_back_until_its_write_off_is_forced() {
+    let mut fleet = Fleet::with_keepers(3, &[0]);
+    fleet.mesh.restart_as(2, "0.3.0");
+    fleet.heal();
+    diverge(&mut fleet, "doc", ["inc /n 3", "inc /n 1"]);
+    fleet.mesh.cut.remove(&(0, 1));
+    fleet.mesh.connect(0, 1);
+    let dead = [fleet.mesh.nodes[2].key];
+    for (is_forced, waiting) in [(false, 1), (true, 0)] {
+        fleet.mesh.administer(0, fleet.space, |planner| planner.write_off(&dead, is_forced)).unwrap();
+        fleet.wait(100);
+        assert_eq!(fleet.quarantined(1, "doc").len(), waiting);
+    }
+}
+
+#[test]
 fn edits_that_two_holders_write_again_while_apart_count_once() {
     let mut fleet = Fleet::with_keepers(4, &[0]);
     diverge(

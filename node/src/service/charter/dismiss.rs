@@ -12,11 +12,17 @@ use starling_api::{
 use starling_crdt::admin::PlanError;
 
 use super::{Signing, key, would_stall};
+use crate::service::roster::Roster;
 use crate::warnings::recovery::INCIDENT_WARNINGS;
 use crate::{
     service::{Service, ServiceError, access::Part, refused},
     warnings::warning_for,
 };
+use starling_api::Problem;
+use starling_api::warning::MEMBERS_AWAY;
+use starling_crdt::admin::Planner;
+use starling_crdt::charter::Draft;
+use starling_crdt::presence::State;
 
 impl Service {
     /// Dismisses a warning: on every node if an admin signs, and otherwise on this one. `not-synced` is always this
@@ -24,17 +30,24 @@ impl Service {
     pub async fn dismiss(&self, space: &str, request: Dismiss) -> Result<Dismissed, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let mut dismissed = Dismissed::default();
+        let is_write_off = request.code == MEMBERS_AWAY.code;
+        if is_write_off == request.members.is_empty() {
+            return Err(refused(
+                Code::BadRequest,
+                "members-away needs the members to write off, and no other warning takes any",
+            ));
+        }
         if request.code == NOT_SYNCED.code {
             dismissed.incidents = node.freshness().dismiss(space).await?.into();
             return Ok(dismissed);
         }
-        if !INCIDENT_WARNINGS.iter().any(|kind| kind.code == request.code) {
-            let detail = "only hidden-changes, late-changes, struck, prune-refused, prune-withdrawn and not-synced can be dismissed";
+        if !is_write_off && !INCIDENT_WARNINGS.iter().any(|kind| kind.code == request.code) {
+            let detail = "only hidden-changes, late-changes, struck, prune-refused, prune-withdrawn, not-synced and members-away can be dismissed";
             return Err(refused(Code::BadRequest, detail));
         }
         let mut incidents = node.recovery(space).await.incidents;
         incidents.retain(|incident| warning_for(&incident.kind).code == request.code);
-        dismissed.incidents = incidents.len() as u64;
+        dismissed.incidents = (incidents.len() + request.members.len()) as u64;
         let signing = Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: false };
         let issuer = signing.issuer.unwrap_or(node.key());
         let planned = signing.run(node, space, move |planner, roster| {
@@ -42,7 +55,11 @@ impl Service {
             if request.issuer.is_some() && !is_admin {
                 return Err(PlanError::NotAdmin.into());
             }
-            let drafts = planner.dismiss(incidents.iter().map(|incident| incident.id))?.drafts;
+            let drafts = if is_write_off {
+                write_off(planner, roster, &request)?
+            } else {
+                planner.dismiss(incidents.iter().map(|incident| incident.id))?.drafts
+            };
             let outdated = roster.holders(roster.outdated());
             if !(outdated.is_empty() || drafts.is_empty() || request.force) {
                 return Err(would_stall(outdated.into_iter().map(|holder| holder.name)));
@@ -53,4 +70,22 @@ impl Service {
         (dismissed.every_node, dismissed.drafts) = (every_node, signed.drafts);
         Ok(dismissed)
     }
+}
+
+fn write_off(planner: &Planner<'_>, roster: &Roster, request: &Dismiss) -> Result<Vec<Draft>, ServiceError> {
+    let find = |text: &String| {
+        let key = super::find_member(planner.charter(), roster, text)?;
+        match roster.get(key).filter(|_| planner.charter().is_member(key)) {
+            None => Err(refused(Code::UnknownPeer, format!("{text:?} is not a member"))),
+            Some(report) if report.this_node || report.state == Some(State::Alive) => {
+                let problem = Problem::new(Code::PreconditionFailed, format!("{text:?} is alive"));
+                Err(problem
+                    .with_hint("only a member that is gone can be written off; see `starling members`")
+                    .into())
+            }
+            Some(_) => Ok(key),
+        }
+    };
+    let members = request.members.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    Ok(planner.write_off(&members, request.force)?.drafts)
 }

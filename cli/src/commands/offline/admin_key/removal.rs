@@ -15,6 +15,8 @@ pub(crate) struct Removable {
     /// The keys of the bootstrap secrets among `invites`.
     secrets: BTreeSet<AuthorKey>,
     pub(super) invites: BTreeSet<StatementId>,
+    /// True if the user has named each member, and no name fits two. Only then may the signing key be among them.
+    pub(super) is_by_name: bool,
 }
 
 impl Removable {
@@ -32,7 +34,12 @@ impl Removable {
         let secrets = closed.iter().map(|state| state.invite().invite_key);
         let secrets = secrets.filter(|key| charter.is_offline_key(*key) && !charter.is_admin(*key)).collect();
         let invites = closed.into_iter().map(InviteState::statement).collect();
-        Self { members, scope: request.prefix.clone(), secrets, invites }
+        let is_by_name = request.away_for_s.is_none()
+            && request
+                .members
+                .iter()
+                .all(|text| charter.members().filter(|member| is_named(member, text)).count() <= 1);
+        Self { members, scope: request.prefix.clone(), secrets, invites, is_by_name }
     }
 
     pub(super) fn permits(&self, revoke: &charter::Revoke) -> bool {

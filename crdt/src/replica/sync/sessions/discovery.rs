@@ -96,7 +96,8 @@ impl Sessions<'_> {
     /// Records the probes in a peer's request, and schedules a session if they call for an introduction.
     pub(crate) fn on_hello(&mut self, key: AuthorKey, tagged: &Tagged, found: &BTreeMap<SpaceId, Greeting>) {
         let spaces = self.spaces();
-        let Some(Peer { discovery, .. }) = self.state.peers.get_mut(&key) else { return };
+        let Some(Peer { discovery, lacking, .. }) = self.state.peers.get_mut(&key) else { return };
+        lacking.retain(|space| !found.contains_key(space));
         let before = discovery.named.len();
         discovery.named.extend(found.keys().filter(|space| spaces.shared_with(key, **space).is_none()));
         let known = BTreeSet::from_iter(found.values().map(|greeting| greeting.tag).chain([HAS_MANY.tag]));

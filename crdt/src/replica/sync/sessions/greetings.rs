@@ -25,6 +25,7 @@ impl Sessions<'_> {
         let own = self.context.identity.key();
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         let mut must_greet = false;
+        peer.lacking = peer.pushed.iter().filter(|space| !theirs.contains_key(space)).copied().collect();
         for space in self.context.spaces.values() {
             // A removed node cannot sync, so the proof of its removal is pushed instead: to the peer if the peer was
             // removed, or to a member if this node was.
@@ -96,8 +97,7 @@ impl Sessions<'_> {
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for (id, greeting) in theirs {
-            let is_partial =
-                self.context.spaces.get(id).is_some_and(|space| space.freshness.withholds_from(key));
+            let is_partial = self.context.spaces.get(id).is_some_and(|space| space.withholds_from(key));
             let theirs = if is_partial { Claim::Waiting } else { Claim::of(greetings, greeting.tag) };
             let began = peer.session_started_at;
             peer.covered.insert(*id, Coverage { theirs, began, is_partial, wanted: Vec::new() });

@@ -54,11 +54,7 @@ impl Sessions<'_> {
     /// Builds the request for a task about retention. Returns `None` for any other, or if there is nothing to request.
     pub(super) fn retention_request(&self, peer: AuthorKey, task: &Task) -> Option<(InFlight, Notice)> {
         let (&Task::Retention { space } | &Task::Blobs { space }) = task else { return None };
-        let held = self
-            .context
-            .spaces
-            .shared_with(peer, space)
-            .filter(|held| !held.freshness.withholds_from(peer))?;
+        let held = self.context.spaces.shared_with(peer, space).filter(|held| !held.withholds_from(peer))?;
         let retention = Some(&held.retention).filter(|retention| retention.is_enabled())?;
         let (task, request) = match task {
             Task::Retention { .. } => (Task::Retention { space }, retention.status_request(peer)),
@@ -73,9 +69,7 @@ impl Sessions<'_> {
     /// Returns true if nothing keeps this node from comparing a space's items with the peer's.
     pub(super) fn may_reconcile(&self, peer: AuthorKey, space: SpaceId) -> bool {
         self.context.spaces.get(&space).is_some_and(|space| {
-            !space.freshness.withholds_from(peer)
-                && space.charter.syncs_with(peer)
-                && space.retention.agrees_with(peer)
+            !space.withholds_from(peer) && space.charter.syncs_with(peer) && space.retention.agrees_with(peer)
         })
     }
 
@@ -87,9 +81,11 @@ impl Sessions<'_> {
             | Task::Fetch { space, .. }
             | Task::FetchAgain { space, .. }
             | Task::Round { space, .. }
-                if self.context.spaces.get(&space).is_some_and(|space| {
-                    space.freshness.withholds_from(peer) || !space.charter.syncs_with(peer)
-                }) =>
+                if self
+                    .context
+                    .spaces
+                    .get(&space)
+                    .is_some_and(|space| space.withholds_from(peer) || !space.charter.syncs_with(peer)) =>
             {
                 None
             }

@@ -59,6 +59,8 @@ pub(crate) struct Peer {
     pub(super) idle_sessions: u32,
     /// Spaces whose statements were already pushed to prove a membership or a removal.
     pub(super) pushed: BTreeSet<SpaceId>,
+    /// Spaces of which the peer is a member, but that it does not greet in even after that push.
+    pub(crate) lacking: BTreeSet<SpaceId>,
     /// Spaces in which this node's own join was pushed to the peer, a stranger.
     pub(super) introduced: BTreeSet<SpaceId>,
     /// Items rejected from this peer, with the highest rejected sequence number and the entry's expiry.
@@ -98,6 +100,7 @@ impl Peer {
             found_work: false,
             idle_sessions: 0,
             pushed: BTreeSet::new(),
+            lacking: BTreeSet::new(),
             introduced: BTreeSet::new(),
             refused: BTreeMap::new(),
             deferred: BTreeMap::new(),
