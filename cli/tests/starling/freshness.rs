@@ -128,3 +128,14 @@ fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced
     let till = fleet.start("till");
     fleet.admin(&till, &format!("space rotate-admin --out {}", fleet.path("new.pem"))).expect(5);
 }
+
+#[test]
+fn a_full_node_that_lacks_a_change_refuses_to_erase() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, &format!(r#"put a {{"secret":"{}"}} --confirm 1"#, "x".repeat(70_000)));
+    stop(till);
+    let till = Node::start(fleet.path("till").as_ref(), &["--space-quota", "64KiB"]);
+    until("a confirmation", TIMEOUT, || json(&till, "status")["freshness"][0]["this_run"] == true);
+    text(&hub, "rm a");
+    assert!(fleet.admin(&till, "erase a --yes").expect(5).stderr.contains("quota"));
+}

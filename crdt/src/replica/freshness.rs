@@ -12,7 +12,7 @@
 mod check;
 mod claim;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::check::{Check, Checked, Neighbours};
 use super::event::Action;
@@ -23,10 +23,13 @@ use super::step::Step;
 use super::sync::sessions::AntiEntropy;
 use crate::charter::{Charter, InviteState};
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, SpaceId};
+use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::time::{Moment, Now, WallTime};
 
 pub(crate) use self::claim::Claim;
+
+/// Most documents that a full node remembers as out of date between checks.
+const KEPT_OUT_MAX: usize = 1 << 18;
 
 /// The way in which a node came by a copy that no member has confirmed yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -80,6 +83,8 @@ pub struct FreshnessReport {
     pub checked: Option<Moment>,
     /// True once the node has synced with any member or needs no sync, and does not wait.
     pub has_synced: bool,
+    /// True if a member has changes that the quota kept out.
+    pub is_behind: bool,
 }
 
 /// The part of a sync session that concerns one space.
@@ -88,7 +93,9 @@ pub(crate) struct Coverage {
     pub(crate) began: Moment,
     /// Set if this node did not fetch every change, because its quota is used up or it withholds.
     pub(crate) is_partial: bool,
-    /// During a check, the items in which the peer was ahead.
+    /// True if the quota had room at the start.
+    pub(crate) has_room: bool,
+    /// During a check or at the quota, the items in which the peer was ahead.
     pub(crate) wanted: Vec<(ItemKey, u64)>,
 }
 
@@ -104,6 +111,8 @@ pub(crate) struct Freshness {
     /// The members that it has synced with before its first confirmation.
     compared: BTreeSet<AuthorKey>,
     has_met_restored: bool,
+    /// The documents with changes that the quota kept out, by [`ItemKey::document`], each with a member that has them.
+    kept_out: BTreeMap<[u8; 8], AuthorKey>,
     check: Option<Check>,
     checked: Option<Checked>,
     /// The claim and the withholding for which the peers were last greeted.
@@ -215,6 +224,23 @@ impl Freshness {
         self.checked.as_ref().filter(|checked| checked.began >= since)
     }
 
+    /// Returns true if a member had a change to the document that the quota kept out. That member may be away by now.
+    pub(crate) fn is_behind_in(&self, name: &DocumentName) -> bool {
+        self.kept_out.contains_key(&ItemKey::range_of(name).0.document())
+    }
+
+    fn note_kept_out(&mut self, peer: AuthorKey, coverage: &Coverage, unfetched: &[ItemKey]) {
+        // A stalled sync compares nothing.
+        if !coverage.is_partial || !unfetched.is_empty() {
+            self.kept_out.retain(|_, holder| *holder != peer && !coverage.has_room);
+        }
+        if coverage.is_partial {
+            let room = KEPT_OUT_MAX.saturating_sub(self.kept_out.len());
+            self.kept_out.extend(unfetched.iter().take(room).map(|item| (item.document(), peer)));
+        }
+        self.state.is_behind = !self.kept_out.is_empty();
+    }
+
     pub(crate) fn wakeup(&self) -> Option<Moment> {
         self.check.as_ref()?.wakeup
     }
@@ -227,6 +253,7 @@ impl Freshness {
     /// Handles a complete session with a member. Returns true if it confirms the copy.
     fn on_session(&mut self, now: Now, peer: AuthorKey, coverage: &Coverage, unfetched: &[ItemKey]) -> bool {
         self.note_claim(coverage.theirs);
+        self.note_kept_out(peer, coverage, unfetched);
         self.state.has_synced |= !self.is_awaited();
         let confirms = self.is_confirmed_by(peer, coverage.theirs);
         if let Some(check) = self.check.as_mut().filter(|check| check.result.began <= coverage.began) {

@@ -99,7 +99,7 @@ fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<D
             }
             return Ok(Vec::new());
         };
-        if expired.extract_if(.., |name| !checked.covers(name)).count() > 0 {
+        if expired.extract_if(.., |name| !checked.covers(name) || freshness.is_behind_in(name)).count() > 0 {
             expiry.retry.fail(now);
         }
     }

@@ -84,6 +84,17 @@ fn a_full_keeper_expires_only_the_documents_of_which_it_has_every_change() {
 }
 
 #[test]
+fn two_full_keepers_remember_what_an_absent_member_had() {
+    let (mut mesh, space) = expiring(3, &[0, 2], 3_600);
+    [0, 2].into_iter().for_each(|node| mesh.restart_with_quota(node, Some(1)));
+    mesh.connect_all();
+    keep_alive(&mut mesh, space, 12);
+    isolate(&mut mesh, 1);
+    wait(&mut mesh, 200);
+    assert!(!mesh.nodes[0].reader.document(space, &name("s/live")).unwrap().deleted);
+}
+
+#[test]
 fn an_expiry_on_the_other_side_of_a_long_partition_never_becomes_overdue() {
     // After the longest, the expiry is itself pruned.
     for times in [9, 10, 11, 24] {

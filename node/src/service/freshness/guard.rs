@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use starling_api::{Code, Problem};
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
+    internal::FreshnessReport,
     replica::Command,
     time::Moment,
 };
@@ -101,7 +102,8 @@ impl Freshness<'_> {
     }
 
     fn shortfall(self, space: SpaceId, need: Need, since: Moment) -> Option<&'static str> {
-        let confirmed = self.node.handle.recovery().freshness(space).and_then(|report| report.confirmed);
+        let FreshnessReport { confirmed, is_behind, .. } =
+            self.node.handle.recovery().freshness(space).unwrap_or_default();
         // By the wall clock, which also runs while a laptop is suspended.
         let age = confirmed
             .map(|last| Duration::from_millis(self.node.host.clock.now().wall.0.abs_diff(last.time.0)));
@@ -110,6 +112,7 @@ impl Freshness<'_> {
             Need::First => return None,
             _ if self.is_assumed(space) => "only assumes that it is the fleet's first host",
             Need::Member => return None,
+            _ if is_behind => "has reached its quota and lacks changes that a member has",
             _ if self.is_checked(space, since) || confirmed.is_some_and(|last| last.began >= since) => {
                 return None;
             }

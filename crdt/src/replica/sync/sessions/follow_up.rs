@@ -58,7 +58,7 @@ impl Sessions<'_> {
         let is_checking = self.context.spaces.get(&space).is_some_and(|space| space.freshness.is_checking());
         if let Some(coverage) = self.state.coverage(key, space) {
             coverage.is_partial |= !has_quota && !wants.is_empty();
-            if is_checking {
+            if is_checking || !has_quota {
                 coverage.wanted.extend(wants.clone());
             }
         }

@@ -95,12 +95,13 @@ impl Sessions<'_> {
         theirs: &BTreeMap<SpaceId, Greeting>,
         greetings: &Tagged,
     ) {
-        let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for (id, greeting) in theirs {
+            let has_room = !self.is_quota_exhausted(*id);
+            let Some(peer) = self.state.peers.get_mut(&key) else { return };
             let is_partial = self.context.spaces.get(id).is_some_and(|space| space.withholds_from(key));
             let theirs = if is_partial { Claim::Waiting } else { Claim::of(greetings, greeting.tag) };
             let began = peer.session_started_at;
-            peer.covered.insert(*id, Coverage { theirs, began, is_partial, wanted: Vec::new() });
+            peer.covered.insert(*id, Coverage { theirs, began, is_partial, has_room, wanted: Vec::new() });
         }
     }
 
