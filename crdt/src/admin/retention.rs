@@ -9,7 +9,7 @@ use crate::charter::{
     VerifiedStatement, covers,
 };
 use crate::exchange::Signed;
-use crate::history::{ItemKey, Source};
+use crate::history::{Frontier, ItemKey, Source};
 use crate::history::{Stream, originals};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::retention::Header;
@@ -125,13 +125,16 @@ impl Planner<'_> {
             Erased::Document(name) => self.index.document_rows(name),
             Erased::Prefix(prefix) => self.index.document(prefix),
         };
-        walk_documents(self.store, &rows, |name, tips| {
-            entries.extend(tips.iter().map(|(actor, tip)| Accepted::new(name, *actor, tip.seq, tip.hash)));
+        walk_documents(self.store, &rows, |name, _| {
             names.push(name.clone());
             Ok(())
         })?;
         for name in &names {
-            plan.changes += self.check_value(name, node)?;
+            let source = Source { store: self.store, space: self.index, name };
+            plan.changes += source.record()?.map_or(0, |record| record.changes);
+            let tips = self.erased_tips(source, node)?;
+            entries.extend(tips.iter().map(|(actor, tip)| Accepted::new(name, *actor, tip.seq, tip.hash)));
+            entries.extend(tips.is_empty().then(|| entry_without_changes(name)));
             // A backup, or a member that is away, may still hold the originals of the edits that were written again.
             entries.extend(self.repeated(name)?.into_iter().map(|change| original_entry(name, change)));
         }
@@ -147,7 +150,7 @@ impl Planner<'_> {
             })?,
         }
         absent.retain(|name| names.binary_search(name).is_err());
-        entries.extend(absent.iter().map(|name| Accepted::new(name, Actor([0; 16]), 1, ChangeHash([0; 32]))));
+        entries.extend(absent.iter().map(entry_without_changes));
         let mut drafts = self.drafts();
         let frontier = drafts.frontier(entries).ok_or(PlanError::NothingToErase)?;
         let height = installed.map_or(0, |header| header.height);
@@ -170,20 +173,32 @@ impl Planner<'_> {
         Ok(found)
     }
 
-    /// Checks that `node` can write a document's value as one change. Returns the number of its changes.
-    fn check_value(&self, name: &DocumentName, node: AuthorKey) -> Result<u64, PlanError> {
-        let source = Source { store: self.store, space: self.index, name };
-        let Some(record) = source.record()? else { return Ok(0) };
-        if record.deleted {
-            return Ok(record.changes);
+    /// The tips that an erasure lists for a document. Checks that `node` can write its value as one change.
+    fn erased_tips(&self, source: Source<'_>, node: AuthorKey) -> Result<Frontier, PlanError> {
+        let (name, mut tips) = (source.name, source.frontier()?);
+        if source.record()?.is_none_or(|record| record.deleted) {
+            return Ok(tips);
         }
         if !self.charter.may_write(node, name) {
             return Err(PlanError::NotWritable(name.clone()));
         }
         let unreadable = || StoreError::Corrupt(format!("document {name:?} cannot be built"));
-        let document = BuiltView::version(source, source.shown_frontier()?)?.ok_or_else(unreadable)?;
+        let shown = source.shown_frontier()?;
+        let document = BuiltView::valid_part(source, shown.clone())?.ok_or_else(unreadable)?;
         check_rewrite(document.read(None, None).map_err(|_| unreadable())?, self.time)
             .map_err(|_| PlanError::TooLarge(name.clone()))?;
-        Ok(record.changes)
+        // Changes are validated after they are stored. One that cannot be applied is not part of the new value, so
+        // listing it would drop its edit silently on the nodes that can still apply it.
+        let valid = document.tips();
+        for (actor, _) in shown.iter().filter(|(actor, tip)| valid.get(actor) != Some(tip)) {
+            tips.remove(actor);
+            tips.extend(valid.get(actor).map(|tip| (*actor, *tip)));
+        }
+        Ok(tips)
     }
+}
+
+/// An entry that names a document and matches none of its changes.
+fn entry_without_changes(name: &DocumentName) -> Accepted {
+    Accepted::new(name, Actor([0; 16]), 1, ChangeHash([0; 32]))
 }

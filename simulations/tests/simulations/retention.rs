@@ -36,3 +36,11 @@ fn an_impossible_policy_is_refused() {
         assert!(format!("{found:?}").contains(complaint), "{found:?}");
     }
 }
+
+#[test]
+fn a_document_is_erased_while_it_holds_a_change_that_cannot_be_applied() {
+    let text = include_str!("../../scenarios/expire-absent-keepers.toml");
+    let loaded = load_text("test", text, None).expect("it loads");
+    let record = Stage::load(&loaded).expect("a fleet").run(89).expect("a run");
+    assert_eq!(record.verdict, Verdict::Held, "{:?} {:?}", record.violations, record.undecided);
+}

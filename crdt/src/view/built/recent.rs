@@ -156,10 +156,12 @@ impl BuiltView {
 
     /// The document at a frontier. None if the history has a change that cannot be applied.
     pub(crate) fn version(source: Source<'_>, frontier: Frontier) -> Result<Option<Document>, StoreError> {
-        let goal = Goal::new(source, frontier, Effort::Full)?;
-        Ok(Self::rebuild(&goal)?
-            .map(|(view, _)| view.document)
-            .filter(|document| document.tips() == goal.frontier))
+        Ok(Self::valid_part(source, frontier.clone())?.filter(|document| document.tips() == frontier))
+    }
+
+    /// The document at a frontier, without the changes that cannot be applied.
+    pub(crate) fn valid_part(source: Source<'_>, frontier: Frontier) -> Result<Option<Document>, StoreError> {
+        Ok(Self::rebuild(&Goal::new(source, frontier, Effort::Full)?)?.map(|(view, _)| view.document))
     }
 
     /// Replays from the newest snapshot to which all later changes can be applied.
