@@ -448,7 +448,7 @@ mod tests {
             adjust(&mut request);
             let record = node.reader.space(space).unwrap();
             let planner = Planner::new(node.store(), &record, node.key, WallTime(0)).unwrap();
-            plan_grant(&planner, &Roster::new([report]), request)
+            plan_grant(&planner, &Roster::new([report]), request, &[].into())
                 .map(|(change, _)| change.outdated.len())
                 .map_err(|error| format!("{error:?}"))
         };
