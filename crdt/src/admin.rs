@@ -182,9 +182,10 @@ impl<'a> Planner<'a> {
         for member in members {
             let row =
                 self.store.value(Table::Sightings, &[self.index.all().as_slice(), &member.0].concat())?;
-            let last = row.and_then(|row| {
-                crate::store::tables::record::<SightingRecord>(&row, "sighting record").ok()?.beacon
-            });
+            let sighting =
+                row.map(|row| crate::store::tables::record::<SightingRecord>(&row, "sighting record"));
+            let last = sighting.transpose()?.and_then(|sighting| sighting.beacon);
+            // Without a readable heartbeat, only the time of the write-off shows whether the member has returned.
             let last = last
                 .and_then(|bytes| crate::codec::decode::<crate::presence::Beacon>(&bytes, "heartbeat").ok());
             markers.push(Accepted::write_off(*member, last.map_or(0, |last| last.counter), is_forced));

@@ -314,11 +314,12 @@ impl SyncRecord {
     pub(crate) fn skip_left(&self, secrets: &mut Vec<(PathBuf, Bootstrap)>) {
         let (left, mut named) = (&mut self.state().left, BTreeSet::new());
         secrets.retain(|(path, secret)| {
-let Some(space) = left.get(&secret.ticket().genesis.space_id().to_string()) else { return true };
-tracing::info!(event = "bootstrap_skipped", space, file = %path.display(), "this node has left the secret's space");
-named.insert(space.clone());
-false
-});
+            let Some(space) = left.get(&secret.ticket().genesis.space_id().to_string()) else { return true };
+            let file = path.display();
+            tracing::info!(event = "bootstrap_skipped", space, %file, "this node has left the secret's space");
+            named.insert(space.clone());
+            false
+        });
         *left = named;
     }
 

@@ -8,7 +8,7 @@
 //! - A *write-off* dismisses the absence of one member.
 //! - One before a revocation says that it is meant for all of its issuer's spaces.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::StatementKind;
 use super::{Accepted, Charter, Drafts};
@@ -17,7 +17,6 @@ use crate::history::ItemKey;
 use crate::id::AuthorKey;
 use crate::limits::TIPS_MAX;
 use crate::time::WallTime;
-use std::collections::BTreeMap;
 
 const WRITE_OFF: &str = "starling/write-off";
 const ALL_SPACES: &str = "starling/all-spaces";
@@ -139,8 +138,10 @@ impl Charter {
         let mut later = self
             .statements()
             .filter(|statement| statement.time > revocation.time && self.stands(statement.id()));
-        !self.is_admin(revocation.member)
-&& admins.any(|key| revocation.admins.contains(&key))
-&& !later.any(|statement| matches!(statement.kind(), StatementKind::Grant(grant) if grant.member == revocation.member))
+        let is_granted = later.any(|statement| match statement.kind() {
+            StatementKind::Grant(grant) => grant.member == revocation.member,
+            _ => false,
+        });
+        !is_granted && !self.is_admin(revocation.member) && admins.any(|key| revocation.admins.contains(&key))
     }
 }

@@ -28,7 +28,7 @@ use crate::time::{Moment, Now, WallTime};
 
 pub(crate) use self::claim::Claim;
 
-/// Most documents that a full node remembers as out of date between checks.
+/// Most documents that a full node remembers as out of date between checks. Beyond that, all count as such.
 const KEPT_OUT_MAX: usize = 1 << 18;
 
 /// The way in which a node came by a copy that no member has confirmed yet.
@@ -113,6 +113,8 @@ pub(crate) struct Freshness {
     has_met_restored: bool,
     /// The documents with changes that the quota kept out, by [`ItemKey::document`], each with a member that has them.
     kept_out: BTreeMap<[u8; 8], AuthorKey>,
+    /// The members that had more such documents than fit.
+    overflowed: BTreeSet<AuthorKey>,
     check: Option<Check>,
     checked: Option<Checked>,
     /// The claim and the withholding for which the peers were last greeted.
@@ -226,19 +228,21 @@ impl Freshness {
 
     /// Returns true if a member had a change to the document that the quota kept out. That member may be away by now.
     pub(crate) fn is_behind_in(&self, name: &DocumentName) -> bool {
-        self.kept_out.contains_key(&ItemKey::range_of(name).0.document())
+        !self.overflowed.is_empty() || self.kept_out.contains_key(&ItemKey::range_of(name).0.document())
     }
 
     fn note_kept_out(&mut self, peer: AuthorKey, coverage: &Coverage, unfetched: &[ItemKey]) {
         // A stalled sync compares nothing.
         if !coverage.is_partial || !unfetched.is_empty() {
             self.kept_out.retain(|_, holder| *holder != peer && !coverage.has_room);
+            self.overflowed.retain(|holder| *holder != peer && !coverage.has_room);
         }
         if coverage.is_partial {
             let room = KEPT_OUT_MAX.saturating_sub(self.kept_out.len());
             self.kept_out.extend(unfetched.iter().take(room).map(|item| (item.document(), peer)));
+            self.overflowed.extend((unfetched.len() > room).then_some(peer));
         }
-        self.state.is_behind = !self.kept_out.is_empty();
+        self.state.is_behind = !self.kept_out.is_empty() || !self.overflowed.is_empty();
     }
 
     pub(crate) fn wakeup(&self) -> Option<Moment> {
@@ -369,4 +373,29 @@ pub(super) fn tick(
         }
     });
     must_greet
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_beyond_the_limit_counts_as_behind_until_a_complete_sync() {
+        let (name, peer) = ("orders/1".parse::<DocumentName>().unwrap(), AuthorKey([1; 32]));
+        let mut unfetched = Vec::from_iter((0..KEPT_OUT_MAX as u128).map(|at| ItemKey(at.to_le_bytes())));
+        unfetched.push(ItemKey::range_of(&name).0);
+        let coverage = |is_partial| Coverage {
+            theirs: Claim::Current,
+            began: Moment::default(),
+            is_partial,
+            has_room: !is_partial,
+            wanted: Vec::new(),
+        };
+        let mut freshness = Freshness::default();
+        freshness.note_kept_out(peer, &coverage(true), &unfetched);
+        assert_eq!(freshness.kept_out.len(), KEPT_OUT_MAX);
+        assert!(freshness.is_behind_in(&name));
+        freshness.note_kept_out(peer, &coverage(false), &[]);
+        assert!(!freshness.is_behind_in(&name));
+    }
 }

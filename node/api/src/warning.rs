@@ -105,7 +105,7 @@ warnings! {
         "starling revoke KEY --all-spaces";
     PARTLY_ROTATED "partly-rotated"
         "An admin key that was replaced in one space is still valid in another.",
-        "Whoever has the old key can still administer that space. Repeat the rotation through this node.",
+        "Anyone with the old key can still administer that space. Repeat the rotation through this node.",
         "starling --space '*' space rotate-admin --admin-key OLD --to NEW";
     STRUCK "struck"
         "A revocation, a closed invite or a membership was struck by a removal that did not know of it.",
