@@ -158,8 +158,15 @@ impl Fleet {
             ("laptop", "left", false),
             ("ship", "alive", true),
         ];
+        let mut last = String::new();
         until("everybody stands as they do", TIMEOUT, || {
             let members = members(&self.shore);
+            let row = |one: &Value| json!([one["name"], one["state"], one["reason"], one["changes_behind"]]);
+            let seen = Value::from_iter(members.iter().map(row)).to_string();
+            if seen != last {
+                println!("members: {seen}");
+                last = seen;
+            }
             wanted.iter().all(|(name, state, heard)| {
                 members.iter().any(|member| {
                     let caught_up = member["changes_behind"] == 0;
