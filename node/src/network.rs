@@ -78,6 +78,8 @@ use zeroize::Zeroizing;
 
 pub use command::{Command, MessageToken, Verdict};
 pub use counters::NetworkCounts;
+#[cfg(test)]
+pub(crate) use diagnostics::FailingSync;
 pub(crate) use diagnostics::{Diagnostics, FailedDial, Faults};
 pub use egress::{Egress, Transports, TransportsError};
 pub use event::{DialFailure, Discovery, Event, Offence, RequestFailure};

@@ -3,6 +3,7 @@
 //! The kinds come from the API's table. Warnings are sorted by urgency, and each includes the measurements that
 //! triggered it. The caller collects the state.
 
+mod command;
 mod hosts;
 mod network;
 pub(crate) mod recovery;
@@ -30,6 +31,7 @@ use starling_crdt::{
     view::{Built, KeptOutCounts},
 };
 
+use self::command::{Scope, operand};
 pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};
 pub(crate) use self::recovery::{RecoverySnapshot, warning_for};
 use crate::certificate::ChainStatus;
@@ -84,6 +86,9 @@ pub(crate) struct SpaceSnapshot {
 /// Either copy may hold writes that no other node has, so each must sync before anything is replaced.
 const SAME_IDENTITY_ADVICE: &str = "stop one copy and keep both data directories: run each copy alone until \
      `starling wait` succeeds, and only then move one copy's identity.pem away and let it join again";
+
+/// Only the operator knows an address, so this cannot be a warning's command.
+const ADD_PEER_ADVICE: &str = "if an address is missing, add it with `starling peers add HOST`";
 
 /// The node state from which warnings are evaluated.
 pub(crate) struct NodeSnapshot {
@@ -156,40 +161,47 @@ impl NodeSnapshot {
         warnings.extend(self.erase_pending.then(erase_pending));
         warnings.extend((self.spaces.is_empty() && self.lost_spaces > 0).then(recovery::store_lost));
         for space in &self.spaces {
-            if let Some(mut warning) = revoked(&space.report) {
-                warning.message.extend(space.recovery.unsent(self.status.key));
-                // A revoked node's membership view is no longer updated, so skip the other checks.
-                warnings.push(warning);
-                continue;
-            }
-            warnings.extend(not_joined(&space.report).map(|warning| self.with_dial_failure(warning)));
-            let flag = if self.spaces.len() > 1 {
-                format!(" --space {:.12}", space.report.id)
-            } else {
-                String::new()
-            };
-            warnings.extend(space.recovery.warnings(&space.report, &flag).into_iter().map(|warning| {
-                if warning.code == warning::NOT_SYNCED.code {
-                    self.with_dial_failure(warning)
-                } else {
-                    warning
-                }
-            }));
-            warnings.extend(filling(&space.report));
-            warnings.extend(quarantine(space));
-            warnings.extend(self.unsafe_names(space));
-            warnings.extend(behind(space));
-            warnings.extend(large(space));
-            warnings.extend(conflicts(space));
-            warnings.extend(filling_documents(space));
+            let scope = self.scope(Scope::One(space.report.id));
+            warnings
+                .extend(self.space_warnings(space, scope).into_iter().map(|warning| scope.select(warning)));
         }
         warnings.extend(self.bad_secrets.iter().map(|fault| BAD_BOOTSTRAP.warn(fault.as_str())));
         let current = self.spaces.iter().filter(|space| revoked(&space.report).is_none());
         warnings.extend(hosts::partly_revoked(current.clone(), self.time));
         warnings.extend(hosts::partly_rotated(current.clone()));
-        warnings.extend(hosts::warnings(current, self.version));
+        let scope = self.scope(Scope::All);
+        warnings
+            .extend(hosts::warnings(current, self.version).into_iter().map(|warning| scope.select(warning)));
         // The sort is stable, so spaces keep their order within a kind.
         warnings.sort_by_key(|warning| warning::place(&warning.code));
+        warnings
+    }
+
+    /// Returns `among_several` if a command has to select its space.
+    fn scope(&self, among_several: Scope) -> Scope {
+        if self.spaces.len() > 1 { among_several } else { Scope::Only }
+    }
+
+    /// Returns the warnings about one space. Their commands do not select it yet.
+    fn space_warnings(&self, space: &SpaceSnapshot, scope: Scope) -> Vec<Warning> {
+        if let Some(mut warning) = revoked(&space.report) {
+            warning.message.extend(space.recovery.unsent(self.status.key));
+            // A revoked node's membership view is no longer updated, so skip the other checks.
+            return vec![warning];
+        }
+        let mut warnings = Vec::new();
+        warnings.extend(not_joined(&space.report).map(|warning| self.with_dial_failure(warning)));
+        warnings.extend(
+            space.recovery.not_synced(&space.report, scope).map(|warning| self.with_dial_failure(warning)),
+        );
+        warnings.extend(space.recovery.warnings(&space.report));
+        warnings.extend(filling(&space.report));
+        warnings.extend(quarantine(space));
+        warnings.extend(self.unsafe_names(space));
+        warnings.extend(behind(space));
+        warnings.extend(large(space));
+        warnings.extend(conflicts(space));
+        warnings.extend(filling_documents(space));
         warnings
     }
 
@@ -252,11 +264,14 @@ impl NodeSnapshot {
             .unsafe_names
             .iter()
             .map(|(name, author)| format!("{name:?} by {}", self.display_name(*author)));
-        Some(UNSAFE_NAME.warn(format!(
+        let (first, _) = space.unsafe_names.first()?;
+        let mut warning = UNSAFE_NAME.warn(format!(
             "unsafe document names in {:?}: {}",
             space.report.name,
             join_names(names)?
-        )))
+        ));
+        warning.command = format!("starling get {}", operand(first.as_str()));
+        Some(warning)
     }
 }
 
@@ -321,15 +336,17 @@ fn not_joined(space: &SpaceReport) -> Option<Warning> {
     // Suggest adding an address only if no member has been reached yet.
     let (why, command) = match &space.join_refused {
         _ if !space.has_ticket => (
-            "its key is not on the member list (was identity.pem replaced?); ask an admin for a ticket"
+            "its key is not on the member list (was identity.pem replaced?); ask an admin for a ticket, and run \
+             `starling join TICKET`"
                 .to_owned(),
-            "starling join TICKET",
+            "starling id",
         ),
         Some(reason) if space.needs_grant() => (format!("the join was refused: {reason}"), "starling id"),
-        Some(reason) => {
-            (format!("the join was refused: {reason}; ask an admin for a new ticket"), "starling join TICKET")
-        }
-        None => ("no member could be reached yet".to_owned(), NOT_JOINED.command),
+        Some(reason) => (
+            format!("the join was refused: {reason}; ask an admin for a new ticket, and run `starling join TICKET`"),
+            "starling id",
+        ),
+        None => (format!("no member could be reached yet; {ADD_PEER_ADVICE}"), NOT_JOINED.command),
     };
     let mut warning = NOT_JOINED.warn(format!("this node is not a member of {:?}: {why}", space.name));
     warning.command = command.to_owned();
@@ -392,7 +409,8 @@ fn behind(space: &SpaceSnapshot) -> Option<Warning> {
         missing_changes(heartbeat),
         space.report.name
     ));
-    warning.command = format!("starling compare {}", shell_quote(&name(member)));
+    // A name may belong to several members.
+    warning.command = format!("starling compare {:.12}", member.member.key.to_string());
     Some(warning)
 }
 
@@ -402,7 +420,10 @@ fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
     filling.sort_by_key(|long| std::cmp::Reverse(long.percent_used));
     let names =
         join_names(filling.iter().map(|long| format!("{:?} ({}%)", long.name.as_str(), long.percent_used)))?;
-    Some(DOCUMENT_FILLING.warn(format!("nearing a size limit in {:?}: {names}", space.report.name)))
+    let mut warning =
+        DOCUMENT_FILLING.warn(format!("nearing a size limit in {:?}: {names}", space.report.name));
+    warning.command = format!("starling get {}", operand(filling.first()?.name.as_str()));
+    Some(warning)
 }
 
 fn conflicts(space: &SpaceSnapshot) -> Option<Warning> {
@@ -422,17 +443,8 @@ fn large(space: &SpaceSnapshot) -> Option<Warning> {
         if found.len() == 1 { "a document" } else { "documents" },
         space.report.name
     ));
-    warning.command = format!("starling history {}", shell_quote(largest.as_str()));
+    warning.command = format!("starling history {}", operand(largest.as_str()));
     Some(warning)
-}
-
-/// Quotes untrusted text as a single shell argument.
-fn shell_quote(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
-    if text.bytes().all(is_plain) && !text.starts_with('-') {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 fn is_alive(member: &MemberReport) -> bool {
@@ -459,5 +471,7 @@ fn join_names(names: impl Iterator<Item = String>) -> Option<String> {
     }
 }
 
+#[cfg(test)]
+mod command_tests;
 #[cfg(test)]
 pub(crate) mod tests;

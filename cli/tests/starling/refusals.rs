@@ -123,7 +123,7 @@ fn a_ticket_that_is_used_up_is_refused_with_the_reason() {
     });
     assert!(message.contains("no uses left") && message.contains("new one"), "{message}");
     let status = three.run(&["status"]).expect(0).stdout;
-    assert!(status.contains("run: starling join TICKET"), "{status}");
+    assert!(status.contains("`starling join TICKET`") && status.contains("(run: starling id)"), "{status}");
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub struct WarningKind {
     pub sentence: &'static str,
     /// Its impact.
     pub why: &'static str,
-    /// A command that fixes or diagnoses it.
+    /// A command that fixes or diagnoses it. A node replaces the words in capitals, and adds `--space` if needed.
     pub command: &'static str,
 }
 
@@ -71,8 +71,8 @@ warnings! {
     SPACE_FULL "space-full"
         "A space has reached its quota on this node.",
         "This node rejects writes to the space, except deletions, and stops receiving its changes. No data is lost, and \
-         other nodes and spaces are unaffected.",
-        "starling up --space-quota SIZE";
+         other nodes and spaces are unaffected. Delete documents, or restart with a larger `--space-quota`.",
+        "starling config show";
     CERTIFICATE_INVALID "certificate-invalid"
         "A certificate in the API's TLS chain has expired or is not valid yet.",
         "Remote clients refuse to connect. Replication and the API socket still work. Check this host's clock, \
@@ -105,8 +105,9 @@ warnings! {
         "starling revoke KEY --all-spaces";
     PARTLY_ROTATED "partly-rotated"
         "An admin key that was replaced in one space is still valid in another.",
-        "Anyone with the old key can still administer that space. Repeat the rotation through this node.",
-        "starling --space '*' space rotate-admin --admin-key OLD --to NEW";
+        "Anyone with the old key can still administer that space. Repeat the rotation through this node with \
+         `starling --space '*' space rotate-admin --admin-key OLD --to NEW`.",
+        "starling --space '*' charter";
     STRUCK "struck"
         "A revocation, a closed invite or a membership was struck by a removal that did not know of it.",
         "A revoked host has its access back, or a member has lost its own. Repeat the decision, or accept the \
@@ -128,7 +129,7 @@ warnings! {
         "The keeper is faulty or compromised, or this node's copy is damaged. This node keeps its history. \
          Revoke the keeper, or run `starling dismiss prune-refused` to accept a prune that only drops or changes a \
          document.",
-        "starling compare DOC KEEPER";
+        "starling compare --doc=DOC KEEPER";
     PRUNE_INVALID "prune-invalid"
         "This node holds a prune that other nodes ignore, because its keeper lost the role.",
         "New hosts lack the pruned documents, and the next keeper takes them back to older values. Unless that \
@@ -142,8 +143,8 @@ warnings! {
     UNSAFE_NAME "unsafe-name"
         "A document's name has a `.` or `..` segment.",
         "HTTP clients resolve such a name to a different path, so a script may change or delete the wrong \
-         document. Copy it to a new name if you need it, delete it with the CLI, and check its author.",
-        "starling rm DOC";
+         document. Copy it to a new name if you need it, delete it with `starling rm`, and check its author.",
+        "starling get DOC";
     CLOCK_UNSET "clock-unset"
         "This host's clock is set to a date before 2020.",
         "QUIC connections may fail, because peers' certificates are not valid yet. TCP still works. Changes get \
@@ -167,29 +168,30 @@ warnings! {
     NOT_JOINED "not-joined"
         "No member has approved this node's join yet.",
         "This node cannot receive or write documents until a member approves its join.",
-        "starling peers add HOST";
+        "starling doctor";
     NOT_SYNCED "not-synced"
         "This node has not synced since it joined or was restored.",
         "Its documents and member list may be out of date, and writes may conflict with newer ones. To go on without \
          the absent members, run `starling dismiss not-synced`, with `--space '*'` for all spaces.",
-        "starling peers add HOST";
+        "starling doctor";
     BUSY "busy"
         "Requests were rejected in the last ten minutes because the node was overloaded.",
         "Clients received status 503 and may not have retried. No request was partly applied.",
         "starling top";
     LOW_MEMORY "low-memory"
         "The index of the documents does not fit in the memory limit, or the process exceeds that limit.",
-        "The host may swap or kill the node. Acknowledged writes are safe. Raise the limit and the host's memory. \
+        "The host may swap or kill the node. Acknowledged writes are safe. Raise `--memory-limit` and the host's memory. \
          The index shrinks only when a retention prunes deleted documents.",
-        "starling up --memory-limit SIZE";
+        "starling config show";
     LOW_ROOM "low-room"
         "The store's file system has less than 256 MiB free.",
         "When the disk is full, writes fail. Reads keep working.",
         "starling compact";
     SPACE_FILLING "space-filling"
         "A space has used 90% of its quota on this node.",
-        "At the quota, this node rejects writes to the space and stops receiving its changes.",
-        "starling up --space-quota SIZE";
+        "At the quota, this node rejects writes to the space and stops receiving its changes. Delete documents, or \
+         restart with a larger `--space-quota`.",
+        "starling config show";
     CERTIFICATE_NOT_RELOADED "certificate-not-reloaded"
         "The last reload of the API's TLS files failed.",
         "The node serves the previous certificate, but cannot start with these files. Fix them and send SIGHUP.",
@@ -201,12 +203,12 @@ warnings! {
     NO_PEERS "no-peers"
         "No other node is connected.",
         "This node cannot send or receive changes until a peer connects.",
-        "starling peers add HOST";
+        "starling doctor";
     CANNOT_SYNC "cannot-sync"
         "Connections to a member open, but syncs over them fail.",
         "The two nodes do not exchange changes. The path may drop large packets or be too slow. The node that dials \
-         tries its other transports and smaller TCP segments.",
-        "ping -M do -s 1472 HOST";
+         tries its other transports and smaller TCP segments. Test the path with `ping -M do -s 1472 HOST`.",
+        "starling doctor";
     NOT_LISTENING "not-listening"
         "A listen address cannot be bound.",
         "Peers cannot connect there. The node retries every few seconds, so an address that appears later is used.",
@@ -221,8 +223,9 @@ warnings! {
         "starling compare MEMBER";
     DOCUMENTS_MEMORY "documents-memory"
         "Many documents were evicted from the cache and rebuilt in the last ten minutes.",
-        "Reads and writes are slower because documents must be rebuilt from history. No data is lost.",
-        "starling up --documents-memory SIZE";
+        "Reads and writes are slower because documents must be rebuilt from history. No data is lost. Restart with a \
+         larger `--memory-limit` or `--documents-memory`.",
+        "starling config show";
     SLOW_PEER "slow-peer"
         "Gossip to a slow peer was dropped in the last ten minutes.",
         "The peer's link or host cannot keep up. It receives the changes later through anti-entropy and \
@@ -240,8 +243,9 @@ warnings! {
         "starling compact";
     NO_KEEPER "no-keeper"
         "A space has a retention policy, but none of its keepers may still prune.",
-        "Nothing is pruned and no document expires, so the store grows. No data is lost.",
-        "starling space retention PERIOD --keeper MEMBER";
+        "Nothing is pruned and no document expires, so the store grows. No data is lost. An admin can name a \
+         writer of the whole space with `starling space retention PERIOD --keeper MEMBER`.",
+        "starling space retention";
     MEMBERS_AWAY "members-away"
         "Some members have stopped sending heartbeats.",
         "Members that are away cannot exchange changes with this node. They catch up automatically when \
@@ -284,6 +288,10 @@ pub fn reference() -> String {
          - under `warnings` in `GET /v1/status`;\n\
          - as the metric `starling_warnings{code=\"...\"}`;\n\
          - in the log, as the event `warning` when raised and `warning_over` when cleared.\n\n\
+         The command in a warning can be pasted as it is on that node. The node fills in the words in capitals in the\n\
+         last column, and adds `--space` if it has several spaces. If the repair needs a ticket, an address, a size or\n\
+         a new admin key, the command only diagnoses, and the warning names the repair. Add `--admin-key FILE` to an\n\
+         admin's command on a node that is no admin.\n\n\
          This page is generated from `node/api/src/warning.rs`.\n\n\
          | code | meaning | impact | next |\n\
          | --- | --- | --- | --- |\n",

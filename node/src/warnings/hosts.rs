@@ -15,6 +15,7 @@ use starling_crdt::{
     time::WallTime,
 };
 
+use super::command::Scope;
 use super::{SpaceSnapshot, is_alive, join_names, name};
 use starling_api::warning::PARTLY_ROTATED;
 
@@ -133,12 +134,8 @@ fn falling_behind<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot>) -> Option
     }))?;
     let (_, member, space) = found.first()?;
     let mut warning = FALLING_BEHIND.warn(format!("connected but not catching up: {names}"));
-    warning.command = format!(
-        "starling compare {:.12} --space {:.12}",
-        member.member.key.to_string(),
-        space.id.to_string()
-    );
-    Some(warning)
+    warning.command = format!("starling compare {:.12}", member.member.key.to_string());
+    Some(Scope::One(space.id).select(warning))
 }
 
 fn away(hosts: &[&MemberReport], place: &str) -> Option<Warning> {

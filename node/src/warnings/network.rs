@@ -8,7 +8,7 @@ use starling_api::{
     warning::{CANNOT_SYNC, NO_PEERS, NOT_LISTENING},
 };
 
-use super::{EVENT_WARNING_TIME, NodeSnapshot, join_names};
+use super::{ADD_PEER_ADVICE, EVENT_WARNING_TIME, NodeSnapshot, join_names};
 
 /// Failures, and time since the first of them, from which a member counts as unable to sync. A restart or a change of
 /// network causes one.
@@ -43,8 +43,9 @@ impl NodeSnapshot {
 
     pub(super) fn no_peers(&self) -> Option<Warning> {
         let shared = self.spaces.iter().any(|space| space.report.members > 1);
-        (self.status.peers == 0 && shared)
-            .then(|| self.with_dial_failure(NO_PEERS.warn("no other node is connected")))
+        (self.status.peers == 0 && shared).then(|| {
+            self.with_dial_failure(NO_PEERS.warn(format!("no other node is connected; {ADD_PEER_ADVICE}")))
+        })
     }
 
     /// Adds the most telling of the recent dial failures to a warning, newest first, if no peer is connected.

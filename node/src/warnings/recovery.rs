@@ -12,12 +12,13 @@ use starling_api::{
     },
 };
 use starling_crdt::{
-    charter::Struck,
+    charter::{Role, Struck},
     id::AuthorKey,
     replica::{Affected, IncidentKind, Recovery, RetentionStatus, SpaceReport},
 };
 
-use super::{join_names, shell_quote, short_key};
+use super::command::{Scope, operand, shell_quote};
+use super::{ADD_PEER_ADVICE, join_names, short_key};
 use starling_crdt::internal::Source;
 
 /// A host that joins with a stolen secret is struck like an honest one, so no warning suggests a key to grant.
@@ -40,9 +41,11 @@ pub(crate) const INCIDENT_WARNINGS: [WarningKind; 5] =
 
 /// The warning of a node that has lost its store, and has no secret to join with again.
 pub(super) fn store_lost() -> Warning {
-    let mut warning = NOT_SYNCED
-        .warn("this node has lost its store, and with it every space; restore a backup, or join again");
-    "starling join TICKET".clone_into(&mut warning.command);
+    let mut warning = NOT_SYNCED.warn(
+        "this node has lost its store, and with it every space; restore a backup, \
+         or join again with `starling join TICKET`",
+    );
+    "starling id".clone_into(&mut warning.command);
     warning
 }
 
@@ -67,8 +70,8 @@ fn is_lost_membership(incident: &IncidentKind) -> bool {
 }
 
 impl RecoverySnapshot {
-    /// `space_flag` is appended to each command.
-    pub(super) fn warnings(&self, space: &SpaceReport, space_flag: &str) -> Vec<Warning> {
+    /// Returns the warnings about incidents and pruning.
+    pub(super) fn warnings(&self, space: &SpaceReport) -> Vec<Warning> {
         let kinds = [
             (STRUCK, "struck in"),
             (HIDDEN_CHANGES, "hidden in"),
@@ -88,15 +91,14 @@ impl RecoverySnapshot {
             let mut warning = kind.warn(format!("{heading} {:?}: {phrases}{caution}", space.name));
             let first = commands.first()?;
             let is_common = kind != HIDDEN_CHANGES || commands.iter().all(|command| command == first);
-            warning.command = format!("{}{space_flag}", if is_common { first } else { kind.command });
+            warning.command = if is_common { first } else { kind.command }.to_owned();
             Some(warning)
         };
         kinds
             .into_iter()
             .filter_map(of_kind)
-            .chain(self.not_synced(space, space_flag))
-            .chain(self.invalid_prune(space, space_flag))
-            .chain(self.no_keeper(space, space_flag))
+            .chain(self.invalid_prune(space))
+            .chain(self.no_keeper(space))
             .collect()
     }
 
@@ -112,31 +114,32 @@ impl RecoverySnapshot {
         ))
     }
 
-    fn no_keeper(&self, space: &SpaceReport, space_flag: &str) -> Option<Warning> {
+    fn no_keeper(&self, space: &SpaceReport) -> Option<Warning> {
         let period =
             self.retention.policy.as_ref().filter(|_| self.retention.keepers.is_empty())?.period()?;
         let mut warning =
             NO_KEEPER.warn(format!("{:?} has a retention policy, but no keeper is left", space.name));
-        warning.command =
-            format!("starling space retention {} --keeper MEMBER{space_flag}", duration::exact(period));
+        let own = space.membership.as_ref();
+        if let Some(own) = own.filter(|own| own.rights.iter().any(|right| right.covers(Role::Writer, None))) {
+            warning.command =
+                format!("starling space retention {} --keeper {}", duration::exact(period), own.key);
+        }
         Some(warning)
     }
 
-    fn invalid_prune(&self, space: &SpaceReport, space_flag: &str) -> Option<Warning> {
+    fn invalid_prune(&self, space: &SpaceReport) -> Option<Warning> {
         let (id, prune) = self.retention.invalid_prune.zip(self.retention.last_prune)?;
         let mut warning = PRUNE_INVALID.warn(format!(
             "this node's last prune of {:?} no longer counts, because {} is no longer a keeper",
             space.name,
             self.name(prune.keeper)
         ));
-        warning.command = format!(
-            "starling space retention --accept-prune {}{space_flag}",
-            starling_crdt::id::StatementId(id)
-        );
+        warning.command =
+            format!("starling space retention --accept-prune {}", starling_crdt::id::StatementId(id));
         Some(warning)
     }
 
-    fn not_synced(&self, space: &SpaceReport, space_flag: &str) -> Option<Warning> {
+    pub(super) fn not_synced(&self, space: &SpaceReport, scope: Scope) -> Option<Warning> {
         let (source, name) = (self.awaits_sync.filter(|_| space.membership.is_some())?, &space.name);
         let cause = match source {
             Source::Restored => {
@@ -160,11 +163,10 @@ impl RecoverySnapshot {
             Some(members) => format!("it waits for {members}"),
             None => "it waits for a current member".to_owned(),
         };
-        Some(
-            NOT_SYNCED.warn(format!(
-                "{cause}; {awaited} (`starling dismiss not-synced{space_flag}` ends the wait)"
-            )),
-        )
+        Some(NOT_SYNCED.warn(format!(
+            "{cause}; {awaited} (`starling dismiss not-synced{}` ends the wait); {ADD_PEER_ADVICE}",
+            scope.flag()
+        )))
     }
 
     /// Returns a description of an incident and the command that repairs it.
@@ -185,7 +187,7 @@ impl RecoverySnapshot {
             IncidentKind::Kept(removal, affected) => (
                 format!("{} that statement {} did not accept", self.changes(affected)?, short(removal))
                     .replacen(" change", " late change", 1),
-                format!("starling history {}", shell_quote(affected.first_document.as_ref()?.as_str())),
+                format!("starling history {}", operand(affected.first_document.as_ref()?.as_str())),
             ),
             IncidentKind::Struck(id, Struck::Membership(key)) => (
                 format!("the admission of {} (key {}, statement {})", self.name(*key), short(key), short(id)),
@@ -202,7 +204,7 @@ impl RecoverySnapshot {
             IncidentKind::Overdue(holders, affected) => (self.overdue(holders, affected)?, readmit(affected)),
             IncidentKind::RefusedPrune(keeper, document) => (
                 format!("a prune by {} that would alter {:?}", self.name(*keeper), document.as_str()),
-                format!("starling compare {} {keeper}", shell_quote(document.as_str())),
+                format!("starling compare --doc={} {keeper}", shell_quote(document.as_str())),
             ),
             IncidentKind::WithdrawnPrune(keeper) => (
                 format!("a prune by the former keeper {}", self.name(*keeper)),

@@ -68,7 +68,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
     }
 }
 
-fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
+pub(super) fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
     let status = Status {
         key: AuthorKey([1; 32]),
         name: "own".to_owned(),
@@ -245,12 +245,12 @@ fn a_node_without_peers_is_warned_of_where_others_belong() {
 fn a_pending_join_reports_the_reason() {
     let mut waits = node_snapshot(vec![space(Vec::new())]);
     waits.spaces[0].report.membership = None;
-    assert!(messages(&waits)[0].1.ends_with("no member could be reached yet"));
-    assert_eq!(waits.warnings()[0].command, "starling peers add HOST");
+    assert!(messages(&waits)[0].1.contains("no member could be reached yet; if an address is missing"));
+    assert_eq!(waits.warnings()[0].command, "starling doctor");
     waits.spaces[0].report.join_refused = Some("the invite is used up".to_owned());
     let refused = waits.warnings().remove(0);
     assert!(refused.message.contains("refused: the invite is used up; "), "{}", refused.message);
-    assert_eq!(refused.command, "starling join TICKET", "another address does not help");
+    assert_eq!(refused.command, "starling id", "another address does not help");
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_store_under_a_new_key_needs_a_ticket_even_with_peers() {
     let mut strange = node_snapshot(vec![space(vec![member(2, "ship")])]);
     (strange.spaces[0].report.membership, strange.spaces[0].report.has_ticket) = (None, false);
     let warning = strange.warnings().remove(0);
-    assert_eq!((warning.code.as_str(), warning.command.as_str()), ("not-joined", "starling join TICKET"));
+    assert_eq!((warning.code.as_str(), warning.command.as_str()), ("not-joined", "starling id"));
     assert!(warning.message.contains("ask an admin for a ticket"), "{}", warning.message);
 }
 
@@ -287,7 +287,10 @@ fn a_node_is_behind_if_an_old_enough_heartbeat_reports_more_changes() {
         node_snapshot(vec![space(vec![ship, member(3, "dock")])])
     };
     let warned = behind(10, 9, State::Alive).warnings();
-    assert_eq!((warned[0].code.as_str(), warned[0].command.as_str()), ("behind", "starling compare ship"));
+    assert_eq!(
+        (warned[0].code.as_str(), warned[0].command.as_str()),
+        ("behind", "starling compare 020202020202")
+    );
     assert!(warned[0].message.starts_with("ship reported 10 s ago that it has 2 more changes in \"shop\""));
     assert_eq!(codes(&behind(9, 9, State::Alive)), Vec::<String>::new(), "it may be under way");
     assert_eq!(codes(&behind(60, 7, State::Alive)), Vec::<String>::new());

@@ -39,9 +39,8 @@ pub(super) fn local_checks(status: &Status) -> Vec<Check> {
     checks.extend(status.store.room.map(free_space));
     // Prefer the node's own explanation of a pending join: a new key needs a ticket, not a peer.
     let waits = status.warnings.iter().filter(|warning| warning.code == NOT_JOINED.code);
-    let waits: Vec<Check> = waits
-        .map(|warning| CHARTER.failed(warning.message.as_str()).with_fix(warning.command.as_str()))
-        .collect();
+    let waits: Vec<Check> =
+        waits.map(|warning| CHARTER.failed(warning.message.as_str()).with_fix(next_step(warning))).collect();
     let is_reported = |space: &&Space| space.state == JoinState::Joined || waits.is_empty();
     let charters = Vec::from_iter(status.spaces.iter().filter(is_reported).map(charter));
     if charters.len() > SPACES_LISTED_MAX {
@@ -328,7 +327,15 @@ pub(super) fn warning_check(warning: &starling_api::status::Warning) -> Check {
         check: warning.code.clone(),
         state: if BROKEN.contains(&warning.code.as_str()) { State::Failed } else { State::Warning },
         message: warning.message.clone(),
-        command: Some(warning.command.clone()),
+        command: Some(next_step(warning).to_owned()),
+    }
+}
+
+/// Returns a warning's command, unless that would send the operator back to `doctor`.
+fn next_step(warning: &starling_api::status::Warning) -> &str {
+    match warning.command.as_str() {
+        "starling doctor" => "starling peers",
+        command => command,
     }
 }
 
@@ -476,6 +483,12 @@ mod tests {
         assert_eq!(charters[1].message, "its key is not among them");
         assert_eq!(charters[1].command.as_deref(), Some("starling join TICKET"));
         assert!(warnings(&status, &checks).is_empty(), "it is told once");
+    }
+
+    #[test]
+    fn doctor_does_not_suggest_itself() {
+        let check = warning_check(&NOT_JOINED.warn("no member could be reached yet"));
+        assert_eq!(check.command.as_deref(), Some("starling peers"));
     }
 
     #[test]
