@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use crate::retention::{TIMEOUT, ask, connect, json, text};
+use crate::restoring::stop;
+use crate::retention::{TIMEOUT, ask, connect, json, text, warning};
 use crate::schema::fits;
 use crate::support::{Node, run_with_input, until};
 
@@ -99,4 +100,27 @@ fn a_saved_key_revokes_or_rotates_itself_and_its_changes_stay() {
             run("revoke c --yes --admin-key HOME/new.pem");
         }
     }
+}
+
+#[test]
+fn a_revoked_host_reports_the_unsent_writes_that_it_hides() {
+    let home = tempfile::tempdir().unwrap();
+    let [hub, till] = ["hub", "till"].map(|name| start(home.path(), name, name));
+    text(&hub, "space create shop");
+    text(&till, &format!("join --wait {}", text(&hub, "invite --role writer --uses 1")));
+    text(&hub, "wait --nodes 2 --timeout 50s");
+    stop(hub);
+    text(&till, "put sales/1 {}");
+    stop(till);
+
+    let hub = start(home.path(), "hub", "hub");
+    ask(&hub, "revoke till --keep-invite --yes").expect(0);
+    let till = start(home.path(), "till", "till");
+    connect(&till, &hub);
+    until("the report of the hidden sale", TIMEOUT, || {
+        warning(&till, "revoked")
+            .is_some_and(|message| message.contains(r#"unsent writes are now hidden: 1 change to "sales/1""#))
+    });
+    ask(&till, "get sales/1").expect(3);
+    assert!(ask(&till, "quarantine").expect(0).stdout.contains("sales/1"));
 }

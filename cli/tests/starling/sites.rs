@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::retention::{ask, connect, warning};
 use crate::support::{Node, Ran, run_with_input, starling, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -371,4 +372,99 @@ fn rights_lag_and_other_spaces_are_shown_truthfully() {
     );
     assert!(!hub.run(&words("--space * members")).expect(0).stdout.contains("till"));
     assert!(!hub.run(&["status"]).expect(0).stdout.contains("partly-revoked"));
+}
+
+/// Creates spaces whose only admin is the key `prices/admin.pem`, and puts their secrets into `hubs`.
+fn provision(home: &Path, shops: &[&str]) {
+    let init = |line: &str| {
+        let mut command = starling(words(&format!("space init {line}")));
+        command.current_dir(home);
+        run_with_input(command, "").expect(0);
+    };
+    if !home.join("hubs").exists() {
+        init("prices --out prices");
+        fs::create_dir(home.join("hubs")).unwrap();
+        fs::copy(home.join("prices/bootstrap"), home.join("hubs/prices")).unwrap();
+    }
+    shops.iter().for_each(|shop| init(&format!("{shop} --out hubs/{shop} --admin-key prices/admin.pem")));
+}
+
+fn start_hub(home: &Path, directory: &str, name: &str) -> Node {
+    Node::start(&home.join(directory), &["--name", name, "--bootstrap", home.join("hubs").to_str().unwrap()])
+}
+
+/// Waits until both hubs are members of this many spaces, and in sync.
+#[track_caller]
+fn until_shared(hubs: [&Node; 2], spaces: usize) {
+    for hub in hubs {
+        until("both hubs in every space", TIMEOUT, || {
+            ask(hub, "--space * members --state alive").stdout.matches("\thub-").count() >= spaces
+                && ask(hub, "--space * wait --nodes 2 --timeout 5s").code == Some(0)
+        });
+    }
+}
+
+/// Runs the command of a warning in a shell, with `more` appended.
+#[track_caller]
+fn paste(node: &Node, code: &str, more: &str) -> Ran {
+    let warnings = ask(node, "--output json status").expect(0).json()["warnings"].take();
+    let found = warnings.as_array().unwrap().iter().find(|warning| warning["code"] == code).expect(code);
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", &format!("{} {more}", found["command"].as_str().unwrap())]).env_clear();
+    command.env("PATH", Path::new(env!("CARGO_BIN_EXE_starling")).parent().unwrap());
+    command.env("STARLING_DATA_DIR", &node.directory).current_dir(node.directory.parent().unwrap());
+    run_with_input(command, "")
+}
+
+#[test]
+fn a_hub_that_was_restored_without_a_space_is_shown_to_lack_it() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, path) = (home.path(), |name: &str| home.path().join(name).display().to_string());
+    provision(home, &["shop-1", "shop-2"]);
+    let [mut one, mut two] = ["hub-1", "hub-2"].map(|name| start_hub(home, name, name));
+    connect(&two, &one);
+    until_shared([&one, &two], 3);
+    two.run(&["backup", "--with-identity", &path("backup")]).expect(0);
+    provision(home, &["shop-3"]);
+    [&mut one, &mut two].into_iter().for_each(hang_up);
+    until_shared([&one, &two], 4);
+    assert!(!ask(&one, "status").expect(0).stdout.contains("in only"));
+
+    two.kill();
+    fs::remove_dir_all(path("hubs/shop-3")).unwrap();
+    crate::support::run(["--data-dir", &path("restored"), "restore", &path("backup")]).expect(0);
+    let restored = start_hub(home, "restored", "hub-2");
+    connect(&restored, &one);
+    until("the missing space", TIMEOUT, || {
+        ask(&one, "status").stdout.contains("hub-2: alive, but in only 3 of 4 spaces")
+    });
+}
+
+#[test]
+fn the_command_of_partly_revoked_ends_the_revocation_and_keeps_the_hubs_secret() {
+    let home = tempfile::tempdir().unwrap();
+    provision(home.path(), &["shop-3"]);
+    let [one, two] = ["hub-1", "hub-2"].map(|name| start_hub(home.path(), name, name));
+    connect(&one, &two);
+    until_shared([&one, &two], 2);
+    crate::restoring::stop(one);
+    let admin = format!("--yes --admin-key {}", home.path().join("prices/admin.pem").display());
+    ask(&two, &format!("--space prices revoke hub-1 --keep-invite {admin}")).expect(0);
+
+    paste(&two, "partly-revoked", &admin).expect(0);
+    assert_eq!(warning(&two, "partly-revoked"), None);
+    assert!(!ask(&two, "--space * members").expect(0).stdout.contains("hub-1"));
+    let next = start_hub(home.path(), "next", "hub-3");
+    connect(&next, &two);
+    until_shared([&two, &next], 2);
+}
+
+#[test]
+fn a_pasted_command_selects_the_space_of_its_warning() {
+    let home = tempfile::tempdir().unwrap();
+    let hub = hub(home.path());
+    let large = json!({ "lists": vec![json!([]); 5_001] }).to_string();
+    run_with_input(hub.command(&["--space", "shop-2", "put", "--", "-it's $large", "-"]), &large).expect(0);
+    until("the warning", TIMEOUT, || warning(&hub, "large-document").is_some());
+    assert!(paste(&hub, "large-document", "").expect(0).stdout.starts_with("-it's $large\t"));
 }
