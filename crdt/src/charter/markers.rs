@@ -145,3 +145,25 @@ impl Charter {
         !is_granted && !self.is_admin(revocation.member) && admins.any(|key| revocation.admins.contains(&key))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values follow `docs/protocol.md`. A difference is a protocol change: stored markers would lose their effect.
+    #[test]
+    fn the_bytes_of_markers_are_fixed() {
+        let member = AuthorKey([7; 32]);
+        let (write_off, all_spaces) =
+            (0xc0ef_d67f_5c64_b0d4_fdbf_5c6a_a48b_d628_u128, 0x2369_622f_f201_625e_0562_8640_d5d1_109e_u128);
+        for (marker, item, hash) in [
+            (Accepted::write_off(member, 0x0102, false), write_off, 0x0102_u128),
+            (Accepted::write_off(member, 0x0102, true), write_off, 0x0001_0000_0000_0000_0102),
+            (Accepted::all_spaces(member), all_spaces, 0),
+        ] {
+            // A CBOR array of the item, the sequence number 0 and the hash.
+            let bytes = [&[0x83, 0x50][..], &item.to_be_bytes(), &[0x00, 0x50], &hash.to_be_bytes()].concat();
+            assert_eq!(crate::codec::encode(&marker), bytes);
+        }
+    }
+}
