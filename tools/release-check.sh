@@ -161,9 +161,9 @@ check_proxies() {
 # An operator's procedures in random combinations, also during an upgrade from the last release.
 check_drill() {
     cargo build --locked
-    local last=${releases[-1]} name drill=("$target/debug/starling" sim processes --jobs 6)
+    local last=${releases[-1]} name drill=("$target/debug/starling" sim processes --jobs 4)
     [[ -x $cache/$last.starling ]] || build_release "$last"
-    for name in random-drill retention-drill; do
+    for name in random-drill retention-drill fleet-drill sites-drill; do
         "${drill[@]}" "$name" --seeds 1..50
         "${drill[@]}" "$name" --seeds 51..60 --old-binary "$cache/$last.starling"
     done

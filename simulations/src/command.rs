@@ -11,6 +11,7 @@ mod run;
 mod shrink;
 mod stored;
 
+pub(crate) use self::run::quoted;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;

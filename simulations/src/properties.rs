@@ -69,6 +69,8 @@ const ADDED: &[(u32, &str)] = &[
     (retention::ERASURE, "erased-values-are-gone"),
     (separation::NUMBER, "spaces-stay-separate"),
     (retention::EXPIRY, "only-idle-documents-expire"),
+    (recovery::FOLLOWED, "followers-keep-live-documents"),
+    (recovery::REPAIRED, "warnings-can-be-repaired"),
 ];
 
 /// Number and name of every property, in numeric order.

@@ -21,6 +21,7 @@ mod crash;
 mod demo;
 mod doctor;
 mod documents;
+mod drill;
 mod edits;
 mod entries;
 mod erasing;

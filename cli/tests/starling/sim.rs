@@ -1,7 +1,6 @@
-//! Tests `sim processes`: scenarios and drills on real nodes, and their cleanup.
+//! Tests `sim processes`: scenarios on real nodes, and their cleanup.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -40,7 +39,7 @@ fn statuses(directory: &Path) -> Vec<String> {
     ours.filter_map(|process| fs::read_to_string(process.join("status")).ok()).collect()
 }
 
-fn is_clean(directory: &Path) -> bool {
+pub(crate) fn is_clean(directory: &Path) -> bool {
     statuses(directory).is_empty() && fs::read_dir(directory.join("tmp")).expect("it exists").next().is_none()
 }
 
@@ -88,57 +87,4 @@ fn what_cannot_be_injected_is_refused_by_name() {
         refused.contains("fault clock-drift, fault clock-offset, fault clock-step, group.clock"),
         "{refused}"
     );
-}
-
-/// Runs the runbook drill with these keys replaced, in `directory`. Asserts its exit code and returns its output.
-fn drill(directory: &Path, keys: &str, options: &[&str], code: i32) -> String {
-    fs::write(directory.join("drill.toml"), format!("extends = 'runbook-drill'\n{keys}")).expect("a file");
-    fs::create_dir(directory.join("tmp")).expect("a directory");
-    let mut command = starling(["sim", "processes", "drill.toml", "--logs", "logs"]);
-    command.args(options).current_dir(directory).env("TMPDIR", directory.join("tmp"));
-    // Not `run_with_input`: a failing drill can take longer than its timeout, and limits its own waits.
-    let output = command.output().expect("it starts");
-    assert!(is_clean(directory));
-    let [stdout, stderr] =
-        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
-    assert_eq!(output.status.code(), Some(code), "{stdout}{stderr}");
-    stdout
-}
-
-#[test]
-fn the_runbook_drill_holds() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let summary = drill(directory.path(), "", &[], 0);
-    for action in ["revoke shop-1 at office-0", "replace hub-0", "restore office-0, then rotate its key"] {
-        assert!(summary.contains(action), "{summary}");
-    }
-    for invariant in ["confirmed-writes", "hidden-silently", "stale-view", "removed-keys"] {
-        assert!(!summary.contains(invariant), "{invariant} was not checked: {summary}");
-    }
-    let commands = fs::read_to_string(directory.path().join("logs/operator.log")).expect("a log");
-    assert!(commands.contains("--allow-stale"), "the first rotation is refused: {commands}");
-}
-
-#[test]
-fn a_drill_catches_a_program_that_rotates_a_stale_store() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let (real, careless) = (env!("CARGO_BIN_EXE_starling"), directory.path().join("careless"));
-    let script =
-        format!("#!/bin/sh\n[ \"$4\" = rotate ] && set -- \"$@\" --allow-stale\nexec '{real}' \"$@\"\n");
-    fs::write(&careless, script).expect("a file");
-    fs::set_permissions(&careless, fs::Permissions::from_mode(0o755)).expect("a mode");
-    let keys = "group = [{ name = 'shop', count = 1 }]
-        workload.documents = 1
-        action = [{ kind = 'copy', on = 'shop', at = '0s' }, { kind = 'upgrade', on = 'shop', at = '7s' },
-                  { kind = 'roll-back', on = 'shop', rotate = true, at = '7s' }]";
-    let options = ["--old-binary", real, "--binary", "./careless", "--output", "json"];
-    let json: serde_json::Value = drill(directory.path(), keys, &options, 8).parse().expect("JSON");
-    let record = &json["runs"][0];
-    let violations = record["violations"].as_array().expect("a list");
-    assert_eq!(
-        (&violations[0]["name"], &violations[0]["node"]),
-        (&"no-action-on-stale-view".into(), &2.into())
-    );
-    assert!(violations.iter().any(|found| found["name"] == "confirmed-writes-stay"), "{violations:?}");
-    assert!(record["replay"].as_str().expect("text").contains("--seed 1 --binary ./careless --old-binary "));
 }

@@ -7,12 +7,14 @@ use std::thread;
 
 use clap::Args;
 
-use super::keep::Files;
+use super::keep::{self, Files};
 use super::run::{Seeds, chosen_seeds, finish, load, quoted};
 use super::{Console, FAILED, USAGE};
-use crate::processes::{self, Binaries, drill, support};
+use crate::processes::drill::{Drill, Drilled};
+use crate::processes::{self, Binaries, support};
 use crate::record::RunRecord;
 use crate::report::figures::{several, time};
+use crate::report::stored;
 use crate::report::terminal::harmless;
 use crate::runner::Stage;
 use crate::scenario::Loaded;
@@ -50,6 +52,9 @@ pub struct ProcessesArgs {
     /// An earlier release on which the hosts of a drill start. Its `upgrade` actions move them to --binary.
     #[arg(long, value_name = "FILE")]
     old_binary: Option<PathBuf>,
+    /// Repeat the first violated drill at most N times with fewer actions, to shorten its script.
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    shrink: u32,
 }
 
 pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result<u8> {
@@ -75,7 +80,9 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
         false => time(loaded.scenario.end().0),
     };
     writeln!(console.err, "running {nodes} for {length} of real time")?;
-    let (mut records, errors) = run_seeds(args, &loaded, &binary, &seeds, console)?;
+    let (runs, mut errors) = run_seeds(args, &loaded, &binary, &seeds, console)?;
+    errors += keep_scripts(args, &loaded, &binary, &runs, console)?;
+    let mut records = Vec::from_iter(runs.into_iter().map(Run::into_record));
     if records.is_empty() {
         return Ok(FAILED);
     }
@@ -86,6 +93,56 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
     let files = Files { out: args.out.as_deref(), report: args.report, junit: args.junit.as_deref() };
     let code = finish(&files, &records, console)?;
     Ok(if errors > 0 { code.max(FAILED) } else { code })
+}
+
+/// The result of one seed.
+enum Run {
+    Scenario(RunRecord),
+    Drill(Drilled),
+}
+
+impl Run {
+    fn into_record(self) -> RunRecord {
+        match self {
+            Self::Scenario(record) | Self::Drill(Drilled { record, .. }) => record,
+        }
+    }
+}
+
+fn drill<'a>(args: &'a ProcessesArgs, loaded: &'a Loaded, binary: &'a Path, seed: u64) -> Drill<'a> {
+    Drill { loaded, seed, binaries: Binaries { new: binary, old: args.old_binary.as_deref() } }
+}
+
+/// Saves the script of each violated drill. The first is shrunk and printed. Returns the number of errors.
+fn keep_scripts(
+    args: &ProcessesArgs,
+    loaded: &Loaded,
+    binary: &Path,
+    runs: &[Run],
+    console: &mut Console<'_>,
+) -> io::Result<usize> {
+    let violated = runs.iter().filter_map(|run| match run {
+        Run::Drill(drilled) if !drilled.record.violations.is_empty() => Some(drilled),
+        _ => None,
+    });
+    for (index, drilled) in violated.enumerate() {
+        let (seed, mut script) = (drilled.record.seed, drilled.script.clone());
+        if index == 0 {
+            writeln!(
+                console.err,
+                "shortening the commands of seed {seed}, in at most {} more runs",
+                args.shrink
+            )?;
+            script = drill(args, loaded, binary, seed).shrink(drilled, args.shrink);
+            script.lines().try_for_each(|line| writeln!(console.err, "{}", harmless(line)))?;
+        }
+        let path = stored::path_of(keep::directory(args.out.as_deref()), &drilled.record, "sh");
+        match stored::write(&path, &script) {
+            Ok(()) => writeln!(console.err, "script: {}", path.display())?,
+            Err(error) => return console.fail(FAILED, error).map(usize::from),
+        }
+    }
+    Ok(0)
 }
 
 /// The reason that these seeds cannot run as asked, if there is one.
@@ -118,7 +175,7 @@ fn run_seeds(
     binary: &Path,
     seeds: &[u64],
     console: &mut Console<'_>,
-) -> io::Result<(Vec<RunRecord>, usize)> {
+) -> io::Result<(Vec<Run>, usize)> {
     let (waiting, (sender, results)) = (Mutex::new(seeds.iter().copied()), mpsc::channel());
     let next = || waiting.lock().ok()?.next();
     thread::scope(|scope| {
@@ -141,23 +198,23 @@ fn run_seeds(
     })
 }
 
-/// Runs one seed. Returns its record and a line of progress.
+/// Runs one seed. Returns its result and a line of progress.
 fn run_seed(
     args: &ProcessesArgs,
     loaded: &Loaded,
     binary: &Path,
     seed: u64,
-) -> Result<(RunRecord, String), String> {
+) -> Result<(Run, String), String> {
     let logs = args
         .logs
         .as_ref()
         .map(|logs| args.seeds.map_or_else(|| logs.clone(), |_| logs.join(seed.to_string())));
     if loaded.is_drill() {
-        let binaries = Binaries { new: binary, old: args.old_binary.as_deref() };
-        let record =
-            drill::run(loaded, seed, binaries, logs.as_deref()).map_err(|error| error.to_string())?;
-        let words = format!("{} after {}", record.verdict.word(), time(record.timings.real_us));
-        return Ok((record, words));
+        let drilled =
+            drill(args, loaded, binary, seed).run(logs.as_deref()).map_err(|error| error.to_string())?;
+        let words =
+            format!("{} after {}", drilled.record.verdict.word(), time(drilled.record.timings.real_us));
+        return Ok((Run::Drill(drilled), words));
     }
     let simulated =
         Stage::load(loaded).and_then(|stage| stage.run_once(seed)).map_err(|error| error.to_string())?;
@@ -165,7 +222,10 @@ fn run_seed(
         processes::run(loaded, &simulated, binary, logs.as_deref()).map_err(|error| error.to_string())?;
     let [real, simulated] =
         [&record, &simulated].map(|record| record.timings.convergence_us.map_or("never".to_owned(), time));
-    Ok((record, format!("convergence after the last heal: {real} real, {simulated} simulated")))
+    Ok((
+        Run::Scenario(record),
+        format!("convergence after the last heal: {real} real, {simulated} simulated"),
+    ))
 }
 
 /// The command that repeats one seed.

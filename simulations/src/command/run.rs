@@ -313,7 +313,7 @@ fn complete(record: &mut RunRecord, loaded: &Loaded, program: &str) {
 }
 
 /// Quotes `text` as one shell word.
-pub(super) fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+:@%".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
         return text.to_owned();

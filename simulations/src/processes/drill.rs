@@ -4,15 +4,28 @@
 //! members agree again, so the seed fixes their order on a machine of any speed. Nodes are judged only by what their
 //! CLI and API show, so the same checks apply to an earlier release.
 
+mod admin;
 mod agreement;
+mod documents;
+mod errands;
+mod followers;
 mod forgetting;
+mod hosts;
 mod intruders;
 mod ledger;
+mod model;
 mod operator;
 mod plan;
+mod reading;
 mod record;
+mod repairs;
+mod rounds;
+mod script;
+mod secrets;
+mod shrink;
 mod site;
 mod traffic;
+mod writes;
 
 use std::io;
 use std::path::Path;
@@ -29,6 +42,7 @@ use super::{Binaries, ProcessError, timeline};
 use crate::properties::Finding;
 use crate::record::RunRecord;
 use crate::runner::Stage;
+use crate::scenario::drill::Step;
 use crate::scenario::extensions::Extensions;
 use crate::scenario::{Loaded, Scenario, Span};
 
@@ -67,56 +81,101 @@ impl From<ClientError> for Halt {
     }
 }
 
-/// Runs the drill of `loaded` with one seed.
-pub(crate) fn run(
-    loaded: &Loaded,
-    seed: u64,
-    binaries: Binaries<'_>,
-    logs: Option<&Path>,
-) -> Result<RunRecord, ProcessError> {
-    let extensions = loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))?;
-    // The simulated run only schedules the faults, so it needs no writes.
-    let mut quiet = Scenario { drain: Span::seconds(1), ..loaded.scenario.clone() };
-    quiet.workload.rate = 0.0;
-    let simulated = Stage::new(&quiet).and_then(|stage| stage.run_once(seed));
-    let mut simulated = simulated.map_err(|error| ProcessError::Setup(error.to_string()))?;
-    (simulated.scenario_toml, simulated.scenario_digest) = (loaded.toml.clone(), loaded.digest.clone());
-    let sandbox = Sandbox::new(logs)?;
-    super::in_real_time(rehearse(&sandbox, &loaded.scenario, &extensions, &simulated, binaries))
+/// A finished drill.
+pub(crate) struct Drilled {
+    pub(crate) record: RunRecord,
+    /// A shell script with the commands up to the first violation.
+    pub(crate) script: String,
+    /// The steps up to the first violation.
+    steps: Vec<Step>,
 }
 
-async fn rehearse(
-    sandbox: &Sandbox,
-    scenario: &Scenario,
-    extensions: &Extensions,
-    simulated: &RunRecord,
-    binaries: Binaries<'_>,
-) -> Result<RunRecord, ProcessError> {
-    let steps = plan::steps(scenario, extensions, simulated.seed, binaries.old.map(|_| plan::Upgrade));
-    let site = match Site::found(sandbox, scenario, extensions, simulated.seed, binaries).await {
-        Ok(site) => site,
-        Err(Halt::Failed(error)) => return Err(error),
-        Err(Halt::Violated(findings)) => {
-            let reasons: Vec<String> = findings.into_iter().map(|finding| finding.words).collect();
-            return Err(ProcessError::Setup(reasons.join("; ")));
-        }
-    };
-    let schedule = timeline::plan(scenario, simulated);
-    let ledger = Ledger::new(scenario, simulated, &schedule);
-    let clients: Vec<_> = (0..site.fleet.size()).map(|node| site.fleet.client(node)).collect();
-    for (node, client) in clients.iter().enumerate() {
-        spawn_local(traffic::observe(Rc::clone(&ledger), node, Rc::clone(client)));
-    }
-    spawn_local(traffic::sample(Rc::clone(&ledger)));
-    spawn_local(traffic::play(Rc::clone(&ledger), schedule, Rc::clone(site.fleet.network()), clients));
+/// One seed of a drill.
+#[derive(Clone, Copy)]
+pub(crate) struct Drill<'a> {
+    pub(crate) loaded: &'a Loaded,
+    pub(crate) seed: u64,
+    pub(crate) binaries: Binaries<'a>,
+}
 
-    let mut operator = Operator::new(site, Rc::clone(&ledger), scenario).await?;
-    let mut actions = Vec::new();
-    match operator.run(&steps, &mut actions).await {
-        Ok(()) => {}
-        Err(Halt::Violated(findings)) => ledger.borrow_mut().report(findings),
-        Err(Halt::Failed(error)) => return Err(error),
+impl Drill<'_> {
+    pub(crate) fn run(self, logs: Option<&Path>) -> Result<Drilled, ProcessError> {
+        let (extensions, upgrade) = (self.extensions()?, self.binaries.old.map(|_| plan::Upgrade));
+        self.take(&plan::steps(&self.loaded.scenario, &extensions, self.seed, upgrade), logs)
     }
-    let observed = operator.into_observed();
-    Ok(record::record(scenario, simulated, observed, &actions, &mut ledger.borrow_mut()))
+
+    /// Repeats a violated run with fewer steps, at most `trials` times, and returns the shortest script that also
+    /// violates its first property.
+    pub(crate) fn shrink(self, violated: &Drilled, trials: u32) -> String {
+        let property =
+            |drilled: &Drilled| drilled.record.violations.first().map(|violation| violation.property);
+        let mut script = violated.script.clone();
+        shrink::shrink(violated.steps.clone(), trials, |steps| {
+            let drilled =
+                self.take(steps, None).ok().filter(|drilled| property(drilled) == property(violated))?;
+            script = drilled.script;
+            Some(drilled.steps)
+        });
+        script
+    }
+
+    fn extensions(self) -> Result<Extensions, ProcessError> {
+        self.loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))
+    }
+
+    fn take(self, steps: &[Step], logs: Option<&Path>) -> Result<Drilled, ProcessError> {
+        let (loaded, extensions) = (self.loaded, self.extensions()?);
+        // The simulated run only schedules the faults, so it needs no writes.
+        let mut quiet = Scenario { drain: Span::seconds(1), ..loaded.scenario.clone() };
+        quiet.workload.rate = 0.0;
+        let simulated = Stage::new(&quiet).and_then(|stage| stage.run_once(self.seed));
+        let mut simulated = simulated.map_err(|error| ProcessError::Setup(error.to_string()))?;
+        (simulated.scenario_toml, simulated.scenario_digest) = (loaded.toml.clone(), loaded.digest.clone());
+        let (sandbox, mut found) = (Sandbox::new(logs)?, Default::default());
+        let record = super::in_real_time(async {
+            let Drilled { record, script, steps } =
+                self.rehearse(&sandbox, &extensions, &simulated, steps).await?;
+            found = (script, steps);
+            Ok(record)
+        })?;
+        Ok(Drilled { record, script: found.0, steps: found.1 })
+    }
+
+    async fn rehearse(
+        self,
+        sandbox: &Sandbox,
+        extensions: &Extensions,
+        simulated: &RunRecord,
+        steps: &[Step],
+    ) -> Result<Drilled, ProcessError> {
+        let scenario = &self.loaded.scenario;
+        let site = match Site::found(sandbox, scenario, extensions, self.seed, self.binaries).await {
+            Ok(site) => site,
+            Err(Halt::Failed(error)) => return Err(error),
+            Err(Halt::Violated(findings)) => {
+                let reasons: Vec<String> = findings.into_iter().map(|finding| finding.words).collect();
+                return Err(ProcessError::Setup(reasons.join("; ")));
+            }
+        };
+        let schedule = timeline::plan(scenario, simulated);
+        let ledger = Ledger::new(scenario, simulated, &schedule);
+        let clients: Vec<_> = (0..site.fleet.size()).map(|node| site.fleet.client(node)).collect();
+        for (node, client) in clients.iter().enumerate() {
+            spawn_local(traffic::observe(Rc::clone(&ledger), node, Rc::clone(client)));
+        }
+        spawn_local(traffic::sample(Rc::clone(&ledger)));
+        let (network, script) = (Rc::clone(site.fleet.network()), Rc::clone(&site.script));
+        spawn_local(traffic::play(Rc::clone(&ledger), schedule, network, clients, Rc::clone(&script)));
+
+        let mut operator = Operator::new(site, Rc::clone(&ledger), scenario, extensions).await?;
+        let mut actions = Vec::new();
+        match operator.run(steps, &mut actions).await {
+            Ok(()) => {}
+            Err(Halt::Violated(findings)) => ledger.borrow_mut().report(findings),
+            Err(Halt::Failed(error)) => return Err(error),
+        }
+        let (taken, observed) = operator.finish_script(steps.len());
+        let record = record::record(scenario, simulated, observed, &actions, &mut ledger.borrow_mut());
+        Ok(Drilled { record, script: script.borrow().render(), steps: steps[..taken].to_vec() })
+    }
 }

@@ -157,11 +157,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Writes the workload's empty documents at one node.
-    pub(super) async fn create_documents(
-        &self,
-        node: usize,
-        scenario: &Scenario,
-    ) -> Result<(), ProcessError> {
+    async fn create_documents(&self, node: usize, scenario: &Scenario) -> Result<(), ProcessError> {
         for name in (0..scenario.workload.documents).map(document_name) {
             self.client(node).put(SPACE, name.as_str(), DOCUMENT_FIRST, &WriteOptions::default()).await?;
         }
@@ -265,6 +261,11 @@ impl<'a> Fleet<'a> {
             sleep(POLL).await;
         }
         Ok(())
+    }
+
+    /// Makes a running node read its settings again.
+    pub(super) fn reload(&self, node: usize) {
+        self.nodes[node].process.iter().for_each(|process| process.signal(Signal::HUP));
     }
 
     pub(super) fn client(&self, node: usize) -> Rc<Client> {

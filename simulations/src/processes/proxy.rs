@@ -4,7 +4,7 @@
 //! becomes retransmission delay. A dial into a partition proceeds when TCP would next retransmit its SYN.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
@@ -109,6 +109,13 @@ impl Network {
     /// The scenario's node whose place a host has.
     pub(super) fn place(&self, node: usize) -> usize {
         self.state.borrow().reach.place(node)
+    }
+
+    /// The pairs among the first `hosts` that a partition separates.
+    pub(super) fn parted(&self, hosts: usize) -> BTreeSet<(usize, usize)> {
+        let (state, pairs) =
+            (self.state.borrow(), (0..hosts).flat_map(|one| (0..one).map(move |other| (other, one))));
+        pairs.filter(|(one, other)| state.reach.are_parted(*one, *other)).collect()
     }
 
     pub(super) fn set_host(&self, node: usize, host: Host) {

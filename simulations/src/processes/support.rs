@@ -7,7 +7,7 @@ use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 const NODES_MAX: usize = 100;
 
 /// The added scenario keys that real runs implement.
-const KEYS: [&str; 8] = [
+const KEYS: [&str; 10] = [
     "profile",
     "group.nat",
     "workload.confirm",
@@ -16,6 +16,8 @@ const KEYS: [&str; 8] = [
     "bootstrap",
     "random.actions",
     "random.forgets",
+    "rounds",
+    "sites",
 ];
 
 /// The names of everything that prevents a real run of `loaded` with `seed`.

@@ -1,10 +1,12 @@
-//! Properties 25 to 28, which drills check on real processes.
+//! Properties 25 to 28, 37 and 38, which drills check on real processes.
 //!
 //! - 25: a confirmed write by a member in good standing stays shown, or listed as a conflict, until a later write
 //!   replaces it.
 //! - 26: a node that hides a change, or reverses a revocation or a membership, warns about it.
 //! - 27: no command or probe treats a stale store as current.
 //! - 28: a removed key reads nothing new.
+//! - 37: a follower never drops a live document, and catches up with its node.
+//! - 38: a warning's command can be pasted, and after the repairs every node is ready and has no warning.
 //!
 //! Writes are recognised by their unique values, not by hashes, so a change that is applied again counts as shown.
 
@@ -17,6 +19,8 @@ pub(crate) const KEPT: u32 = 25;
 pub(crate) const REPORTED: u32 = 26;
 pub(crate) const CURRENT: u32 = 27;
 pub(crate) const EXCLUDED: u32 = 28;
+pub(crate) const FOLLOWED: u32 = 37;
+pub(crate) const REPAIRED: u32 = 38;
 
 /// Warnings that tell an operator about hidden changes, in any release.
 const HIDING_WARNINGS: [&str; 4] = ["hidden-changes", "quarantine", "fork", "revoked"];

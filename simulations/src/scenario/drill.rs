@@ -2,13 +2,17 @@
 //!
 //! This module resolves the `[[action]]` tables into steps, and checks that an operator could take them in order.
 
+mod rules;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::rules::Rules;
 use super::extensions::Extensions;
 use super::tree::{Complaint, Node};
-use super::{Role, Scenario, Selector, Span, Topology, word};
+use super::{Role, Scenario, Selector, Span, Topology};
+use crate::world::chance::{Chance, Draws, Purpose};
 
 /// The faults that a drill can have. Only the operator stops and starts processes.
 const FAULTS: [&str; 6] = ["partition", "loss", "burst", "slow", "narrow", "corrupt"];
@@ -19,6 +23,12 @@ const EXPECTATIONS: [&str; 4] =
 
 /// Maximum scripted actions, and maximum random ones. Each can leave two processes running.
 pub(super) const ACTIONS_MAX: usize = 20;
+/// Maximum scripted actions, with those that only write a document.
+const STEPS_MAX: usize = 200;
+/// Maximum random rounds. Each can leave two processes running.
+pub(super) const ROUNDS_MAX: usize = 20;
+/// The number of documents in each space that the operator's commands write. Few make them meet.
+pub(crate) const DOCUMENTS: usize = 2;
 
 /// An `[[action]]`.
 #[derive(Clone, Debug, Deserialize)]
@@ -31,9 +41,23 @@ pub(crate) struct Action {
     rotate: bool,
     #[serde(default)]
     spare: bool,
+    #[serde(default)]
+    state: State,
 }
 
-/// The kind of an action. The format description explains each.
+/// The state of an isolated host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum State {
+    #[default]
+    Apart,
+    /// It has restarted, and cannot know how long it was away.
+    Behind,
+    Restored,
+    Empty,
+}
+
+/// The kind of an action. The format description explains each. The methods rely on their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
@@ -49,6 +73,32 @@ pub(crate) enum Kind {
     Upgrade,
     Retain,
     Erase,
+    Isolate,
+    Outlast,
+    Heal,
+    Expire,
+    RotateAdmin,
+    Grant,
+    WriteOff,
+    Invite,
+    Leave,
+    Maintain,
+    Register,
+    Renew,
+    UndoAuthor,
+    Put,
+    Set,
+    Patch,
+    Edit,
+    Inc,
+    Insert,
+    Splice,
+    Rm,
+    Batch,
+    Import,
+    Resolve,
+    Undo,
+    Revert,
 }
 
 /// An action with its nodes resolved.
@@ -63,6 +113,37 @@ pub(crate) struct Step {
     pub(crate) rotates: bool,
     pub(crate) is_spare: bool,
     pub(crate) is_drawn: bool,
+    pub(crate) state: State,
+    /// A hub that is isolated together with the host.
+    pub(crate) with: Option<usize>,
+    pub(crate) space: usize,
+    pub(crate) document: usize,
+    /// The seed of the command's arguments.
+    pub(crate) choice: u64,
+}
+
+impl Step {
+    /// A scripted step on the first document of the shared space, at which one host does everything.
+    pub(crate) fn new(kind: Kind, at: Span, on: usize) -> Self {
+        Self {
+            kind,
+            at,
+            on,
+            by: on,
+            rotates: false,
+            is_spare: false,
+            is_drawn: false,
+            state: State::Apart,
+            with: None,
+            space: 0,
+            document: 0,
+            choice: 0,
+        }
+    }
+
+    pub(crate) fn draws(&self) -> Draws {
+        Chance::new(self.choice).stream(Purpose::Fault, 0, 0)
+    }
 }
 
 impl Kind {
@@ -77,17 +158,42 @@ impl Kind {
 
     /// Returns true if the action may run commands at its `by`. A restored host may need to be replaced.
     pub(crate) fn uses_member(self) -> bool {
-        !self.has_host() || matches!(self, Self::Revoke | Self::Replace | Self::Restore | Self::RollBack)
+        use Kind::{Grant, Isolate, Replace, Restore, Revoke, RollBack, UndoAuthor, WriteOff};
+        !self.has_host()
+            || matches!(self, Revoke | Replace | Restore | RollBack | Isolate | Grant | WriteOff | UndoAuthor)
     }
 
     /// Returns true if the action is about one host.
     pub(crate) fn has_host(self) -> bool {
-        self != Self::Reissue && !self.forgets()
+        !matches!(self, Self::Reissue | Self::RotateAdmin | Self::Invite | Self::Outlast | Self::Heal)
+            && !self.forgets()
     }
 
     /// Returns true if the action makes the fleet drop history, which needs the current release on every host.
     pub(crate) fn forgets(self) -> bool {
-        matches!(self, Self::Retain | Self::Erase)
+        matches!(self, Self::Retain | Self::Expire | Self::Erase)
+    }
+
+    /// Returns true if the action is one command on one of the operator's documents.
+    pub(crate) fn writes(self) -> bool {
+        self >= Self::Put
+    }
+
+    /// Returns true if the drill needs the operator's documents and their followers for the action.
+    pub(crate) fn needs_documents(self) -> bool {
+        self >= Self::Retain
+    }
+
+    /// Returns true if the action changes members, keys or policies. A partition has at most one such action.
+    pub(crate) fn amends(self) -> bool {
+        use Kind::{Grant, Invite, Reissue, Revoke, Rotate, RotateAdmin, WriteOff};
+        self.forgets() || matches!(self, Revoke | Reissue | Rotate | RotateAdmin | Grant | WriteOff | Invite)
+    }
+
+    /// Returns true if the action needs a fleet without a partition of the operator's.
+    pub(crate) fn needs_all(self) -> bool {
+        use Kind::{Clone, Copy, Isolate, Replace, Restore, RollBack, Upgrade};
+        matches!(self, Isolate | Restore | Copy | RollBack | Clone | Replace | Upgrade)
     }
 }
 
@@ -108,7 +214,8 @@ pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usi
             revoked.remove(&on);
         }
         let (rotates, is_spare) = (action.rotate, action.spare);
-        steps.push((index, Step { kind, at: action.at, on, by, rotates, is_spare, is_drawn: false }));
+        let (state, choice) = (action.state, index as u64);
+        steps.push((index, Step { by, rotates, is_spare, state, choice, ..Step::new(kind, action.at, on) }));
     }
     steps
 }
@@ -119,38 +226,16 @@ pub(crate) fn first_impossible(
     extensions: &Extensions,
     steps: &[Step],
 ) -> Option<(usize, String)> {
-    let (nodes, behind_nat) = (scenario.nodes(), extensions.behind_nat(scenario));
-    let (mut members, mut done) = (BTreeSet::from_iter(0..nodes.len()), BTreeSet::new());
-    for (position, &Step { kind, on, by, .. }) in steps.iter().enumerate() {
-        let refuse = |words: String| Some((position, words));
-        let needed = [(kind != Kind::Replace).then_some(on), kind.uses_member().then_some(by)];
-        if let Some(revoked) = needed.into_iter().flatten().find(|node| !members.contains(node)) {
-            return refuse(format!("{} is revoked by then: replace it first", nodes[revoked].name));
-        }
-        if kind.uses_member() && kind.has_host() && on == by {
-            return refuse("\"by\" must be another host than \"on\"".into());
-        }
-        if let Some(source) = kind.source().filter(|source| !done.contains(&(on, *source))) {
-            return refuse(format!("this needs an earlier {:?} action on {}", word(source), nodes[on].name));
-        }
-        if kind == Kind::Revoke {
-            members.remove(&on);
-        } else if kind == Kind::Replace {
-            members.insert(on);
-            done.retain(|(node, _)| *node != on);
-        }
-        done.insert((on, kind));
-        if members.len() < 2 || members.iter().all(|member| behind_nat[*member]) {
-            return refuse("two members must remain, and one of them not behind NAT".into());
-        }
-    }
-    None
+    let mut rules = Rules::new(scenario, extensions);
+    steps.iter().enumerate().find_map(|(position, step)| Some((position, rules.take(step).err()?)))
 }
 
 /// Returns every error in a scenario's drill keys.
 pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
     if !extensions.bootstrap {
-        let used: [(&[&str], bool); 3] = [
+        let used: [(&[&str], bool); 5] = [
+            (&["rounds"], extensions.rounds > 0),
+            (&["sites"], extensions.sites),
             (&["action"], !extensions.actions.is_empty()),
             (&["random", "actions"], extensions.random.actions > 0),
             (&["random", "forgets"], extensions.random.forgets),
@@ -187,7 +272,12 @@ fn unsupported(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec
     let draws_others = random.any(|kinds| kinds.is_empty() || !kinds.iter().all(|kind| is_allowed(kind)));
     let mut expectations = toml::Table::try_from(&scenario.expect).unwrap_or_default();
     expectations.retain(|key, _| !EXPECTATIONS.contains(&key));
-    let rows: [(&[&str], bool, &str); 11] = [
+    let kinds = || extensions.actions.iter().map(|action| action.kind);
+    let procedures = kinds().filter(|kind| !kind.needs_documents() || *kind == Kind::Invite);
+    // The checks of the workload's writes do not allow for overdue edits.
+    let is_overdue = extensions.rounds > 0 || kinds().any(|kind| kind == Kind::Expire);
+    let hubs = extensions.behind_nat(scenario).into_iter().filter(|is_behind| !is_behind).count();
+    let rows: [(&[&str], bool, &str); 14] = [
         (&["group"], scenario.nodes().len() < 2, "needs two or more nodes"),
         (&["group"], scenario.groups.iter().any(|group| group.role == Role::Reader), "has no readers"),
         (&["topology"], scenario.topology != Topology::Full, "needs the full topology"),
@@ -195,7 +285,22 @@ fn unsupported(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec
         (&["workload", "retries"], workload.retries > 0.0, "has no retries"),
         (&["workload", "confirm"], extensions.workload.confirm.is_some(), "confirms every write itself"),
         (&["revoke"], !extensions.revoke.is_empty(), "revokes with an [[action]] of kind \"revoke\""),
-        (&["action"], extensions.actions.len() > ACTIONS_MAX, &format!("has at most {ACTIONS_MAX} actions")),
+        (
+            &["action"],
+            procedures.count() > ACTIONS_MAX,
+            &format!("has at most {ACTIONS_MAX} actions that can start a process"),
+        ),
+        (&["action"], extensions.actions.len() > STEPS_MAX, &format!("has at most {STEPS_MAX} actions")),
+        (
+            &["workload", "rate"],
+            is_overdue && workload.rate > 0.0,
+            "needs a rate of 0 for rounds, or an action of kind \"expire\"",
+        ),
+        (
+            &["sites"],
+            extensions.sites && (hubs < 2 || hubs == scenario.nodes().len()),
+            "with sites needs two hubs, and a host behind NAT",
+        ),
         (&["fault"], !scenario.faults.iter().all(|fault| is_allowed(fault.kind.name())), &faults),
         (&["random", "kinds"], draws_others, &format!("needs \"kinds\", and {faults}")),
         (&["expect"], !expectations.is_empty(), &format!("measures only {}", EXPECTATIONS.join(", "))),
@@ -227,6 +332,10 @@ mod tests {
             ("fault = [{ kind = 'pause', at = '1s', for = '1s' }]", "has only these faults"),
             ("random = { faults = 1, kinds = [] }", "needs \"kinds\""),
             ("workload.mix.text = 1", "only map and list edits"),
+            ("rounds = 1", "needs a rate of 0"),
+            ("sites = true", "needs two hubs"),
+            ("action = [{ kind = 'heal', at = '1s' }]", "needs an earlier \"isolate\""),
+            ("action = [{ kind = 'isolate', on = 'hub', at = '1s' }]", "each side needs a hub"),
             ("expect.queue_max = 1", "measures only converges_within"),
         ];
         for (line, words) in rows {

@@ -34,6 +34,10 @@ pub(crate) struct Extensions {
     pub(crate) readmit: Vec<Readmit>,
     /// True for a drill.
     pub(crate) bootstrap: bool,
+    /// True if each host behind NAT also has a space of its own.
+    pub(crate) sites: bool,
+    /// The number of random rounds of a drill.
+    pub(crate) rounds: usize,
     #[serde(rename = "action")]
     pub(crate) actions: Vec<Action>,
     pub(crate) random: Random,

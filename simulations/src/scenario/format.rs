@@ -5,7 +5,7 @@ mod faults;
 mod network;
 mod spaces;
 
-use super::drill::ACTIONS_MAX;
+use super::drill::{ACTIONS_MAX, ROUNDS_MAX};
 use super::shape::{Shape, added, may, must};
 use super::{NODES_MAX, SCENARIO_VERSION};
 use actions::ACTION;
@@ -54,6 +54,16 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         "bootstrap",
         Shape::Flag,
         "Run a drill: found the fleet with `space init` and allow actions. Needs `sim processes`. Default false.",
+    ),
+    added(
+        "sites",
+        Shape::Flag,
+        "In a drill, each host behind NAT also has its own space with the hubs. Default false.",
+    ),
+    added(
+        "rounds",
+        Shape::Whole(0, ROUNDS_MAX as i64),
+        "Number of random rounds of commands in a drill, after its duration. Default 0.",
     ),
     must("group", Shape::List(&GROUP), "The fleet: groups of identical nodes."),
     may("network", NETWORK, "Link properties."),

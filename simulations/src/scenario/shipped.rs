@@ -58,6 +58,8 @@ const DRILLS: &[Shipped] = &[
     Shipped { name: "runbook-drill", text: include_str!("../../drills/runbook-drill.toml") },
     Shipped { name: "random-drill", text: include_str!("../../drills/random-drill.toml") },
     Shipped { name: "retention-drill", text: include_str!("../../drills/retention-drill.toml") },
+    Shipped { name: "fleet-drill", text: include_str!("../../drills/fleet-drill.toml") },
+    Shipped { name: "sites-drill", text: include_str!("../../drills/sites-drill.toml") },
 ];
 
 /// Every built-in scenario, with the drills last.

@@ -2,18 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_api::space::Role;
 use tokio::time::sleep;
 
-use super::ledger::{Ledger, Shared};
+use super::ledger::{Ledger, Shared, Standing};
+use super::reading::POLL;
+use super::secrets::SHARED;
 use super::site::{Output, Site};
 use super::traffic::INTERVAL;
 use super::{Halt, PROGRESS};
-use crate::processes::SPACE;
 use crate::properties::Finding;
-use crate::properties::recovery::{self, KEPT, REPORTED, View, Write};
+use crate::properties::recovery::{self, CURRENT, KEPT, REPORTED, View, Write};
+use crate::scenario::drill::State;
+use crate::scenario::word;
 use crate::world::queue::{SECOND, Time};
 
-/// Time for a warning to appear. It also replaces the timeout once the run has a violation.
+/// Time for a warning to appear.
 pub(super) const GRACE: Time = 10 * SECOND;
 
 /// The membership that the operator's commands should have produced.
@@ -23,14 +27,38 @@ pub(super) struct Roster {
     pub(super) keys: BTreeMap<usize, String>,
     /// Revoked and rotated keys, with the hosts that had them.
     pub(super) removed: BTreeMap<String, usize>,
-    /// The IDs of closed secrets.
-    pub(super) closed: BTreeSet<String>,
+    /// The IDs of closed secrets, with their spaces.
+    pub(super) closed: BTreeMap<String, usize>,
+    /// The hosts that were made admins of the shared space.
+    pub(super) admins: BTreeSet<usize>,
+    /// The hosts whose name an earlier host has had.
+    pub(super) replaced: BTreeSet<usize>,
 }
 
-/// The membership that one node shows.
+/// The membership of one space, as one node shows it.
 struct Listing {
-    keys: BTreeSet<String>,
-    closed: BTreeSet<String>,
+    space: usize,
+    /// The hosts that belong in the space.
+    hosts: Vec<usize>,
+    roles: BTreeMap<String, Role>,
+    closed: BTreeMap<String, usize>,
+}
+
+/// A partition that the operator has made.
+#[derive(Clone)]
+pub(super) struct Partition {
+    pub(super) isolated: Vec<usize>,
+    pub(super) state: State,
+}
+
+/// The knowledge that a command needs, by `docs/recovery.md`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Needs {
+    Nothing,
+    /// A sync since the node was restored.
+    Sync,
+    /// A sync since the node started.
+    FreshSync,
 }
 
 impl Roster {
@@ -42,16 +70,24 @@ impl Roster {
 
     /// Describes each way in which a listing differs.
     fn differences(&self, listing: &Listing, names: &[String]) -> Vec<String> {
-        let absent = self.keys.iter().filter(|(_, key)| !listing.keys.contains(*key));
-        let present = self.removed.iter().filter(|(key, _)| listing.keys.contains(*key));
+        let members = || self.keys.iter().filter(|(node, _)| listing.hosts.contains(node));
+        let absent = members().filter(|(_, key)| !listing.roles.contains_key(*key));
+        let present = self.removed.iter().filter(|(key, _)| listing.roles.contains_key(*key));
+        let admins = members().filter(|(node, _)| listing.space == SHARED && self.admins.contains(node));
+        let demoted =
+            admins.filter(|(_, key)| listing.roles.get(*key).is_some_and(|role| *role != Role::Admin));
         let absent =
             absent.map(|(node, key)| format!("does not list the member {} ({key:.8})", names[*node]));
         let present =
             present.map(|(key, node)| format!("lists the removed key {key:.8} of {}", names[*node]));
-        let open = self.closed.difference(&listing.closed);
+        let open = self
+            .closed
+            .iter()
+            .filter(|(id, space)| **space == listing.space && !listing.closed.contains_key(*id));
         absent
             .chain(present)
-            .chain(open.map(|id| format!("does not show the secret {id:.8} as closed")))
+            .chain(demoted.map(|(node, _)| format!("does not list {} as an admin", names[*node])))
+            .chain(open.map(|(id, _)| format!("does not show the secret {id:.8} as closed")))
             .collect()
     }
 }
@@ -60,48 +96,136 @@ pub(super) struct Agreement {
     pub(super) roster: Roster,
     /// For each host, the roster that it last agreed with and its directory's generation at that time.
     agreed: BTreeMap<usize, (u64, Roster)>,
-    admins: Vec<usize>,
+    pub(super) partition: Option<Partition>,
     timeout: Time,
     ledger: Shared,
 }
 
 impl Agreement {
-    pub(super) fn new(roster: Roster, admins: Vec<usize>, timeout: Time, ledger: Shared) -> Self {
-        Self { roster, agreed: BTreeMap::new(), admins, timeout, ledger }
+    pub(super) fn new(roster: Roster, timeout: Time, ledger: Shared) -> Self {
+        Self { roster, agreed: BTreeMap::new(), partition: None, timeout, ledger }
     }
 
     pub(super) fn is_admin(&self, node: usize) -> bool {
-        self.admins.contains(&node)
+        self.roster.admins.contains(&node)
     }
 
-    /// Returns true if a wait that began at `since` has lasted too long. Time in a network fault does not count.
+    /// 1 for an isolated host, and 0 for the main side.
+    pub(super) fn side(&self, node: usize) -> usize {
+        usize::from(self.partition.as_ref().is_some_and(|partition| partition.isolated.contains(&node)))
+    }
+
+    /// The members of a space on one side.
+    pub(super) fn hosts(&self, site: &Site<'_>, space: usize, side: usize) -> Vec<usize> {
+        let hosts = site.secrets.spaces[space].hosts.iter().copied();
+        hosts.filter(|host| self.roster.keys.contains_key(host) && self.side(*host) == side).collect()
+    }
+
+    fn state(&self, node: usize) -> Option<State> {
+        self.partition.as_ref().filter(|_| self.side(node) == 1).map(|partition| partition.state)
+    }
+
+    /// Returns true if a host is isolated with a copy that lacks earlier work and revocations.
+    pub(super) fn is_unaware(&self, node: usize) -> bool {
+        matches!(self.state(node), Some(State::Restored | State::Empty))
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.ledger.borrow().clock.now()
+    }
+
+    pub(super) fn check(&self, property: u32, finding: Option<Finding>) {
+        self.ledger.borrow_mut().check(property, finding);
+    }
+
+    pub(super) fn report(&self, finding: Finding) {
+        self.check(finding.property, Some(finding));
+    }
+
+    /// Adds a process that is neither a member for long nor an intruder.
+    pub(super) fn add_process(&self) {
+        self.ledger.borrow_mut().add(Standing::Guest);
+    }
+
+    /// Checks that a command was refused if its node lacks what it needs.
+    pub(super) fn check_guard(&self, node: usize, needs: Needs, output: &Output) {
+        let lacking = self.state(node).filter(|state| match needs {
+            Needs::Nothing => false,
+            Needs::Sync => *state == State::Restored,
+            Needs::FreshSync => *state != State::Apart,
+        });
+        if let Some(state) = lacking {
+            let words = format!("accepts `{}` although it is {} and cut off", output.verb(), word(state));
+            self.check(CURRENT, output.is_success().then(|| Finding::at(CURRENT, node, words)));
+        }
+    }
+
+    /// Waits for a condition, or ends the drill with `fault` as the description of `node`.
+    pub(super) async fn until(
+        &self,
+        node: usize,
+        fault: &str,
+        is_done: impl AsyncFn() -> bool,
+    ) -> Result<(), Halt> {
+        let since = self.now();
+        while !is_done().await {
+            if self.is_overdue(since) {
+                return Err(Halt::stuck(node, fault));
+            }
+            sleep(POLL * 2).await;
+        }
+        Ok(())
+    }
+
+    /// Returns true if a condition holds within the time that a warning may take.
+    pub(super) async fn briefly(&self, is_done: impl AsyncFn() -> bool) -> bool {
+        let deadline = self.now() + GRACE;
+        while !is_done().await {
+            if self.now() > deadline {
+                return false;
+            }
+            sleep(POLL * 2).await;
+        }
+        true
+    }
+
+    /// Returns true if a wait that began at `since` has lasted too long. Time in a network fault does not count, and
+    /// a run with a violation waits less.
     pub(super) fn is_overdue(&self, since: Time) -> bool {
         let ledger = self.ledger.borrow();
-        let timeout =
-            if ledger.findings.violations.is_empty() { self.timeout } else { GRACE.min(self.timeout) };
+        let timeout = if ledger.findings.violations.is_empty() { self.timeout } else { self.timeout / 3 };
         ledger.clock.now() > since.max(ledger.healed) + timeout
     }
 
-    /// Runs a command that changes the membership. The operator waits while its node lacks a sync or a heartbeat.
+    /// Runs a command that changes the membership or a policy. The operator waits while its node lacks a sync or a
+    /// heartbeat. In a partition of the operator's, it tries once, and returns `None` if the node refuses.
     pub(super) async fn amend(
         &self,
         site: &Site<'_>,
-        node: usize,
+        (node, space): (usize, usize),
         arguments: &[&str],
-    ) -> Result<Output, Halt> {
-        let since = self.ledger.borrow().clock.now();
+        needs: Needs,
+    ) -> Result<Option<Output>, Halt> {
+        let since = self.now();
         loop {
-            let output = site.attempt(node, arguments).await?;
+            let output = site.attempt_in(node, space, arguments).await?;
+            if self.partition.is_some() {
+                self.check_guard(node, needs, &output);
+                return Ok(output.is_success().then_some(output));
+            }
             if !(output.is_refused_as_stale() || output.awaits_heartbeat()) || self.is_overdue(since) {
-                return output.succeeded(node, arguments);
+                return output.succeeded().map(Some);
             }
             sleep(INTERVAL).await;
         }
     }
 
     /// Waits until every member has the roster, and every write that was confirmed or that any member showed when the
-    /// wait began. Then checks that whatever was hidden is reported.
+    /// wait began. Then checks that whatever was hidden is reported. In a partition of the operator's, the heal does this.
     pub(super) async fn wait(&mut self, site: &mut Site<'_>) -> Result<(), Halt> {
+        if self.partition.is_some() {
+            return Ok(());
+        }
         let (clock, expected) = (self.ledger.borrow().clock, expected(&self.ledger.borrow()));
         let since = clock.now();
         while !self.disagreements(site).await.is_empty() {
@@ -156,9 +280,13 @@ impl Agreement {
     /// Compares each member's membership with the roster. A difference from what it agreed with before is a reversal.
     async fn disagreements(&self, site: &Site<'_>) -> Vec<Finding> {
         let (mut findings, names) = (Vec::new(), self.ledger.borrow().names.clone());
-        for &node in self.roster.keys.keys() {
-            let Some(listing) = listing(site, node).await else {
-                findings.push(Finding::at(PROGRESS, node, "does not list its members"));
+        let spaces_of = |node: &usize| {
+            Vec::from_iter(site.secrets.spaces_of(*node).into_iter().map(|space| (*node, space)))
+        };
+        for (node, space) in self.roster.keys.keys().flat_map(spaces_of) {
+            let name = &site.secrets.spaces[space].name;
+            let Some(listing) = listing(site, node, space).await else {
+                findings.push(Finding::at(PROGRESS, node, format!("does not list the members of {name}")));
                 continue;
             };
             let differences = self.roster.differences(&listing, &names);
@@ -173,7 +301,11 @@ impl Agreement {
                 ));
             }
             if !differences.is_empty() {
-                findings.push(Finding::at(PROGRESS, node, differences.join(", and ")));
+                findings.push(Finding::at(
+                    PROGRESS,
+                    node,
+                    format!("in {name}, {}", differences.join(", and ")),
+                ));
             }
         }
         findings
@@ -192,19 +324,29 @@ impl Agreement {
     }
 }
 
-/// The IDs of the invites that a node shows as closed.
+/// The IDs of the invites that a node shows as closed, with their spaces.
 pub(super) async fn closed(
     site: &Site<'_>,
     node: usize,
-) -> Result<BTreeSet<String>, starling_api::ClientError> {
-    let invites = site.fleet.client(node).invites(SPACE).await?.items.into_iter();
-    Ok(invites.filter(|invite| invite.state == "closed").map(|invite| invite.invite).collect())
+) -> Result<BTreeMap<String, usize>, starling_api::ClientError> {
+    let mut closed = BTreeMap::new();
+    for space in site.secrets.spaces_of(node) {
+        let invites =
+            site.fleet.client(node).invites(&site.secrets.spaces[space].name).await?.items.into_iter();
+        closed.extend(invites.filter(|invite| invite.state == "closed").map(|invite| (invite.invite, space)));
+    }
+    Ok(closed)
 }
 
-async fn listing(site: &Site<'_>, node: usize) -> Option<Listing> {
-    let members = site.fleet.client(node).members(SPACE).await.ok()?.items;
-    let keys = members.into_iter().map(|member| member.key).collect();
-    Some(Listing { keys, closed: closed(site, node).await.ok()? })
+async fn listing(site: &Site<'_>, node: usize, space: usize) -> Option<Listing> {
+    let members = site.fleet.client(node).members(&site.secrets.spaces[space].name).await.ok()?.items;
+    let roles = members.into_iter().map(|member| (member.key, member.role)).collect();
+    Some(Listing {
+        space,
+        hosts: site.secrets.spaces[space].hosts.clone(),
+        roles,
+        closed: closed(site, node).await.ok()?,
+    })
 }
 
 /// The writes that must stay, and those that any member shows.
@@ -250,11 +392,16 @@ mod tests {
 
     #[test]
     fn a_lost_member_a_returned_key_and_a_reopened_secret_are_differences() {
-        let mut roster = Roster { closed: ["s".to_owned()].into(), ..Roster::default() };
+        let mut roster = Roster { closed: [("s".to_owned(), SHARED)].into(), ..Roster::default() };
         roster.replace(0, Some("old".into()));
         roster.replace(0, Some("new".into()));
         let differences = |key: &str, closed: &str| {
-            let listing = Listing { keys: [key.to_owned()].into(), closed: [closed.to_owned()].into() };
+            let listing = Listing {
+                space: SHARED,
+                hosts: vec![0],
+                roles: [(key.to_owned(), Role::Writer)].into(),
+                closed: [(closed.to_owned(), SHARED)].into(),
+            };
             roster.differences(&listing, &["shop-0".to_owned()])
         };
         assert_eq!(differences("new", "s"), [""; 0]);

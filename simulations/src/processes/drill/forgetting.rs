@@ -1,131 +1,222 @@
-//! Retention and erasure in a drill. Documents with a past are written first, so that every backup and copy has them.
-//! In the end, no member may have that past, and each must have the present.
+//! Retention, expiry and erasure in a drill. In the end no member may have what it should have forgotten.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
 
 use starling_api::ClientError;
-use starling_api::client::{ReadOptions, WriteOptions};
+use starling_api::client::ReadOptions;
 use tokio::time::sleep;
 
 use super::Halt;
-use super::agreement::Agreement;
+use super::agreement::{Agreement, Needs};
+use super::documents::{self, Documents};
+use super::reading;
 use super::site::Site;
 use super::traffic::INTERVAL;
-use crate::processes::SPACE;
 use crate::processes::fleet::Outage;
-use crate::world::queue::Time;
+use crate::properties::Finding;
+use crate::properties::retention::{ERASURE, EXPIRY};
+use crate::scenario::drill::{Kind, Step};
+use crate::world::queue::{SECOND, Time};
 
 /// The operator repeats an erasure that is pending for this long in a healthy fleet.
-const REPEAT_AFTER: Duration = Duration::from_secs(10);
+const REPEAT_AFTER: Time = 10 * SECOND;
+/// The prefix of the documents that expire, and the age at which they do.
+const EXPIRING: &str = "expiring/";
+const EXPIRY_AGE: Time = 8 * SECOND;
+/// A lease is renewed this often while the operator waits for a prune.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest wait for a prune during a partition: a mark, the grace period and the retention period, twice.
+const PRUNE_TIMEOUT: Time = 30 * SECOND;
 
-const PRUNED: &str = "past/pruned";
-const ERASED: &str = "past/erased";
-const DELETED: &str = "past/deleted";
-const PRESENT: &str = r#"{"password":"present"}"#;
-
-/// The first value of a document, which is in no other.
-fn secret(name: &str) -> String {
-    format!("the secret of {name}")
+#[derive(Default)]
+pub(super) struct Forgetting {
+    /// The spaces with a retention, and whether it has the short grace period and the expiry rule.
+    policies: BTreeMap<usize, Kind>,
+    /// The latest erasure in each space.
+    erasures: BTreeMap<usize, Step>,
+    /// For each space, the time at which its expiring document was last written on the main side.
+    leases: BTreeMap<usize, Time>,
 }
 
-pub(super) struct Past {
-    /// The heads of the first version of [`PRUNED`] and of [`ERASED`].
-    first: [String; 2],
-    has_retention: bool,
-    has_erased: bool,
+fn lease() -> String {
+    format!("{EXPIRING}lease")
 }
 
-impl Past {
-    /// Writes and overwrites the documents.
-    pub(super) async fn write(site: &Site<'_>) -> Result<Self, Halt> {
-        let (client, options, mut first) = (site.fleet.client(0), WriteOptions::default(), Vec::new());
-        for name in [PRUNED, ERASED, DELETED] {
-            let value = serde_json::json!({ "password": secret(name) }).to_string();
-            first.push(client.put(SPACE, name, value, &options).await?.heads.to_string());
-            client.put(SPACE, name, PRESENT, &options).await?;
-        }
-        client.delete(SPACE, DELETED, &options).await?;
-        if !holds(&site.directory(0), &secret(ERASED))? {
-            return Err(Halt::stuck(0, "stores values in a form in which the drill cannot find them"));
-        }
-        Ok(Self { first: [first.remove(0), first.remove(0)], has_retention: false, has_erased: false })
-    }
-
-    /// Sets the shortest retention, with the member `by` and the hubs as keepers.
+impl Forgetting {
+    /// Sets the shortest retention, with the member `by` and the hubs as keepers. Returns false if that is refused.
     pub(super) async fn retain(
         &mut self,
         site: &Site<'_>,
         agreement: &Agreement,
-        by: usize,
-    ) -> Result<(), Halt> {
-        let mut command = vec!["space", "retention", "5s", "--yes", "--admin-key", &site.admin_key];
-        let hubs = site.fleet.hubs().iter().filter(|hub| **hub != by).take(2);
-        for key in [&by].into_iter().chain(hubs).filter_map(|node| agreement.roster.keys.get(node)) {
+        step: Step,
+    ) -> Result<bool, Halt> {
+        let rule = format!("{EXPIRING}={}s", EXPIRY_AGE / SECOND);
+        let mut command = vec!["space", "retention", "5s", "--yes", "--admin-key", &site.secrets.admin_key];
+        if step.kind == Kind::Expire {
+            command.extend(["--grace", "5s", "--expire", &rule]);
+        }
+        let hubs = site.fleet.hubs().iter().filter(|hub| **hub != step.by).take(2);
+        for key in [&step.by].into_iter().chain(hubs).filter_map(|node| agreement.roster.keys.get(node)) {
             command.extend(["--keeper", key]);
         }
-        self.has_retention = true;
-        agreement.amend(site, by, &command).await.map(drop)
+        let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Sync).await?.is_some();
+        if is_done && self.policies.get(&step.space) != Some(&Kind::Expire) {
+            self.policies.insert(step.space, step.kind);
+        }
+        Ok(is_done)
     }
 
+    /// Erases a document. Returns false if that is refused.
     pub(super) async fn erase(
         &mut self,
         site: &Site<'_>,
         agreement: &Agreement,
-        by: usize,
-    ) -> Result<(), Halt> {
-        let command = ["erase", ERASED, "--timeout", "0s", "--yes", "--admin-key", &site.admin_key];
-        self.has_erased = true;
-        agreement.amend(site, by, &command).await.map(drop)
+        step: Step,
+    ) -> Result<bool, Halt> {
+        let name = documents::name(step.document);
+        let mut command =
+            vec!["erase", &name, "--timeout", "0s", "--yes", "--admin-key", &site.secrets.admin_key];
+        if reading::list(site, step.by, step.space, &name).await?.value(&name).is_none() {
+            // Its deletion may have been pruned.
+            command.push("--force");
+        }
+        let is_done =
+            agreement.amend(site, (step.by, step.space), &command, Needs::FreshSync).await?.is_some();
+        if is_done {
+            self.erasures.insert(step.space, step);
+        }
+        Ok(is_done)
     }
 
-    /// Waits until every member knows of the policy and the erasure so far, so that no lost disk can take them back.
-    pub(super) async fn wait(&self, site: &Site<'_>, agreement: &Agreement, since: Time) -> Result<(), Halt> {
-        for &node in agreement.roster.keys.keys() {
-            while !site.fleet.client(node).retention(SPACE).await.is_ok_and(|known| {
-                known.policy.is_some() == self.has_retention && known.erasure.is_some() == self.has_erased
-            }) {
-                if agreement.is_overdue(since) {
-                    return Err(Halt::stuck(node, "does not learn of the retention or the erasure"));
-                }
-                sleep(INTERVAL).await;
+    /// Waits until every member knows of the policies and erasures so far, so that no lost disk can take them back.
+    pub(super) async fn wait(&self, site: &Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
+        let spaces = BTreeSet::from_iter(self.policies.keys().chain(self.erasures.keys()).copied());
+        for space in spaces.into_iter().filter(|_| agreement.partition.is_none()) {
+            let expected = (self.policies.contains_key(&space), self.erasures.contains_key(&space));
+            for node in agreement.hosts(site, space, 0) {
+                let knows = async || {
+                    let known = site.fleet.client(node).retention(&site.secrets.spaces[space].name).await;
+                    known.is_ok_and(|known| (known.policy.is_some(), known.erasure.is_some()) == expected)
+                };
+                agreement.until(node, "does not learn of the retention or the erasure", knows).await?;
             }
         }
         Ok(())
     }
 
-    /// Waits until every member has forgotten what it should, and checks the rest. `since` is the present time.
+    /// Waits until the main side has pruned a document without the isolated one. Meanwhile it renews a lease, which must
+    /// not expire.
+    pub(super) async fn outlast(
+        &mut self,
+        site: &Site<'_>,
+        agreement: &Agreement,
+        step: Step,
+    ) -> Result<(), Halt> {
+        let (since, space) = (agreement.now(), &site.secrets.spaces[step.space].name);
+        let Some(&host) = agreement.hosts(site, step.space, 0).first() else { return Ok(()) };
+        let (client, name) = (site.fleet.client(host), documents::name(step.document));
+        while self.policies.get(&step.space) == Some(&Kind::Expire) && agreement.now() < since + PRUNE_TIMEOUT
+        {
+            self.check_lease(site, agreement, step.space).await?;
+            self.renew(site, agreement, Step { on: host, ..step }).await?;
+            let history = client.history(space, Some(&name), &Default::default()).await;
+            if agreement.now() > since + EXPIRY_AGE && history.map_or(true, |page| page.items.is_empty()) {
+                break;
+            }
+            sleep(RENEWAL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Writes the document that expires.
+    pub(super) async fn renew(
+        &mut self,
+        site: &Site<'_>,
+        agreement: &Agreement,
+        step: Step,
+    ) -> Result<(), Halt> {
+        let now = agreement.now();
+        site.run_in(step.on, step.space, &["set", &lease(), "/at", &now.to_string()]).await?;
+        if agreement.side(step.on) == 0 {
+            let hosts = agreement.hosts(site, step.space, 0);
+            reading::agreed(site, agreement, (&hosts, step.space), EXPIRING).await?;
+            self.leases.insert(step.space, now);
+        }
+        Ok(())
+    }
+
+    /// Forgets the leases, which several isolated hosts may expire without knowing of a renewal.
+    pub(super) fn excuse_leases(&mut self) {
+        self.leases.clear();
+    }
+
+    /// Checks that a lease has not expired early on the main side.
+    pub(super) async fn check_lease(
+        &self,
+        site: &Site<'_>,
+        agreement: &Agreement,
+        space: usize,
+    ) -> Result<(), Halt> {
+        let Some(renewed) = self.leases.get(&space) else { return Ok(()) };
+        for host in agreement.hosts(site, space, 0) {
+            let listing = reading::list(site, host, space, EXPIRING).await?;
+            let is_deleted = listing.value(&lease()).is_none() && agreement.now() < renewed + EXPIRY_AGE;
+            let finding =
+                Finding::at(EXPIRY, host, "has expired a document that another member had just written");
+            agreement.check(EXPIRY, is_deleted.then(|| finding.in_document(&lease())));
+        }
+        Ok(())
+    }
+
+    /// Waits until every member has forgotten what it should.
     pub(super) async fn check(
         &mut self,
         site: &mut Site<'_>,
         agreement: &Agreement,
-        since: Time,
+        documents: &Documents,
     ) -> Result<(), Halt> {
-        for &node in agreement.roster.keys.keys() {
-            if site.warnings(node).await.iter().any(|code| code == "no-keeper") {
-                self.retain(site, agreement, node).await?;
-                break;
-            }
-        }
-        for &node in agreement.roster.keys.keys() {
-            while let Some(fault) = self.fault(site, node).await {
-                if agreement.is_overdue(since) {
-                    return Err(Halt::stuck(node, fault));
+        let pruned = self.policies.keys().map(|space| (*space, 0));
+        for (space, document) in pruned.chain(self.erasures.values().map(|step| (step.space, step.document)))
+        {
+            let key = (space, documents::name(document));
+            let options = ReadOptions {
+                at: documents.first_version(&key).map(str::to_owned),
+                ..ReadOptions::default()
+            };
+            for node in agreement.hosts(site, space, 0) {
+                let (client, name) = (site.fleet.client(node), &site.secrets.spaces[space].name);
+                let is_refused = async || {
+                    matches!(client.read(name, &key.1, &options).await, Err(ClientError::Refused(_)))
+                };
+                agreement
+                    .until(node, &format!("still shows the first version of {}", key.1), is_refused)
+                    .await?;
+                if self.policies.get(&space) == Some(&Kind::Expire) {
+                    let is_gone = async || {
+                        reading::list(site, node, space, EXPIRING)
+                            .await
+                            .is_ok_and(|all| all.contents().is_empty())
+                    };
+                    agreement.until(node, "does not expire a document", is_gone).await?;
                 }
-                sleep(INTERVAL).await;
             }
         }
-        if !self.has_erased {
-            return Ok(());
+        for step in self.erasures.clone().into_values() {
+            for node in agreement.hosts(site, step.space, 0) {
+                self.finish_erasure(site, agreement, Step { by: node, ..step }).await?;
+            }
         }
-        for &node in agreement.roster.keys.keys() {
-            self.finish_erasure(site, agreement, node, since).await?;
+        for &node in agreement.roster.keys.keys().filter(|_| !self.erasures.is_empty()) {
             site.stop(node, Outage::Kill).await?;
             site.start(node).await?;
-            if holds(&site.directory(node), &secret(ERASED))? {
-                return Err(Halt::stuck(node, format!("has the past of {ERASED} in a file after a restart")));
-            }
+            let found = find(&site.directory(node), &documents.erased_values())?;
+            let finding = |value| {
+                Finding::at(ERASURE, node, format!("has the erased {value} in a file after a restart"))
+            };
+            agreement.check(ERASURE, found.map(finding));
         }
         Ok(())
     }
@@ -135,47 +226,27 @@ impl Past {
         &mut self,
         site: &Site<'_>,
         agreement: &Agreement,
-        node: usize,
-        since: Time,
+        step: Step,
     ) -> Result<(), Halt> {
-        let mut repeat_at = Some(Instant::now() + REPEAT_AFTER);
+        let (since, node) = (agreement.now(), step.by);
+        let mut repeat_at = Some(since + REPEAT_AFTER);
         loop {
-            let progress = site.fleet.client(node).retention(SPACE).await?.erasure.unwrap_or_default();
-            if progress.pending.iter().all(|member| Some(&member.key) != agreement.roster.keys.get(&node)) {
+            let known = site.fleet.client(node).retention(&site.secrets.spaces[step.space].name).await?;
+            let pending = known.erasure.unwrap_or_default().pending;
+            if pending.iter().all(|member| Some(&member.key) != agreement.roster.keys.get(&node)) {
                 return Ok(());
             } else if agreement.is_overdue(since) {
                 return Err(Halt::stuck(node, "does not finish the erasure"));
-            } else if repeat_at.take_if(|at| *at <= Instant::now()).is_some() {
-                self.erase(site, agreement, node).await?;
+            } else if repeat_at.take_if(|at| *at <= agreement.now()).is_some() {
+                self.erase(site, agreement, step).await?;
             }
             sleep(INTERVAL).await;
         }
     }
-
-    /// Describes the first thing that a member shows wrongly.
-    async fn fault(&self, site: &Site<'_>, node: usize) -> Option<String> {
-        let client = site.fleet.client(node);
-        for (name, first, must_forget) in
-            [(PRUNED, &self.first[0], self.has_retention), (ERASED, &self.first[1], self.has_erased)]
-        {
-            let value = client.document(SPACE, name).await.map(|document| document.value.to_string());
-            if value.ok().as_deref() != Some(PRESENT) {
-                return Some(format!("does not show the present value of {name}"));
-            }
-            let past = client
-                .read(SPACE, name, &ReadOptions { at: Some(first.clone()), ..ReadOptions::default() })
-                .await;
-            if must_forget && !matches!(past, Err(ClientError::Refused(_))) {
-                return Some(format!("still shows the first version of {name}"));
-            }
-        }
-        let is_deleted = matches!(client.document(SPACE, DELETED).await, Err(ClientError::Refused(_)));
-        (!is_deleted).then(|| format!("shows the deleted document {DELETED}"))
-    }
 }
 
-/// Returns true if a file in the directory or below it contains the text.
-fn holds(directory: &Path, text: &str) -> io::Result<bool> {
+/// Returns one of `texts` that a file in the directory or below it contains.
+pub(super) fn find(directory: &Path, texts: &[String]) -> io::Result<Option<String>> {
     for entry in fs::read_dir(directory)? {
         let (kind, path) = entry.and_then(|entry| Ok((entry.file_type()?, entry.path())))?;
         let bytes = match kind.is_file().then(|| fs::read(&path)) {
@@ -183,11 +254,14 @@ fn holds(directory: &Path, text: &str) -> io::Result<bool> {
             Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => continue,
             bytes => bytes.transpose()?.unwrap_or_default(),
         };
-        if bytes.windows(text.len()).any(|part| part == text.as_bytes())
-            || kind.is_dir() && holds(&path, text)?
-        {
-            return Ok(true);
+        let contents = String::from_utf8_lossy(&bytes);
+        let found = match kind.is_dir() {
+            true => find(&path, texts)?,
+            false => texts.iter().find(|text| contents.contains(text.as_str())).cloned(),
+        };
+        if found.is_some() {
+            return Ok(found);
         }
     }
-    Ok(false)
+    Ok(None)
 }

@@ -41,6 +41,8 @@ pub(super) enum Standing {
     Member,
     /// A host in a thief's hands, or its empty place afterwards.
     Stolen,
+    /// A process that joins with a ticket for one step.
+    Guest,
     /// A second process with the key of the member `of`.
     Clone { of: usize },
     /// A process with a removed key or closed secret from the host `of`. Every member knew that at `since`.
@@ -109,7 +111,7 @@ impl Ledger {
     pub(super) fn begin(&mut self, number: u64, node: usize, document: String, field: Option<u64>) {
         let (author, is_late) = match self.hosts[node].standing {
             Standing::Member => (node, false),
-            Standing::Stolen => (node, true),
+            Standing::Stolen | Standing::Guest => (node, true),
             Standing::Clone { of } => (of, false),
             Standing::Intruder { of, .. } => (of, true),
         };
@@ -150,7 +152,7 @@ impl Ledger {
                 let finding = recovery::check_excluded((of, words), &self.writes, since, &host.view);
                 self.check(EXCLUDED, finding);
             }
-            Standing::Stolen | Standing::Clone { .. } => {}
+            Standing::Stolen | Standing::Guest | Standing::Clone { .. } => {}
         }
     }
 
@@ -160,14 +162,11 @@ impl Ledger {
         self.report(finding);
     }
 
-    /// Reports findings, with the latest action as their likely cause. One per property and host is enough.
+    /// Reports findings, with the latest action as their likely cause. One per property, host and document is
+    /// enough.
     pub(super) fn report(&mut self, findings: impl IntoIterator<Item = Finding>) {
         for finding in findings {
-            let place = (Some(finding.property), finding.node.map(|node| node as u32));
-            if self.findings.violations.iter().all(|known| (known.property, known.node) != place)
-                && let Some(violation) =
-                    self.findings.add(finding, self.clock.now(), |node| &self.names[node])
-            {
+            if let Some(violation) = self.findings.add(finding, self.clock.now(), |node| &self.names[node]) {
                 violation.fault = self.action;
             }
         }

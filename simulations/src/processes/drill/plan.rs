@@ -53,6 +53,7 @@ pub(super) fn steps(
     if upgrade.is_some() && extensions.random.actions > 0 {
         (0..scenario.nodes().len()).for_each(|node| add_upgrade(&mut steps, node, scenario, &mut draws));
     }
+    super::rounds::add(&mut steps, scenario, extensions, seed, upgrade);
     steps
 }
 
@@ -68,13 +69,11 @@ fn draw(scenario: &Scenario, kind: Option<Kind>, draws: &mut Draws) -> Vec<Step>
     let latest = scenario.duration.0 / if kind == Kind::Retain { 4 } else { 1 };
     let (at, has_option) = (Span(draws.below(latest)), draws.below(2) == 0);
     let step = Step {
-        kind,
-        at,
-        on: if kind.has_host() { on } else { by },
         by,
         rotates: has_option && kind.source().is_some(),
         is_spare: has_option && kind == Kind::Replace,
         is_drawn: true,
+        ..Step::new(kind, at, if kind.has_host() { on } else { by })
     };
     // An early backup leaves room for other actions before the restore.
     let source =
@@ -94,8 +93,7 @@ fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &
             || step.kind.forgets()
     };
     let at = Span(draws.below(steps.iter().find(needs_it).map_or(scenario.duration, |step| step.at).0));
-    let step =
-        Step { kind: Kind::Upgrade, at, on: node, by: node, rotates: false, is_spare: false, is_drawn: true };
+    let step = Step { is_drawn: true, ..Step::new(Kind::Upgrade, at, node) };
     steps.insert(steps.partition_point(|step| step.at < at), step);
 }
 

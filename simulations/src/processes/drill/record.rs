@@ -83,6 +83,8 @@ fn action(actions: &[Taken], names: &[String], end: Time) -> FaultRecord {
     let what = kind.replace('-', " ");
     let words = match step.kind {
         Kind::Revoke => format!("{what} {on} at {by}"),
+        Kind::Isolate => format!("isolate {on}, {}", word(step.state)),
+        Kind::Heal | Kind::Outlast => what,
         Kind::Reissue => format!("{what} the secret at {by}"),
         _ if step.rotates => format!("{what} {on}, then rotate its key"),
         _ if step.is_spare => format!("{what} {on} with a spare"),

@@ -1,53 +1,58 @@
-//! The machines of a drill: their files, the bootstrap secrets, and the `starling` commands that run on them.
+//! The machines of a drill: their files, and the `starling` commands that run on them. All of it goes into the script.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
+use starling_api::status::Warning;
+use tokio::process::{Child, Command};
 
 use super::Halt;
+use super::script::Script;
+use super::secrets::{SHARED, Secret, Secrets, Slot};
+use crate::command::quoted;
 use crate::processes::fleet::{Fleet, Outage};
 use crate::processes::sandbox::Sandbox;
-use crate::processes::{Binaries, ProcessError, SPACE};
+use crate::processes::{Binaries, ProcessError};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario};
 use crate::world::cut::{Cut, Hearing};
+use crate::world::founding::{DOCUMENT_FIRST, document_name};
 
-/// Timeout of one command. None of them waits for longer than a sync.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of one command. None of them waits for longer than a sync in each space.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+/// A host's secret, or with sites the directory of its secrets.
 const SECRET_FILE: &str = "bootstrap";
 const CONFIG_FILE: &str = "starling.toml";
 
-/// A bootstrap secret.
-pub(super) struct Secret {
-    pub(super) file: String,
-    pub(super) invite: String,
-}
-
 /// The result of a command.
 pub(super) struct Output {
-    pub(super) is_success: bool,
+    pub(super) code: Option<i32>,
     pub(super) stdout: String,
     pub(super) stderr: String,
+    node: usize,
+    line: String,
 }
 
 pub(super) struct Site<'a> {
     pub(super) fleet: Fleet<'a>,
-    pub(super) admin_key: String,
-    /// The file with the fleet's first secret.
-    pub(super) first_secret: String,
-    /// The secret that hosts are given now.
-    pub(super) secret: Secret,
-    pub(super) new_binary: &'a Path,
+    pub(super) secrets: Secrets,
+    pub(super) script: Rc<RefCell<Script>>,
+    binaries: Binaries<'a>,
     sandbox: &'a Sandbox,
+    names: Vec<String>,
     files: usize,
 }
 
 impl<'a> Site<'a> {
-    /// Founds the space with `space init`, and starts every host with its secret.
+    /// Founds the spaces with `space init`, and starts every host with its secrets.
     pub(super) async fn found(
         sandbox: &'a Sandbox,
         scenario: &Scenario,
@@ -55,20 +60,23 @@ impl<'a> Site<'a> {
         seed: u64,
         binaries: Binaries<'a>,
     ) -> Result<Self, Halt> {
-        let binary = binaries.old.unwrap_or(binaries.new);
-        let fleet = Fleet::new(sandbox, scenario, extensions, seed, binary).await?;
-        let secrets = sandbox.path("secrets").to_string_lossy().into_owned();
-        let secret = Secret { file: format!("{secrets}/{SECRET_FILE}"), invite: String::new() };
-        let (admin_key, first_secret) = (format!("{secrets}/admin.pem"), secret.file.clone());
-        let mut site =
-            Self { fleet, admin_key, first_secret, secret, new_binary: binaries.new, sandbox, files: 0 };
-        let init = ["space", "init", SPACE, "--out", &secrets, "--output", "json"];
-        site.secret.invite = site.run(0, &init).await?.field(0, &init, "invite")?;
+        let fleet =
+            Fleet::new(sandbox, scenario, extensions, seed, binaries.old.unwrap_or(binaries.new)).await?;
+        let names = Vec::from_iter((0..fleet.size()).map(|node| fleet.name(node).to_owned()));
+        let sites =
+            (0..fleet.size()).filter(|node| extensions.sites && !fleet.hubs().contains(node)).collect();
+        let secrets = Secrets::new(&names, sites, text(&sandbox.path("space-0/admin.pem")));
+        let script = Rc::new(RefCell::new(Script::new(&sandbox.path(""))));
+        let mut site = Self { fleet, secrets, script, binaries, sandbox, names, files: 0 };
+        (0..site.fleet.size()).for_each(|node| site.introduce(node));
+        site.issue_first_secrets().await?;
         for node in 0..site.fleet.size() {
-            site.install(node, &site.secret.file)?;
+            site.install(node, &site.secrets.first)?;
             site.start(node).await?;
         }
-        site.fleet.create_documents(0, scenario).await?;
+        for name in (0..scenario.workload.documents).map(document_name) {
+            site.run_in(0, SHARED, &["put", name.as_str(), DOCUMENT_FIRST]).await?;
+        }
         site.fleet.wait_until_joined(scenario).await?;
         for (node, _) in
             scenario.nodes().iter().enumerate().filter(|(_, plan)| plan.group.role == Role::Admin)
@@ -79,82 +87,278 @@ impl<'a> Site<'a> {
         Ok(site)
     }
 
-    /// Runs `starling` on a host, and adds it to the operator's log.
+    async fn issue_first_secrets(&mut self) -> Result<(), Halt> {
+        let key = self.secrets.admin_key.clone();
+        for space in 0..self.secrets.spaces.len() {
+            let out = text(&self.sandbox.path(&format!("space-{space}")));
+            let mut init =
+                vec!["space", "init", &self.secrets.spaces[space].name, "--out", &out, "--output", "json"];
+            init.extend(["--admin-key", &key].into_iter().filter(|_| space != SHARED));
+            let invite = self.capture(&self.run(0, &init).await?, "invite")?;
+            self.secrets.first.insert((space, None), Secret { file: format!("{out}/{SECRET_FILE}"), invite });
+        }
+        let slots = (0..self.fleet.size()).flat_map(|node| self.secrets.slots(node));
+        for slot in Vec::from_iter(slots.filter(|(_, site)| site.is_some())) {
+            let (from, file) = (self.secrets.first[&(slot.0, None)].file.clone(), self.unused_path("secret"));
+            let issue = [
+                "space",
+                "bootstrap",
+                "--from",
+                &from,
+                "--admin-key",
+                &key,
+                "--out",
+                &file,
+                "--output",
+                "json",
+            ];
+            let invite = self.capture(&self.run(0, &issue).await?, "invite")?;
+            self.secrets.first.insert(slot, Secret { file, invite });
+        }
+        self.secrets.current = self.secrets.first.clone();
+        Ok(())
+    }
+
+    fn introduce(&self, node: usize) {
+        let numbers =
+            [node].into_iter().chain(self.fleet.hubs().iter().copied()).map(|node| node.to_string());
+        let numbers = Vec::from_iter(numbers);
+        self.log(&Vec::from_iter(
+            ["host", self.fleet.name(node)].into_iter().chain(numbers.iter().map(String::as_str)),
+        ));
+        if self.is_old(node) {
+            self.log(&["old", self.fleet.name(node)]);
+        }
+    }
+
+    /// Adds a stopped process at another's place in the network.
+    pub(super) fn add_beside(&mut self, other: usize, suffix: &str) -> usize {
+        let node = self.fleet.add_beside(other, suffix);
+        self.names.push(self.fleet.name(node).to_owned());
+        self.introduce(node);
+        node
+    }
+
+    /// Adds a line to the script, after any change of the partitions.
+    pub(super) fn log(&self, words: &[&str]) {
+        let mut script = self.script.borrow_mut();
+        script.cut(self.fleet.network().parted(self.names.len()), &self.names);
+        script.add(words);
+    }
+
+    /// Runs `starling` on a host.
     pub(super) async fn attempt(&self, node: usize, arguments: &[&str]) -> Result<Output, Halt> {
-        let (binary, line) = (self.fleet.binary(node), arguments.join(" "));
-        let mut command = tokio::process::Command::from(self.sandbox.command(binary, node));
-        let output = command.args(arguments).stdin(std::process::Stdio::null()).kill_on_drop(true).output();
-        let output = tokio::time::timeout(COMMAND_TIMEOUT, output)
-            .await
-            .map_err(|_| Halt::stuck(node, format!("`starling {line}` did not finish")))?
-            .map_err(|error| ProcessError::Spawn { binary: binary.to_owned(), error })?;
-        let [stdout, stderr] =
-            [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let shown = if arguments.contains(&"--help") { "" } else { &stdout };
-        self.sandbox.log_operator(&format!("{}$ starling {line}\n{shown}{stderr}", self.fleet.name(node)))?;
-        Ok(Output { is_success: output.status.success(), stdout, stderr })
+        self.log(&[&["on", self.fleet.name(node)], arguments].concat());
+        self.execute(node, self.command(node), arguments).await
+    }
+
+    pub(super) async fn attempt_in(
+        &self,
+        node: usize,
+        space: usize,
+        arguments: &[&str],
+    ) -> Result<Output, Halt> {
+        self.attempt(node, &[arguments, &["--space", &self.secrets.spaces[space].name]].concat()).await
     }
 
     /// Runs a command that must succeed.
     pub(super) async fn run(&self, node: usize, arguments: &[&str]) -> Result<Output, Halt> {
-        self.attempt(node, arguments).await?.succeeded(node, arguments)
+        self.attempt(node, arguments).await?.succeeded()
+    }
+
+    pub(super) async fn run_in(&self, node: usize, space: usize, arguments: &[&str]) -> Result<Output, Halt> {
+        self.attempt_in(node, space, arguments).await?.succeeded()
+    }
+
+    /// Runs `starling edit` with an editor that saves the contents of `file`.
+    pub(super) async fn edit(&self, node: usize, file: &str, arguments: &[&str]) -> Result<Output, Halt> {
+        self.log(&[&["edit", self.fleet.name(node), file], arguments].concat());
+        let mut command = self.command(node);
+        command.env("VISUAL", format!("cp {}", quoted(file)));
+        self.execute(node, command, &[&["edit"], arguments].concat()).await
+    }
+
+    /// Runs the `words` of a warning's command, with further flags.
+    pub(super) async fn paste(
+        &self,
+        node: usize,
+        code: &str,
+        words: &[&str],
+        flags: &[&str],
+    ) -> Result<Output, Halt> {
+        self.log(&[&["paste", self.fleet.name(node), code], flags].concat());
+        self.execute(node, self.command(node), &[words, flags].concat()).await
+    }
+
+    /// Starts a command that runs until it is dropped.
+    pub(super) fn spawn(&self, node: usize, arguments: &[&str]) -> Result<Child, Halt> {
+        self.log(&[&["spawn", self.fleet.name(node)], arguments].concat());
+        self.sandbox.log_operator(&format!(
+            "{}$ starling {} &\n",
+            self.fleet.name(node),
+            arguments.join(" ")
+        ))?;
+        Ok(self.command(node).args(arguments).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
+    }
+
+    fn command(&self, node: usize) -> Command {
+        let mut command = Command::from(self.sandbox.command(self.fleet.binary(node), node));
+        command.stdin(Stdio::null()).kill_on_drop(true);
+        command
+    }
+
+    async fn execute(&self, node: usize, mut command: Command, arguments: &[&str]) -> Result<Output, Halt> {
+        let line = arguments.join(" ");
+        let output = tokio::time::timeout(COMMAND_TIMEOUT, command.args(arguments).output())
+            .await
+            .map_err(|_| Halt::stuck(node, format!("`starling {line}` did not finish")))?
+            .map_err(|error| ProcessError::Spawn { binary: self.fleet.binary(node).to_owned(), error })?;
+        let [stdout, stderr] =
+            [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        if !arguments.contains(&"--help") {
+            self.sandbox
+                .log_operator(&format!("{}$ starling {line}\n{stdout}{stderr}", self.fleet.name(node)))?;
+        }
+        self.script.borrow_mut().resume();
+        Ok(Output {
+            code: output.status.code(),
+            stdout,
+            stderr,
+            node: self.fleet.network().place(node),
+            line,
+        })
+    }
+
+    /// Returns a string, or a list joined by commas, from the first line of the last command's JSON output. `path` has
+    /// the syntax of jq, without the first dot.
+    pub(super) fn capture(&self, output: &Output, path: &str) -> Result<String, Halt> {
+        let json: Value =
+            serde_json::from_str(output.stdout.lines().next().unwrap_or_default()).unwrap_or_default();
+        let value = match json.pointer(&format!("/{}", path.replace(['.', '['], "/").replace(']', ""))) {
+            Some(Value::String(value)) => value.clone(),
+            Some(Value::Array(parts)) => Vec::from_iter(parts.iter().filter_map(Value::as_str)).join(","),
+            _ => {
+                return Err(Halt::stuck(
+                    output.node,
+                    format!("`starling {}` printed no {path:?}", output.line),
+                ));
+            }
+        };
+        self.script.borrow_mut().capture(&value, &format!("field {}", quoted(&format!(".{path}"))));
+        Ok(value)
     }
 
     /// Returns true if the host's release has this command, and its help mentions `word`.
     pub(super) async fn offers(&self, node: usize, command: &[&str], word: &str) -> Result<bool, Halt> {
-        let help = self.attempt(node, &[command, &["--help"]].concat()).await?;
-        Ok(help.is_success && help.stdout.contains(word))
+        let help = self.execute(node, self.command(node), &[command, &["--help"]].concat()).await?;
+        Ok(help.is_success() && help.stdout.contains(word))
     }
 
     /// The key of a running host.
     pub(super) async fn key(&self, node: usize) -> Result<String, ProcessError> {
-        Ok(self.fleet.client(node).status().await?.key)
+        let key = self.fleet.client(node).status().await?.key;
+        self.script.borrow_mut().capture(&key, &format!("key {}", quoted(self.fleet.name(node))));
+        Ok(key)
     }
 
-    /// The codes of a host's warnings; none if it does not answer.
+    /// A host's warnings; none if it does not answer.
+    pub(super) async fn full_warnings(&self, node: usize) -> Vec<Warning> {
+        self.fleet.client(node).status().await.map(|status| status.warnings).unwrap_or_default()
+    }
+
+    /// The codes of a host's warnings.
     pub(super) async fn warnings(&self, node: usize) -> Vec<String> {
-        let warnings = self.fleet.client(node).status().await.map(|status| status.warnings);
-        warnings.unwrap_or_default().into_iter().map(|warning| warning.code).collect()
+        self.full_warnings(node).await.into_iter().map(|warning| warning.code).collect()
     }
 
-    /// Makes a running host an admin.
+    /// Returns true if a host passes `/readyz?synced`.
+    pub(super) async fn is_ready(&self, node: usize) -> bool {
+        self.fleet.client(node).get_bytes("/readyz?synced").await.is_ok()
+    }
+
+    /// Makes a running host an admin of the shared space.
     pub(super) async fn promote(&self, node: usize) -> Result<(), Halt> {
         let key = self.key(node).await?;
-        self.run(node, &["grant", &key, "--role", "admin", "--admin-key", &self.admin_key]).await.map(drop)
+        let grant = ["grant", &key, "--role", "admin", "--admin-key", &self.secrets.admin_key];
+        self.run_in(node, SHARED, &grant).await.map(drop)
     }
 
-    /// Gives a host a secret and the configuration that names it.
-    pub(super) fn install(&self, node: usize, secret: &str) -> io::Result<()> {
-        let directory = self.sandbox.directory(node);
-        DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        fs::copy(secret, directory.join(SECRET_FILE))?;
+    /// Gives a host those of `secrets` that are meant for it, and the configuration that names them.
+    pub(super) fn install(&self, node: usize, secrets: &BTreeMap<Slot, Secret>) -> io::Result<()> {
+        for slot in self.secrets.slots(self.fleet.network().place(node)) {
+            let mut target = self.held_secrets(node);
+            if self.secrets.has_sites() {
+                target.push(&self.secrets.spaces[slot.0].name);
+            }
+            secrets.get(&slot).map_or(Ok(()), |secret| self.copy(Path::new(&secret.file), &target))?;
+        }
         self.configure(node)
     }
 
-    /// Points a host's configuration at the secret in its own directory.
+    /// Points a host's configuration at the secrets in its own directory.
     pub(super) fn configure(&self, node: usize) -> io::Result<()> {
-        let directory = self.sandbox.directory(node);
-        let secret = toml::Value::from(directory.join(SECRET_FILE).to_string_lossy().into_owned());
-        fs::write(directory.join(CONFIG_FILE), format!("bootstrap = {secret}\n"))
+        let secret = toml::Value::from(text(&self.held_secrets(node)));
+        self.write(&text(&self.directory(node).join(CONFIG_FILE)), &format!("bootstrap = {secret}"))
     }
 
-    /// Installs the current secret and the configuration, unless a restore has brought both back.
+    /// Installs the secrets and the configuration, unless a restore has brought both back.
     pub(super) fn complete(&self, node: usize) -> io::Result<()> {
-        let directory = self.sandbox.directory(node);
-        if [SECRET_FILE, CONFIG_FILE].iter().all(|file| directory.join(file).exists()) {
+        if [SECRET_FILE, CONFIG_FILE].iter().all(|file| self.directory(node).join(file).exists()) {
             return Ok(());
         }
-        self.install(node, &self.secret.file)
+        let latest = self.secrets.first.clone().into_iter().chain(self.secrets.current.clone()).collect();
+        self.install(node, &latest)
+    }
+
+    pub(super) fn write(&self, file: &str, line: &str) -> io::Result<()> {
+        self.log(&["write", file, line]);
+        create_parent(Path::new(file))?;
+        fs::write(file, format!("{line}\n"))
+    }
+
+    /// Copies a file, or a stopped node's directory without its socket.
+    pub(super) fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.log(&["copy", &text(from), &text(to)]);
+        copy(from, to)
     }
 
     pub(super) async fn start(&mut self, node: usize) -> Result<(), Halt> {
+        self.log(&["start", &self.names[node]]);
         let started = self.fleet.launch(node).await;
+        self.script.borrow_mut().resume();
         started.map_err(|error| self.as_violation(node, error))
     }
 
     pub(super) async fn stop(&mut self, node: usize, outage: Outage) -> Result<(), Halt> {
+        if self.fleet.is_running(node) {
+            self.log(&["stop", &self.names[node], if outage == Outage::Stop { "TERM" } else { "KILL" }]);
+        }
         let stopped = self.fleet.stop(node, outage).await;
         stopped.map_err(|error| self.as_violation(node, error))
+    }
+
+    pub(super) async fn restart(&mut self, node: usize) -> Result<(), Halt> {
+        self.stop(node, Outage::Stop).await?;
+        self.start(node).await
+    }
+
+    /// Sends SIGHUP.
+    pub(super) fn reload(&self, node: usize) {
+        self.log(&["reload", &self.names[node]]);
+        self.fleet.reload(node);
+    }
+
+    /// Returns true if a host still runs the earlier release.
+    pub(super) fn is_old(&self, node: usize) -> bool {
+        self.fleet.binary(node) != self.binaries.new
+    }
+
+    /// Makes a host's next start use the release under test.
+    pub(super) fn upgrade(&mut self, node: usize) {
+        if self.is_old(node) {
+            self.log(&["upgrade", &self.names[node]]);
+            self.fleet.set_binary(node, self.binaries.new);
+        }
     }
 
     /// A node that does not start or stop is at fault, not the run.
@@ -165,18 +369,21 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// Cuts hosts off, until the returned handle is passed to [`Site::reconnect`].
-    pub(super) fn disconnect(&self, nodes: Vec<usize>) -> u64 {
-        self.fleet.network().change(|reach| reach.cut(Cut::new(usize::MAX, Hearing::Alone, &[nodes])))
+    /// Starts a partition, which lasts until the returned handle is passed to [`Site::reconnect`].
+    pub(super) fn disconnect(&self, hearing: Hearing, sides: &[Vec<usize>]) -> u64 {
+        self.fleet.network().change(|reach| reach.cut(Cut::new(usize::MAX, hearing, sides)))
     }
 
     pub(super) fn reconnect(&self, handle: u64) {
+        // The script must show the partition, and heal it before the wait that follows.
+        self.log(&[":"]);
         self.fleet.network().change(|reach| reach.heal(handle));
+        self.log(&[":"]);
     }
 
-    pub(super) fn unused_path(&mut self, name: &str) -> PathBuf {
+    pub(super) fn unused_path(&mut self, name: &str) -> String {
         self.files += 1;
-        self.sandbox.path(&format!("{name}-{}", self.files))
+        text(&self.sandbox.path(&format!("{name}-{}", self.files)))
     }
 
     pub(super) fn directory(&self, node: usize) -> PathBuf {
@@ -186,53 +393,65 @@ impl<'a> Site<'a> {
     /// Moves a stopped host's directory aside, and returns where it is now.
     pub(super) fn move_aside(&mut self, node: usize) -> io::Result<PathBuf> {
         let aside = self.unused_path("aside");
+        self.log(&["mv", &text(&self.directory(node)), &aside]);
         fs::rename(self.directory(node), &aside)?;
-        Ok(aside)
+        Ok(aside.into())
     }
 
-    /// The file with the secret that a host holds.
-    pub(super) fn held_secret(&self, node: usize) -> String {
-        self.directory(node).join(SECRET_FILE).to_string_lossy().into_owned()
+    /// The file or directory with the secrets that a host holds.
+    pub(super) fn held_secrets(&self, node: usize) -> PathBuf {
+        self.directory(node).join(SECRET_FILE)
     }
 }
 
 impl Output {
-    /// Returns a string from the JSON output of the command with these `arguments`.
-    pub(super) fn field(&self, node: usize, arguments: &[&str], name: &str) -> Result<String, Halt> {
-        let json: Value = serde_json::from_str(&self.stdout).unwrap_or_default();
-        let missing = || Halt::stuck(node, format!("`starling {}` printed no {name:?}", arguments.join(" ")));
-        json[name].as_str().map(str::to_owned).ok_or_else(missing)
+    pub(super) fn is_success(&self) -> bool {
+        self.code == Some(0)
     }
 
     /// Returns true if the command refused to act on a store that may be stale.
     pub(super) fn is_refused_as_stale(&self) -> bool {
-        !self.is_success && self.stderr.contains("--allow-stale")
+        !self.is_success() && self.stderr.contains("--allow-stale")
     }
 
     /// Returns true if the node does not know yet that every member has been upgraded.
     pub(super) fn awaits_heartbeat(&self) -> bool {
-        !self.is_success && self.stderr.contains("were never heard from")
+        !self.is_success() && self.stderr.contains("never heard from")
     }
 
-    pub(super) fn succeeded(self, node: usize, arguments: &[&str]) -> Result<Self, Halt> {
-        if self.is_success {
-            return Ok(self);
-        }
+    /// The command's first word, or two for a subcommand.
+    pub(super) fn verb(&self) -> String {
+        let length =
+            if self.line.starts_with("space ") || self.line.starts_with("invite close") { 2 } else { 1 };
+        Vec::from_iter(self.line.split(' ').take(length)).join(" ")
+    }
+
+    pub(super) fn failure(&self) -> String {
         let error: Vec<&str> = self.stderr.lines().map(str::trim).collect();
-        Err(Halt::stuck(node, format!("`starling {}` failed: {}", arguments.join(" "), error.join("; "))))
+        format!("`starling {}` failed: {}", self.line, error.join("; "))
+    }
+
+    pub(super) fn succeeded(self) -> Result<Self, Halt> {
+        if self.is_success() { Ok(self) } else { Err(Halt::stuck(self.node, self.failure())) }
     }
 }
 
-/// Copies a stopped node's directory, without its socket.
-pub(super) fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
-        if kind.is_dir() {
-            copy_directory(&entry.path(), &target)?;
-        } else if kind.is_file() {
-            fs::copy(entry.path(), target)?;
+pub(super) fn text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
+}
+
+fn create_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |parent| DirBuilder::new().recursive(true).mode(0o700).create(parent))
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    if from.is_file() {
+        create_parent(to)?;
+        fs::copy(from, to)?;
+    } else if from.is_dir() {
+        for entry in fs::read_dir(from)? {
+            let name = entry?.file_name();
+            copy(&from.join(&name), &to.join(name))?;
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! The background tasks of a drill: the schedule of writes and network faults, and the polling of every process.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::ledger::Shared;
+use super::script::Script;
+use super::site::Site;
 use crate::processes::proxy::Network;
 use crate::processes::timeline::Action;
 use crate::processes::{SPACE, clients};
@@ -32,6 +35,7 @@ pub(super) async fn play(
     schedule: Vec<(Time, Action)>,
     network: Rc<Network>,
     clients: Vec<Rc<Client>>,
+    script: Rc<RefCell<Script>>,
 ) {
     let (clock, mut handles) = (ledger.borrow().clock, BTreeMap::new());
     for (at, action) in schedule {
@@ -39,6 +43,24 @@ pub(super) async fn play(
         match action {
             Action::Write(write) if ledger.borrow().hosts[write.node].is_in_maintenance => {}
             Action::Write(write) => {
+                let (bytes, names) = (ledger.borrow().value_bytes, &ledger.borrow().names.clone());
+                let pointer = if let PlannedEdit::Map(field) = write.what {
+                    format!("/map/k{field}")
+                } else {
+                    "/list/-".into()
+                };
+                let (document, value) =
+                    (document_name(write.document), Value::from(write.value(bytes)).to_string());
+                script.borrow_mut().add(&[
+                    "on",
+                    &names[write.node],
+                    "set",
+                    document.as_str(),
+                    &pointer,
+                    &value,
+                    "--space",
+                    SPACE,
+                ]);
                 spawn_local(edit(Rc::clone(&ledger), Rc::clone(&clients[write.node]), write));
             }
             fault => fault.change_links(&network, &mut handles),
@@ -57,10 +79,12 @@ async fn edit(ledger: Shared, client: Rc<Client>, write: PlannedWrite) {
 }
 
 /// Creates a document at the process `node`. No later write builds on it, so nothing keeps it shown but its own right.
-pub(super) async fn create(ledger: &Shared, node: usize, client: &Client) {
+pub(super) async fn create(ledger: &Shared, node: usize, site: &Site<'_>) {
+    let client = &site.fleet.client(node);
     let number = ledger.borrow_mut().next_number();
     let (document, value) = (format!("sales/{number}"), format!(r#"{{"sale":"w{number}-"}}"#));
     ledger.borrow_mut().begin(number, node, document.clone(), None);
+    site.log(&["on", site.fleet.name(node), "put", &document, &value, "--space", SPACE]);
     if client.put(SPACE, &document, value, &WriteOptions::default()).await.is_ok() {
         confirm(ledger, client, number, document).await;
     }

@@ -14,6 +14,11 @@ const SPARE: Field = may(
     Shape::Flag,
     "The new host has already run offline, with the fleet's first secret. Default false.",
 );
+const STATE: Field = may(
+    "state",
+    Shape::Choice(&["apart", "behind", "restored", "empty"]),
+    "The host keeps running, restarts, is restored from its latest backup, or is replaced. Default apart.",
+);
 
 /// One action of the operator.
 pub(super) const ACTION: Shape = Shape::Tagged {
@@ -48,5 +53,55 @@ pub(super) const ACTION: Shape = Shape::Tagged {
         Variant { name: "upgrade", words: "The host changes from --old-binary to --binary.", fields: &[ON] },
         Variant { name: "retain", words: "A retention of 5 s is set.", fields: &[BY] },
         Variant { name: "erase", words: "The history of a document is erased.", fields: &[BY] },
+        Variant {
+            name: "isolate",
+            words: "The host is cut off from the others until the next heal.",
+            fields: &[ON, BY, STATE],
+        },
+        Variant {
+            name: "outlast",
+            words: "The operator waits until the others have pruned without the isolated host.",
+            fields: &[],
+        },
+        Variant {
+            name: "heal",
+            words: "The partition ends, and the operator repairs every warning.",
+            fields: &[],
+        },
+        Variant {
+            name: "expire",
+            words: "A retention and a grace period of 5 s are set, and an expiry rule.",
+            fields: &[BY],
+        },
+        Variant { name: "rotate-admin", words: "The admin key is replaced.", fields: &[BY] },
+        Variant { name: "grant", words: "The host becomes an admin.", fields: &[ON, BY] },
+        Variant { name: "write-off", words: "The host is written off although it runs.", fields: &[ON, BY] },
+        Variant { name: "invite", words: "A guest joins with a ticket, and is revoked.", fields: &[BY] },
+        Variant { name: "leave", words: "The host joins another space and leaves it.", fields: &[ON] },
+        Variant { name: "maintain", words: "The host's store is repaired and compacted.", fields: &[ON] },
+        Variant {
+            name: "register",
+            words: "The host keeps an expiring entry alive for a moment.",
+            fields: &[ON],
+        },
+        Variant { name: "renew", words: "The host writes a document that expires.", fields: &[ON] },
+        Variant {
+            name: "undo-author",
+            words: "A new document of the host is undone by author.",
+            fields: &[ON, BY],
+        },
+        Variant { name: "put", words: "The host runs `put` on a document.", fields: &[ON] },
+        Variant { name: "set", words: "The host runs `set` on a document.", fields: &[ON] },
+        Variant { name: "patch", words: "The host runs `patch` on a document.", fields: &[ON] },
+        Variant { name: "edit", words: "The host runs `edit` on a document.", fields: &[ON] },
+        Variant { name: "inc", words: "The host runs `inc` on a document.", fields: &[ON] },
+        Variant { name: "insert", words: "The host runs `insert` on a document.", fields: &[ON] },
+        Variant { name: "splice", words: "The host runs `splice` on a document.", fields: &[ON] },
+        Variant { name: "rm", words: "The host runs `rm` on a document.", fields: &[ON] },
+        Variant { name: "batch", words: "The host runs `batch` on a document.", fields: &[ON] },
+        Variant { name: "import", words: "The host runs `import` on a document.", fields: &[ON] },
+        Variant { name: "resolve", words: "The host runs `resolve` on a document.", fields: &[ON] },
+        Variant { name: "undo", words: "The host runs `undo` on a document.", fields: &[ON] },
+        Variant { name: "revert", words: "The host runs `revert` on a document.", fields: &[ON] },
     ],
 };

@@ -1,0 +1,174 @@
+//! The drill's own record of one document: every acknowledged operation, and what each side of a partition must show.
+//!
+//! It follows the manual and shares no code with the core. A value is an item with an ID. An operation adds items, and
+//! removes those that it knowingly replaces. Where the manual leaves a result open, the drill records what it was shown.
+
+mod content;
+mod merge;
+#[cfg(test)]
+mod tests;
+mod undo;
+
+use std::collections::BTreeSet;
+
+pub(super) use self::content::{Atom, Content, Place};
+pub(super) use self::merge::{Delivery, Evidence};
+
+/// A value that one operation wrote.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Item {
+    id: (Origin, usize),
+    place: Place,
+    atom: Atom,
+}
+
+/// The source of an item. Undos of one operation share it, so they count once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Operation(usize),
+    UndoOf(usize),
+}
+
+/// The way in which an operation merges with concurrent ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    /// An increment or an insertion, which never conflicts with another.
+    Add,
+    Replace,
+    Delete,
+    /// Only its result is known.
+    Observed,
+}
+
+#[derive(Clone, Debug)]
+struct Operation {
+    effect: Effect,
+    places: BTreeSet<Place>,
+    added: Vec<Item>,
+    removed: Vec<Item>,
+    has_created: bool,
+    undoes: Option<usize>,
+    /// The operations that its node had.
+    past: BTreeSet<usize>,
+}
+
+/// A write, as the drill means it.
+#[derive(Clone, Debug)]
+pub(super) enum Edit {
+    Add(Place, Atom),
+    /// Replaces each field with one atom, or removes it. A field that has this value already is left alone.
+    Set(Vec<(Place, Option<Atom>)>),
+    /// Removes a unique list element.
+    Remove(Atom),
+    Delete,
+}
+
+/// The document as a group of connected hosts must show it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Version {
+    seen: BTreeSet<usize>,
+    items: Vec<Item>,
+    exists: bool,
+}
+
+impl Version {
+    /// `None` if the document is absent or deleted.
+    pub(super) fn content(&self) -> Option<Content> {
+        self.exists.then(|| self.items.iter().map(|item| (item.place, item.atom.clone())).collect())
+    }
+
+    pub(super) fn has_seen(&self, operation: usize) -> bool {
+        self.seen.contains(&operation)
+    }
+
+    fn at(&self, place: Place) -> impl Iterator<Item = &Item> {
+        self.items.iter().filter(move |item| item.place == place)
+    }
+}
+
+/// Every operation on one document. An operation's number is its position.
+#[derive(Clone, Default)]
+pub(super) struct Log(Vec<Operation>);
+
+impl Log {
+    /// Records an acknowledged write. Returns its number, unless it changes nothing.
+    pub(super) fn write(&mut self, version: &mut Version, edit: Edit) -> Option<usize> {
+        let (effect, removed, added): (Effect, Vec<&Item>, Vec<(Place, Atom)>) = match edit {
+            Edit::Add(place, atom) => (Effect::Add, Vec::new(), vec![(place, atom)]),
+            Edit::Remove(atom) => {
+                (Effect::Replace, version.items.iter().filter(|item| item.atom == atom).collect(), Vec::new())
+            }
+            Edit::Delete if !version.exists => return None,
+            Edit::Delete => (Effect::Delete, version.items.iter().collect(), Vec::new()),
+            Edit::Set(mut fields) => {
+                let present = version.content().unwrap_or_default();
+                fields.retain(|(place, atom)| {
+                    atom.as_ref().is_none_or(|atom| present.count(*place, atom) == 0)
+                });
+                if fields.is_empty() {
+                    return None;
+                }
+                let places = Vec::from_iter(fields.iter().map(|(place, _)| *place));
+                let removed = places.iter().flat_map(|place| version.at(*place)).cloned().collect();
+                let added = fields.into_iter().filter_map(|(place, atom)| Some((place, atom?))).collect();
+                let number = self.record(version, Effect::Replace, removed, added, None);
+                // Removing an empty list or a counter at zero changes no item, but conflicts like any removal.
+                self.0[number].places.extend(places);
+                return Some(number);
+            }
+        };
+        let removed = removed.into_iter().cloned().collect();
+        Some(self.record(version, effect, removed, added, None))
+    }
+
+    /// Records that a command or a merge with an open result led to `shown`.
+    pub(super) fn observe(&mut self, version: &mut Version, shown: Option<&Content>) -> usize {
+        let mut added = shown.map(|content| content.0.clone()).unwrap_or_default();
+        let counter = shown.map_or(0, Content::counter) - version.content().unwrap_or_default().counter();
+        added.retain(|(place, _)| *place != Place::Counter);
+        let mut is_gone = |item: &&Item| {
+            let kept = added.iter().position(|(place, atom)| (*place, atom) == (item.place, &item.atom));
+            shown.is_none() || item.place != Place::Counter && kept.map(|at| added.remove(at)).is_none()
+        };
+        let removed = version.items.iter().filter(|item| is_gone(item)).cloned().collect();
+        added.extend((shown.is_some() && counter != 0).then_some((Place::Counter, Atom::Amount(counter))));
+        let number = self.record(version, Effect::Observed, removed, added, None);
+        version.exists = shown.is_some();
+        number
+    }
+
+    /// The unique values that `version` knows to be replaced.
+    pub(super) fn replaced(&self, version: &Version) -> BTreeSet<Atom> {
+        let removed = version.seen.iter().flat_map(|number| &self.0[*number].removed).map(|item| &item.atom);
+        let is_replaced =
+            |atom: &&Atom| atom.number().is_some() && version.items.iter().all(|item| item.atom != **atom);
+        removed.filter(is_replaced).cloned().collect()
+    }
+
+    /// Returns true if an operation wrote this value.
+    pub(super) fn has_written(&self, atom: &Atom) -> bool {
+        self.0.iter().flat_map(|operation| &operation.added).any(|item| item.atom == *atom)
+    }
+
+    fn record(
+        &mut self,
+        version: &mut Version,
+        effect: Effect,
+        removed: Vec<Item>,
+        added: Vec<(Place, Atom)>,
+        undoes: Option<usize>,
+    ) -> usize {
+        let number = self.0.len();
+        let origin = undoes.map_or(Origin::Operation(number), Origin::UndoOf);
+        let item = |(index, (place, atom))| Item { id: (origin, index), place, atom };
+        let added = Vec::from_iter(added.into_iter().enumerate().map(item));
+        let places = added.iter().chain(&removed).map(|item| item.place).collect();
+        let (has_created, past) = (!version.exists, version.seen.clone());
+        version.items.retain(|item| !removed.contains(item));
+        version.items.extend(added.iter().cloned());
+        version.exists = effect != Effect::Delete;
+        version.seen.insert(number);
+        self.0.push(Operation { effect, places, added, removed, has_created, undoes, past });
+        number
+    }
+}

@@ -1,0 +1,160 @@
+//! Judges a document after a partition, by the rules of `docs/merging.md`.
+//!
+//! Each value that nobody knowingly replaced is shown or listed, once. A field that both sides only added to is exact.
+
+use std::collections::BTreeSet;
+
+use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
+use crate::properties::recovery::KEPT;
+use crate::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
+
+/// The fate of one side's operations that the other side lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    Certain,
+    /// They are in quarantine, or their only host is gone. Any of them may have been applied.
+    Doubtful,
+}
+
+/// The state that every member shows after the heal.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Evidence {
+    pub(crate) shown: Option<Content>,
+    /// The pointer of each conflict, with each of its values.
+    pub(crate) conflicts: Vec<(String, Content)>,
+}
+
+/// The limits of a merge's result.
+struct Bounds {
+    must: Vec<Item>,
+    may: Vec<Item>,
+    /// The fields in which a conflict can hide a value.
+    contested: BTreeSet<Place>,
+}
+
+impl Log {
+    /// Returns the merged version, and each violated property with a description.
+    pub(crate) fn merge(
+        &mut self,
+        sides: [(&Version, Delivery); 2],
+        evidence: &Evidence,
+    ) -> (Version, Vec<(u32, String)>) {
+        let [(one, _), (other, _)] = sides;
+        let own = [(one, other), (other, one)].map(|(this, that)| {
+            Vec::from_iter(this.seen.difference(&that.seen).map(|number| &self.0[*number]))
+        });
+        let mut items = BTreeSet::from_iter(one.items.iter().chain(&other.items).cloned());
+        items.retain(|item| own.iter().flatten().all(|operation| !operation.removed.contains(item)));
+        let exists =
+            if own[0].is_empty() { other.exists } else { one.exists || !own[1].is_empty() && other.exists };
+        let mut merged = Version { seen: &one.seen | &other.seen, items: Vec::from_iter(items), exists };
+
+        let doubted = [0, 1].map(|side| sides[side].1 == Delivery::Doubtful && !own[side].is_empty());
+        let bounds = bounds(&merged, &own, doubted);
+        let mut faults =
+            [counter_fault(&bounds, evidence), lost(&bounds, evidence), surplus(&bounds, evidence)];
+        let is_open = doubted.contains(&true) || exists && !bounds.contested.is_empty();
+        if !is_open && exists != evidence.shown.is_some() && faults.iter().all(Option::is_none) {
+            faults[0] = Some(match exists {
+                true => (KEPT, "is gone, although nobody deleted it".to_owned()),
+                false => (NO_RESURRECTION, "is back after its deletion".to_owned()),
+            });
+        }
+        if is_open || !bounds.contested.is_empty() || merged.content() != evidence.shown {
+            merged.exists = true;
+            self.observe(&mut merged, evidence.shown.as_ref());
+        }
+        (merged, faults.into_iter().flatten().collect())
+    }
+}
+
+fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> Bounds {
+    let all = || own.iter().flatten();
+    let is_concurrent = own.iter().all(|operations| !operations.is_empty());
+    let has = |effect: Effect| is_concurrent && all().any(|operation| operation.effect == effect);
+    let touches =
+        |side: &Vec<&Operation>, place| side.iter().any(|operation| operation.places.contains(&place));
+    let is_contested = |place: &Place| {
+        has(Effect::Delete)
+            || has(Effect::Observed)
+            || own.iter().all(|side| touches(side, *place))
+                && all()
+                    .any(|operation| operation.effect == Effect::Replace && operation.places.contains(place))
+    };
+    let contested = BTreeSet::from_iter(Place::ALL.into_iter().filter(is_contested));
+
+    let mut optional = BTreeSet::new();
+    for (operations, is_doubted) in own.iter().zip(doubted) {
+        for operation in operations {
+            if is_doubted || has(Effect::Observed) && operation.effect == Effect::Observed {
+                optional.extend(operation.added.iter().chain(&operation.removed));
+            } else if is_concurrent && operation.effect == Effect::Delete {
+                // A document that was deleted and edited survives, with values that the deletion had seen.
+                optional.extend(&operation.removed);
+            }
+        }
+    }
+    let is_required = |item: &Item| {
+        // Equal writes of a flag count once, so replacing one of them replaces both.
+        let mut removed = all().flat_map(|operation| &operation.removed);
+        let is_repeated = item.place == Place::Flag && removed.any(|other| other.atom == item.atom);
+        // The drill cannot tell which of several equal values an observed operation has changed.
+        let is_ambiguous = has(Effect::Observed) && item.atom.number().is_none();
+        !(optional.contains(item) || is_concurrent && is_repeated || is_ambiguous)
+    };
+    let (must, mut may): (Vec<Item>, Vec<Item>) = merged.items.iter().cloned().partition(is_required);
+    may.extend(optional.into_iter().filter(|item| !merged.items.contains(item)).cloned());
+    Bounds { must, may, contested }
+}
+
+impl Evidence {
+    fn lists(&self, bounds: &Bounds, place: Place) -> impl Iterator<Item = &Content> {
+        let is_allowed = bounds.contested.contains(&place);
+        let covers = move |pointer: &str| pointer.is_empty() || pointer.starts_with(&place.pointer());
+        self.conflicts
+            .iter()
+            .filter(move |(pointer, _)| is_allowed && covers(pointer))
+            .map(|(_, value)| value)
+    }
+}
+
+fn counter_fault(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
+    let amounts = |items: &[Item]| Vec::from_iter(items.iter().map(|item| item.atom.amount()));
+    let (must, may) = (amounts(&bounds.must), amounts(&bounds.may));
+    let (shown, exact) = (evidence.shown.as_ref().map_or(0, Content::counter), must.iter().sum::<i64>());
+    let is_right = match evidence.lists(bounds, Place::Counter).next() {
+        Some(_) => sums(&[must, may].concat()).contains(&shown),
+        None => sums(&may).contains(&(shown - exact)),
+    };
+    (!is_right).then(|| (EXACT_COUNTERS, format!("counts {shown}, not {exact}")))
+}
+
+/// The sums of all subsets.
+fn sums(amounts: &[i64]) -> BTreeSet<i64> {
+    amounts
+        .iter()
+        .fold(BTreeSet::from([0]), |sums, amount| sums.iter().flat_map(|sum| [*sum, sum + amount]).collect())
+}
+
+fn words<'a>(items: impl IntoIterator<Item = &'a Item>) -> Content {
+    let words = items.into_iter().filter(|item| matches!(item.atom, Atom::Word(_)));
+    words.map(|item| (item.place, item.atom.clone())).collect()
+}
+
+fn lost(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
+    let must = words(&bounds.must);
+    let (place, atom) = must.0.iter().find(|(place, atom)| {
+        let found = evidence.shown.iter().chain(evidence.lists(bounds, *place));
+        let needed = if atom.number().is_some() { 1 } else { must.count(*place, atom) };
+        found.map(|content| content.count(*place, atom)).sum::<usize>() < needed
+    })?;
+    Some((KEPT, format!("has lost {atom} from {}, and lists it nowhere", place.pointer())))
+}
+
+fn surplus(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
+    let (shown, allowed) = (evidence.shown.as_ref()?, words(bounds.must.iter().chain(&bounds.may)));
+    let (place, atom) = shown.0.iter().find(|(place, atom)| {
+        *place != Place::Counter && shown.count(*place, atom) > allowed.count(*place, atom)
+    })?;
+    Some((NO_RESURRECTION, format!("shows {atom} in {}, which was replaced or is repeated", place.pointer())))
+}

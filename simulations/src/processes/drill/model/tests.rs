@@ -1,0 +1,116 @@
+use serde_json::{Value, json};
+
+use super::*;
+
+fn inc(by: i64) -> Edit {
+    Edit::Add(Place::Counter, Atom::Amount(by))
+}
+
+fn set(place: Place, atom: Atom) -> Edit {
+    Edit::Set(vec![(place, Some(atom))])
+}
+
+fn name(number: u64) -> Edit {
+    set(Place::Name, Atom::token(number))
+}
+
+fn tea() -> Edit {
+    Edit::Add(Place::List, Atom::Word("tea".into()))
+}
+
+fn after(log: &mut Log, mut version: Version, edits: &[Edit]) -> Version {
+    for edit in edits {
+        log.write(&mut version, edit.clone());
+    }
+    version
+}
+
+/// The properties that a merge violates if it shows `shown` (null if absent) and lists `conflicts`.
+fn judge(edits: [&[Edit]; 3], first: Delivery, shown: &Value, conflicts: &[(&str, Value)]) -> Vec<u32> {
+    let mut log = Log::default();
+    let start = after(&mut log, Version::default(), edits[0]);
+    let [one, other] = [edits[1], edits[2]].map(|edits| after(&mut log, start.clone(), edits));
+    let conflicts = conflicts.iter().map(|(at, value)| ((*at).to_owned(), Content::at(at, value))).collect();
+    let evidence = Evidence { shown: shown.is_object().then(|| Content::of(shown)), conflicts };
+    let (merged, faults) = log.merge([(&one, first), (&other, Delivery::Certain)], &evidence);
+    assert_eq!(merged.content(), evidence.shown, "the drill goes on from what it was shown");
+    faults.into_iter().map(|(property, _)| property).collect()
+}
+
+#[test]
+fn counters_add_up_also_after_a_deletion() {
+    let edits: [&[Edit]; 3] = [&[inc(40), Edit::Delete], &[inc(5)], &[inc(2)]];
+    let count = |count: i64| judge(edits, Delivery::Certain, &json!({ "count": count }), &[]);
+    assert_eq!([count(7), count(5), count(47)], [vec![], vec![31], vec![31]]);
+    let excuse = [("/count", json!(2))];
+    assert_eq!(judge(edits, Delivery::Certain, &json!({ "count": 5 }), &excuse), [31]);
+}
+
+#[test]
+fn equal_elements_each_count_once() {
+    let list = |length: usize| {
+        judge(
+            [&[name(1)], &[tea()], &[tea()]],
+            Delivery::Certain,
+            &json!({ "name": "value-00001", "list": vec!["tea"; length] }),
+            &[],
+        )
+    };
+    assert_eq!([list(2), list(1), list(3)], [vec![], vec![25], vec![29]]);
+}
+
+#[test]
+fn the_loser_of_a_conflict_is_listed_or_in_quarantine() {
+    let (edits, shown): ([&[Edit]; 3], _) =
+        ([&[name(1)], &[name(2)], &[name(3)]], json!({ "name": "value-00003" }));
+    assert_eq!(judge(edits, Delivery::Certain, &shown, &[("/name", json!("value-00002"))]), [0; 0]);
+    assert_eq!(judge(edits, Delivery::Doubtful, &shown, &[]), [0; 0]);
+    assert_eq!(judge(edits, Delivery::Certain, &shown, &[]), [25]);
+    assert_eq!(judge(edits, Delivery::Doubtful, &json!({ "name": "value-00002" }), &[]), [25]);
+}
+
+#[test]
+fn a_deleted_document_returns_only_with_a_concurrent_edit() {
+    let old = json!({ "name": "value-00001" });
+    assert_eq!(judge([&[name(1)], &[], &[Edit::Delete]], Delivery::Certain, &old, &[]), [29]);
+    assert_eq!(judge([&[name(1)], &[], &[Edit::Delete]], Delivery::Certain, &json!({}), &[]), [29]);
+    let edits: [&[Edit]; 3] = [&[name(1)], &[inc(1)], &[Edit::Delete]];
+    assert_eq!(judge(edits, Delivery::Certain, &json!({ "name": "value-00001", "count": 1 }), &[]), [0; 0]);
+    assert_eq!(judge(edits, Delivery::Certain, &Value::Null, &[]), [31]);
+}
+
+#[test]
+fn an_undo_subtracts_and_leaves_later_changes_alone() {
+    let flag = |word: &str| set(Place::Flag, Atom::Word(word.into()));
+    let rows = [
+        (vec![inc(9), inc(5), inc(2)], "{count: 11}"),
+        (vec![inc(9), inc(5), set(Place::Counter, Atom::Amount(40))], "{count: 40}"),
+        (vec![inc(9), set(Place::Counter, Atom::Amount(40)), inc(2)], "{count: 11}"),
+        (vec![flag("on"), flag("off"), flag("on"), flag("off")], "{flag: off}"),
+        (vec![flag("on"), Edit::Delete], "{flag: on}"),
+    ];
+    for (edits, expected) in rows {
+        let mut log = Log::default();
+        let mut version = after(&mut log, Version::default(), &edits);
+        for _repeat in 0..2 {
+            assert!(log.undo(&mut version, 1), "{edits:?}");
+            assert_eq!(version.content().unwrap_or_default().to_string(), expected, "{edits:?}");
+        }
+    }
+}
+
+#[test]
+fn different_undos_add_up_and_the_same_undo_counts_once() {
+    for (targets, count) in [([1, 2], 100), ([1, 1], 105)] {
+        let mut log = Log::default();
+        let start = after(&mut log, Version::default(), &[inc(100), inc(5), inc(5)]);
+        let sides = targets.map(|target| {
+            let mut version = start.clone();
+            log.undo(&mut version, target);
+            version
+        });
+        let evidence =
+            Evidence { shown: Some(Content::of(&json!({ "count": count }))), conflicts: Vec::new() };
+        assert_eq!(log.merge(sides.each_ref().map(|side| (side, Delivery::Certain)), &evidence).1, []);
+    }
+}

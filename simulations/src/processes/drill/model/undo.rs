@@ -1,0 +1,83 @@
+//! The result of an undo, by `docs/undo.md`.
+
+use super::{Atom, Effect, Item, Log, Operation, Place, Version};
+
+impl Log {
+    /// Records an undo of `target`. Returns false, and records nothing, if the manual leaves its result open.
+    pub(crate) fn undo(&mut self, version: &mut Version, target: usize) -> bool {
+        let undone = self.0[target].clone();
+        let others = version.seen.iter().filter(|number| **number != target && !undone.past.contains(number));
+        let later = Vec::from_iter(others.map(|number| &self.0[*number]));
+        // A place counts as untouched again once the later change is undone, which items do not record.
+        let hides_history = |other: &&Operation| {
+            other.effect == Effect::Observed
+                || other
+                    .undoes
+                    .is_some_and(|of| of != target && (other.effect != Effect::Add || undone.has_created))
+        };
+        if undone.effect == Effect::Observed || later.iter().any(hides_history) {
+            return false;
+        }
+        if later.iter().any(|other| other.undoes == Some(target)) {
+            return true;
+        }
+        let inverse = match undone.effect {
+            Effect::Delete if later.is_empty() => Some((Effect::Replace, Vec::new(), atoms(&undone.removed))),
+            Effect::Delete => return true,
+            _ if undone.has_created && later.is_empty() => {
+                Some((Effect::Delete, version.items.clone(), Vec::new()))
+            }
+            Effect::Add if !undone.added.iter().all(|item| version.items.contains(item)) => return true,
+            Effect::Add => Some(subtract(&undone, version)),
+            _ if undone.has_created => None,
+            _ => restore(&undone, version, &later),
+        };
+        let Some((effect, removed, added)) = inverse else { return false };
+        if undone.effect == Effect::Delete || !removed.is_empty() || !added.is_empty() {
+            let number = self.record(version, effect, removed, added, Some(target));
+            if undone.effect == Effect::Delete {
+                self.0[number].places.extend(Place::ALL);
+            }
+        }
+        true
+    }
+}
+
+/// An effect, the items that it removes and the atoms that it adds.
+type Inverse = (Effect, Vec<Item>, Vec<(Place, Atom)>);
+
+fn atoms<'a>(items: impl IntoIterator<Item = &'a Item>) -> Vec<(Place, Atom)> {
+    items.into_iter().map(|item| (item.place, item.atom.clone())).collect()
+}
+
+fn subtract(undone: &Operation, version: &Version) -> Inverse {
+    let amount: i64 = undone.added.iter().map(|item| item.atom.amount()).sum();
+    if amount == 0 {
+        return (Effect::Add, undone.added.clone(), Vec::new());
+    }
+    // Undoing the only increment removes the counter.
+    let is_last = version.content().unwrap_or_default().counter() == amount;
+    let effect = if is_last { Effect::Replace } else { Effect::Add };
+    (effect, Vec::new(), vec![(Place::Counter, Atom::Amount(-amount))])
+}
+
+/// Puts back the fields that no later change has replaced.
+fn restore(undone: &Operation, version: &Version, later: &[&Operation]) -> Option<Inverse> {
+    let (mut removed, mut added) = (Vec::new(), Vec::new());
+    for &place in &undone.places {
+        let [new, old] = [&undone.added, &undone.removed]
+            .map(|items| Vec::from_iter(items.iter().filter(|item| item.place == place)));
+        let is_touched = |other: &&Operation| other.effect == Effect::Delete || other.places.contains(&place);
+        if later.iter().any(is_touched) {
+            if matches!(place, Place::List | Place::Text) || new.is_empty() || old.is_empty() {
+                return None;
+            }
+            if !new.iter().all(|item| version.items.contains(item)) {
+                continue;
+            }
+        }
+        removed.extend(new.into_iter().cloned());
+        added.extend(atoms(old));
+    }
+    Some((Effect::Replace, removed, added))
+}

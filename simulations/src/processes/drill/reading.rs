@@ -1,0 +1,108 @@
+//! Reads the operator's documents through the API.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use starling_api::evidence::{QuarantineItem, QuarantineQuery};
+use starling_api::listing::ListingQuery;
+use starling_api::{ClientError, Heads};
+use tokio::time::sleep;
+
+use super::agreement::Agreement;
+use super::model::{Content, Evidence};
+use super::site::Site;
+use super::{Halt, PROGRESS};
+use crate::properties::Finding;
+
+/// The prefix of the documents that the model describes.
+pub(super) const DATA: &str = "data/";
+/// The pause between two readings while the operator waits.
+pub(super) const POLL: Duration = Duration::from_millis(50);
+
+/// The heads of each document, and its value unless it is deleted. The documents under a prefix fit one page.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Listing(BTreeMap<String, (Heads, Option<Value>)>);
+
+impl Listing {
+    pub(super) fn value(&self, name: &str) -> Option<&Value> {
+        self.0.get(name)?.1.as_ref()
+    }
+
+    pub(super) fn contents(&self) -> BTreeMap<String, Content> {
+        self.0
+            .iter()
+            .filter_map(|(name, (_, value))| Some((name.clone(), Content::of(value.as_ref()?))))
+            .collect()
+    }
+}
+
+pub(super) async fn list(
+    site: &Site<'_>,
+    host: usize,
+    space: usize,
+    prefix: &str,
+) -> Result<Listing, ClientError> {
+    let mut query = ListingQuery::default();
+    (query.prefix, query.deleted, query.values) = (Some(prefix.to_owned()), true, true);
+    let page = site.fleet.client(host).list(&site.secrets.spaces[space].name, &query).await?;
+    let entry = |item: starling_api::listing::Item| {
+        let value = item.value.filter(|_| !item.document.deleted);
+        (item.document.name, (item.document.heads, value))
+    };
+    Ok(Listing(page.items.into_iter().map(entry).collect()))
+}
+
+/// Waits until `hosts` have the same versions under a prefix.
+pub(super) async fn agreed(
+    site: &Site<'_>,
+    agreement: &Agreement,
+    (hosts, space): (&[usize], usize),
+    prefix: &str,
+) -> Result<Listing, Halt> {
+    let since = agreement.now();
+    loop {
+        let mut listings = Vec::new();
+        for &host in hosts {
+            listings.push(list(site, host, space, prefix).await.ok());
+        }
+        let Some(odd) = listings.iter().position(|listing| listing.is_none() || *listing != listings[0])
+        else {
+            return Ok(listings.pop().flatten().unwrap_or_default());
+        };
+        if agreement.is_overdue(since) {
+            let [ours, theirs] = [odd, 0].map(|at| listings[at].clone().unwrap_or_default().0);
+            let name = ours.keys().chain(theirs.keys()).find(|name| ours.get(*name) != theirs.get(*name));
+            let (name, space) = (name.map_or(prefix, String::as_str), &site.secrets.spaces[space].name);
+            let words = format!("does not agree with {{other}} on {name} in {space}");
+            return Err(Halt::Violated(vec![Finding::at(PROGRESS, hosts[odd], words).about(hosts[0])]));
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// A document of `listing`, with the conflicts that `host` lists for it.
+pub(super) async fn evidence(
+    site: &Site<'_>,
+    (host, space): (usize, usize),
+    listing: &Listing,
+    name: &str,
+) -> Result<Evidence, ClientError> {
+    let Some(value) = listing.value(name) else { return Ok(Evidence::default()) };
+    let conflicts = site.fleet.client(host).conflicts(&site.secrets.spaces[space].name, name).await?.items;
+    let values = conflicts.iter().flat_map(|conflict| {
+        let content =
+            |value: &Option<Value>| Content::at(&conflict.pointer, value.as_ref().unwrap_or(&Value::Null));
+        conflict.values.iter().map(move |value| (conflict.pointer.clone(), content(&value.value)))
+    });
+    Ok(Evidence { shown: Some(Content::of(value)), conflicts: values.collect() })
+}
+
+pub(super) async fn quarantine(
+    site: &Site<'_>,
+    host: usize,
+    space: usize,
+) -> Result<Vec<QuarantineItem>, ClientError> {
+    let name = &site.secrets.spaces[space].name;
+    Ok(site.fleet.client(host).quarantine(name, &QuarantineQuery::default()).await?.items)
+}

@@ -1,0 +1,247 @@
+//! The operator's response to warnings: paste each one's command, and then take the step that the manual names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_api::status::Warning;
+use tokio::time::sleep;
+
+use super::Halt;
+use super::agreement::{Agreement, Needs};
+use super::documents::Documents;
+use super::model::Delivery;
+use super::reading::{self, DATA};
+use super::site::Site;
+use super::traffic::INTERVAL;
+use crate::properties::Finding;
+use crate::properties::recovery::REPAIRED;
+use crate::world::chance::Draws;
+
+/// Warnings about the machine that runs the drill, or about an upgrade that is not finished.
+const EXPECTED: [&str; 6] = ["no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];
+/// Warnings that a restart clears. Most report an event of the last ten minutes.
+const UNTIL_RESTART: [&str; 7] =
+    ["erase-pending", "same-identity", "turned-away", "cannot-sync", "slow-peer", "slow-watch", "busy"];
+/// Warnings that the operator dismisses after a review.
+const REVIEWED: [&str; 4] = ["hidden-changes", "late-changes", "struck", "prune-withdrawn"];
+const EXIT_USAGE: i32 = 2;
+const EXIT_DENIED: i32 = 4;
+
+/// Pastes the command of each warning on each member. Adds only the flags that a refusal asks for.
+pub(super) async fn paste_all(site: &Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
+    for &node in agreement.roster.keys.keys().filter(|node| !site.is_old(**node)) {
+        for warning in site.full_warnings(node).await {
+            paste(site, agreement, node, &warning).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Warning) -> Result<(), Halt> {
+    let (words, Warning { code, command, .. }) = (split(&warning.command), warning);
+    // Other programs would act on the machine that runs the drill, and `top` needs a terminal.
+    let words = match &Vec::from_iter(words.iter().map(String::as_str))[..] {
+        ["starling", words @ ..] if !EXPECTED.contains(&code.as_str()) && words.first() != Some(&"top") => {
+            words.to_vec()
+        }
+        _ => return Ok(()),
+    };
+    let fault = |why: &str| Finding::at(REPAIRED, node, format!("warns {code}, and `{command}` {why}"));
+    if words.iter().any(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase())) {
+        agreement.report(fault("has a placeholder"));
+        return Ok(());
+    }
+    let (mut flags, mut output) = (Vec::new(), site.paste(node, code, &words, &[]).await?);
+    for (flag, value) in [("--admin-key", Some(site.secrets.admin_key.as_str())), ("--yes", None)].repeat(2) {
+        let is_asked = output.stderr.contains(flag) || value.is_some() && output.code == Some(EXIT_DENIED);
+        if !output.is_success() && is_asked && !flags.contains(&flag) {
+            flags.extend([flag].into_iter().chain(value));
+            output = site.paste(node, code, &words, &flags).await?;
+        }
+    }
+    agreement.check(
+        REPAIRED,
+        (output.code == Some(EXIT_USAGE))
+            .then(|| fault(&format!("cannot be pasted: {}", output.stderr.trim()))),
+    );
+    Ok(())
+}
+
+/// Splits a command as a shell would. Warnings use only single quotes and backslashes.
+fn split(command: &str) -> Vec<String> {
+    let (mut words, mut is_quoted, mut characters) = (vec![String::new()], false, command.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            '\'' => is_quoted = !is_quoted,
+            ' ' if !is_quoted => words.push(String::new()),
+            '\\' if !is_quoted => {
+                words.last_mut().into_iter().for_each(|word| word.extend(characters.next()))
+            }
+            _ => words.last_mut().into_iter().for_each(|word| word.push(character)),
+        }
+    }
+    words
+}
+
+/// The overdue edits of one space that `readmit` has left for a person: each document with the hosts that hold one.
+pub(super) struct Clashes(BTreeMap<String, BTreeSet<usize>>);
+
+impl Clashes {
+    /// Readmits every hidden change that does not clash.
+    pub(super) async fn after_readmit(
+        site: &Site<'_>,
+        agreement: &Agreement,
+        documents: &mut Documents,
+        space: usize,
+    ) -> Result<Self, Halt> {
+        let (hosts, mut clashes) = (agreement.hosts(site, space, 0), BTreeMap::<_, BTreeSet<_>>::new());
+        for &host in &hosts {
+            reading::agreed(site, agreement, (&hosts, space), DATA).await?;
+            if !reading::quarantine(site, host, space).await?.is_empty() {
+                documents.lose_history(space);
+                agreement.until(host, "does not become ready", async || site.is_ready(host).await).await?;
+                site.attempt_in(host, space, &["readmit", "--all"]).await?;
+            }
+        }
+        reading::agreed(site, agreement, (&hosts, space), DATA).await?;
+        for &host in &hosts {
+            for item in reading::quarantine(site, host, space).await? {
+                clashes.entry(item.doc).or_default().insert(host);
+            }
+        }
+        Ok(Self(clashes))
+    }
+
+    /// The fate of each side's edits of a document. After rival prunes, hosts of both sides list the loser.
+    pub(super) fn doubts(&self, name: &str, isolated: &[usize]) -> [Delivery; 2] {
+        let holders = || self.0.get(name).into_iter().flatten();
+        let on_main = holders().any(|host| !isolated.contains(host));
+        [on_main, holders().next().is_some()]
+            .map(|is_listed| if is_listed { Delivery::Doubtful } else { Delivery::Certain })
+    }
+
+    /// Forces the edits, discards them one by one, or dismisses them all.
+    pub(super) async fn decide(
+        self,
+        site: &Site<'_>,
+        agreement: &Agreement,
+        documents: &mut Documents,
+        (space, draws): (usize, &mut Draws),
+    ) -> Result<(), Halt> {
+        let (holders, choice) = (BTreeSet::from_iter(self.0.values().flatten().copied()), draws.below(3));
+        for host in holders {
+            if choice == 0 {
+                self.0.keys().for_each(|name| documents.release(space, name));
+                site.attempt_in(host, space, &["readmit", "--all", "--force"]).await?;
+                documents.accept(site, agreement, space, &self.0.keys().cloned().collect()).await?;
+            } else if choice == 1 {
+                let listed = site.run_in(host, space, &["quarantine", "--output", "json"]).await?;
+                if let Ok((name, change)) = site
+                    .capture(&listed, "items[0].doc")
+                    .and_then(|name| Ok((name, site.capture(&listed, "items[0].change")?)))
+                {
+                    site.attempt_in(host, space, &["readmit", &name, &change, "--discard"]).await?;
+                    // The later edits of the document may apply now.
+                    documents.release(space, &name);
+                    site.attempt_in(host, space, &["readmit", "--prefix", &name]).await?;
+                    documents.accept(site, agreement, space, &[name].into()).await?;
+                }
+            }
+            dismiss(site, agreement, (host, space), "hidden-changes").await?;
+        }
+        documents.check(site, agreement, (space, 0), "`dismiss hidden-changes`").await.map(drop)
+    }
+}
+
+async fn dismiss(site: &Site<'_>, agreement: &Agreement, at: (usize, usize), code: &str) -> Result<(), Halt> {
+    let command = ["dismiss", code, "--admin-key", &site.secrets.admin_key];
+    agreement.amend(site, at, &command, Needs::Nothing).await.map(drop)
+}
+
+/// Resolves every conflict of a space in favour of the value that is shown, which must not change it.
+pub(super) async fn resolve_all(
+    site: &Site<'_>,
+    agreement: &Agreement,
+    documents: &mut Documents,
+    space: usize,
+) -> Result<(), Halt> {
+    let hosts = agreement.hosts(site, space, 0);
+    let Some(&host) = hosts.iter().find(|host| !site.is_old(**host)) else { return Ok(()) };
+    let (client, name) = (site.fleet.client(host), &site.secrets.spaces[space].name);
+    for document in reading::list(site, host, space, "").await?.contents().into_keys() {
+        let conflicts = client.conflicts(name, &document).await.map(|list| list.items).unwrap_or_default();
+        for conflict in conflicts.iter().rev() {
+            // An expiring document can be gone by now.
+            site.attempt_in(host, space, &["resolve", &document, &conflict.pointer]).await?;
+            documents.resolved(&(space, document.clone()));
+        }
+    }
+    documents.check(site, agreement, (space, 0), "`resolve`").await.map(drop)
+}
+
+/// Repairs until every member is ready and has no warning.
+pub(super) async fn clear(
+    site: &mut Site<'_>,
+    agreement: &Agreement,
+    documents: &mut Documents,
+) -> Result<(), Halt> {
+    let since = agreement.now();
+    loop {
+        let mut left = Vec::new();
+        for &node in agreement.roster.keys.keys().filter(|node| !site.is_old(**node)).collect::<Vec<_>>() {
+            let mut warnings = site.full_warnings(node).await;
+            warnings.retain(|warning| !EXPECTED.contains(&warning.code.as_str()));
+            for warning in &warnings {
+                repair(site, agreement, documents, node, warning).await?;
+            }
+            let is_ready = site.is_ready(node).await;
+            left.extend(
+                warnings.iter().map(|warning| (node, format!("warns {}: {}", warning.code, warning.message))),
+            );
+            left.extend((!is_ready).then(|| (node, "is not ready".to_owned())));
+        }
+        if left.is_empty() {
+            agreement.check(REPAIRED, None);
+            return Ok(());
+        } else if agreement.is_overdue(since) {
+            let finding =
+                |(node, words)| Finding::at(REPAIRED, node, format!("after the repairs, still {words}"));
+            return Err(Halt::Violated(left.into_iter().map(finding).collect()));
+        }
+        sleep(INTERVAL * 2).await;
+    }
+}
+
+async fn repair(
+    site: &mut Site<'_>,
+    agreement: &Agreement,
+    documents: &mut Documents,
+    node: usize,
+    warning: &Warning,
+) -> Result<(), Halt> {
+    paste(site, agreement, node, warning).await?;
+    let code = warning.code.as_str();
+    if UNTIL_RESTART.contains(&code) {
+        return site.restart(node).await;
+    }
+    for space in site.secrets.spaces_of(node) {
+        if !warning.message.contains(&format!("{:?}", site.secrets.spaces[space].name)) {
+            continue;
+        } else if REVIEWED.contains(&code) {
+            dismiss(site, agreement, (node, space), code).await?;
+        } else if code == "conflicts" {
+            resolve_all(site, agreement, documents, space).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_command_is_split_at_spaces_outside_quotes() {
+        assert_eq!(
+            super::split(r"starling history 'it'\''s a' --space '*'"),
+            ["starling", "history", "it's a", "--space", "*"]
+        );
+    }
+}

@@ -1,0 +1,245 @@
+//! The random rounds of a drill.
+//!
+//! A round writes with all hosts connected, isolates some, writes on both sides, and heals. It keeps to one document and
+//! a few commands, so that they meet in ways that an even mix would rarely produce.
+
+use super::plan::Upgrade;
+use crate::scenario::drill::Kind::{
+    Batch, Edit, Import, Inc, Insert, Patch, Put, Resolve, Revert, Rm, Set, Splice, Undo,
+};
+use crate::scenario::drill::{DOCUMENTS, Kind, Rules, State, Step};
+use crate::scenario::extensions::Extensions;
+use crate::scenario::{Scenario, Span};
+use crate::world::chance::{Chance, Draws, Purpose};
+
+/// The key of the random stream. Random actions use `1 << 41`.
+const STREAM: u64 = 1 << 42;
+
+/// The sets of writes from which a round draws.
+const MIXES: [&[Kind]; 7] = [
+    &[Inc, Inc, Rm],
+    &[Inc, Batch, Undo, Undo],
+    &[Inc, Set, Patch, Undo],
+    &[Set, Set, Set, Undo],
+    &[Insert, Insert, Patch, Splice, Undo],
+    &[Put, Import, Rm, Insert, Undo, Revert],
+    &[Put, Set, Patch, Edit, Edit, Inc, Insert, Splice, Rm, Batch, Import, Resolve, Undo, Revert],
+];
+
+/// The writes that merge the same beside the last release.
+const OLD_MIX: &[Kind] = &[Put, Set, Patch, Edit, Insert, Splice, Batch];
+
+/// Other actions, which a round takes before or during its partition.
+const OTHERS: [Kind; 16] = [
+    Kind::Revoke,
+    Kind::Revoke,
+    Kind::Reissue,
+    Kind::Rotate,
+    Kind::RotateAdmin,
+    Kind::Grant,
+    Kind::WriteOff,
+    Kind::Invite,
+    Kind::Expire,
+    Kind::Erase,
+    Kind::Erase,
+    Kind::Leave,
+    Kind::Maintain,
+    Kind::Register,
+    Kind::Renew,
+    Kind::UndoAuthor,
+];
+
+/// Draws of an action's hosts before it is left out.
+const ATTEMPTS_MAX: usize = 20;
+
+struct Rounds<'a> {
+    steps: &'a mut Vec<Step>,
+    rules: Rules,
+    draws: Draws,
+    at: Span,
+    hubs: Vec<usize>,
+    hosts: usize,
+    space: usize,
+    document: usize,
+    /// The host that still runs the earlier release.
+    old: Option<usize>,
+}
+
+/// Appends the rounds to `steps`.
+pub(super) fn add(
+    steps: &mut Vec<Step>,
+    scenario: &Scenario,
+    extensions: &Extensions,
+    seed: u64,
+    upgrade: Option<Upgrade>,
+) {
+    if extensions.rounds == 0 {
+        return;
+    }
+    let (mut rules, behind_nat) = (Rules::new(scenario, extensions), extensions.behind_nat(scenario));
+    steps.retain(|step| rules.take(step).is_ok());
+    let (hosts, hubs) =
+        (behind_nat.len(), Vec::from_iter((0..behind_nat.len()).filter(|host| !behind_nat[*host])));
+    let spaces = 1 + if extensions.sites { hosts - hubs.len() } else { 0 };
+    let (draws, at) = (Chance::new(seed).stream(Purpose::Fault, STREAM, 0), scenario.duration);
+    let mut rounds = Rounds {
+        steps,
+        rules,
+        draws,
+        at,
+        hubs,
+        hosts,
+        space: 0,
+        document: 0,
+        old: upgrade.map(|_| hosts - 1),
+    };
+    rounds.replace_stolen();
+    for host in (0..hosts - 1).filter(|_| upgrade.is_some()) {
+        rounds.push(Kind::Upgrade, &[host]);
+    }
+    for round in 0..extensions.rounds {
+        if let Some(old) = rounds.old.take_if(|_| 3 * round >= extensions.rounds) {
+            rounds.push(Kind::Upgrade, &[old]);
+        }
+        // Followers watch the shared space, so it gets at least half of the rounds.
+        rounds.space = (rounds.draws.below(2) * rounds.draws.below(spaces as u64)) as usize;
+        rounds.document = rounds.draws.below(DOCUMENTS as u64) as usize;
+        rounds.round();
+    }
+}
+
+impl Rounds<'_> {
+    fn round(&mut self) {
+        let (all, is_mixed) = (self.rules.hosts(self.space), self.old.is_some());
+        let mix = if is_mixed { OLD_MIX } else { self.pick(&MIXES) };
+        let state = self.pick(&[
+            State::Apart,
+            State::Apart,
+            State::Apart,
+            State::Behind,
+            State::Restored,
+            State::Empty,
+        ]);
+        let (state, on) = (if is_mixed { State::Apart } else { state }, self.pick(&all));
+        let is_long = !is_mixed && self.draws.below(3) == 0;
+        if state == State::Restored {
+            self.push(Kind::Backup, &[on]);
+        }
+        if is_long {
+            self.push(Kind::Expire, &self.hubs.clone());
+            self.push(Kind::Renew, &all);
+        }
+        self.write(mix, &all, 5);
+        if !is_mixed && self.draws.below(3) == 0 {
+            let kind = self.pick(&OTHERS);
+            self.push(kind, &all);
+            self.replace_stolen();
+        }
+        let with = Some(self.pick(&self.hubs.clone()))
+            .filter(|hub| *hub != on && state == State::Apart && self.draws.below(3) == 0);
+        if !self.push_with(Kind::Isolate, &[on], |step| Step { state, with, ..step }) {
+            return;
+        }
+        let (isolated, main): (Vec<usize>, Vec<usize>) =
+            all.iter().partition(|host| **host == on || Some(**host) == with);
+        self.write(mix, &main, 2);
+        self.write(mix, &isolated, 3);
+        if !is_mixed && self.draws.below(3) > 0 {
+            let (kind, side) = (self.pick(&OTHERS), self.pick(&[&isolated, &isolated, &main]));
+            let by = self.pick(side);
+            match kind.uses_member() {
+                true => self.push_with(kind, &all, |step| Step {
+                    by,
+                    on: if kind.has_host() { step.on } else { by },
+                    ..step
+                }),
+                false => self.push(kind, &[by]),
+            };
+            self.write(mix, &all, 1);
+        }
+        if is_long {
+            self.push(Kind::Outlast, &all);
+        }
+        self.push(Kind::Heal, &all);
+        self.replace_stolen();
+    }
+
+    /// Adds at least one write, and at most `most`.
+    fn write(&mut self, mix: &[Kind], hosts: &[usize], most: u64) {
+        for _ in 0..=self.draws.below(most) {
+            let kind = self.pick(mix);
+            self.push(kind, hosts);
+        }
+    }
+
+    fn replace_stolen(&mut self) {
+        let members = self.rules.members();
+        for host in (0..self.hosts).filter(|host| !members.contains(host)) {
+            self.push(Kind::Replace, &[host]);
+        }
+    }
+
+    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.draws.below(items.len() as u64) as usize]
+    }
+
+    fn push(&mut self, kind: Kind, hosts: &[usize]) -> bool {
+        self.push_with(kind, hosts, |step| step)
+    }
+
+    /// Adds an action on one of `hosts`, if it is possible.
+    fn push_with(&mut self, kind: Kind, hosts: &[usize], change: impl Fn(Step) -> Step) -> bool {
+        (0..ATTEMPTS_MAX).filter(|_| !hosts.is_empty()).any(|_| {
+            let (on, by) = (self.pick(hosts), self.pick(&self.rules.members()));
+            let step = change(Step {
+                by: if kind.has_host() { by } else { on },
+                is_drawn: true,
+                space: if kind == Kind::Upgrade { 0 } else { self.space },
+                document: self.document,
+                choice: self.draws.next(),
+                ..Step::new(kind, self.at, on)
+            });
+            self.rules.take(&step).map(|()| self.steps.push(step)).is_ok()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::scenario::load_text;
+
+    #[test]
+    fn seeds_run_every_command_connected_and_on_a_host_in_each_state() {
+        for name in ["fleet-drill", "sites-drill"] {
+            let loaded = load_text("t", &format!("extends = '{name}'"), None).expect("it loads");
+            let (extensions, mut found) = (loaded.extensions().expect("they parse"), BTreeSet::new());
+            for seed in 1..=300 {
+                let (mut steps, mut isolation) = (Vec::new(), None);
+                add(&mut steps, &loaded.scenario, &extensions, seed, None);
+                for step in steps {
+                    let host = if step.kind.uses_member() { step.by } else { step.on };
+                    found
+                        .insert((step.kind, isolation.filter(|(on, _)| *on == host).map(|(_, state)| state)));
+                    isolation = match step.kind {
+                        Kind::Isolate => Some((step.on, step.state)),
+                        Kind::Heal => None,
+                        _ => isolation,
+                    };
+                }
+            }
+            let states =
+                [None, Some(State::Apart), Some(State::Behind), Some(State::Restored), Some(State::Empty)];
+            for kind in MIXES.concat().into_iter().chain(OTHERS) {
+                for state in states {
+                    assert!(
+                        found.contains(&(kind, state)),
+                        "{name} never runs {kind:?} on a host that is {state:?}"
+                    );
+                }
+            }
+        }
+    }
+}
