@@ -212,8 +212,10 @@ fn run_seed(
     if loaded.is_drill() {
         let drilled =
             drill(args, loaded, binary, seed).run(logs.as_deref()).map_err(|error| error.to_string())?;
+        let RunRecord { verdict, timings, violations, .. } = &drilled.record;
+        let first = violations.first().map(|first| format!(": {}, {}", first.name, first.words));
         let words =
-            format!("{} after {}", drilled.record.verdict.word(), time(drilled.record.timings.real_us));
+            format!("{} after {}{}", verdict.word(), time(timings.real_us), first.unwrap_or_default());
         return Ok((Run::Drill(drilled), words));
     }
     let simulated =

@@ -57,8 +57,8 @@ pub(super) fn name(document: usize) -> String {
 impl Documents {
     /// Writes and overwrites each document, so that every backup has a past.
     pub(super) async fn create(&mut self, site: &mut Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
+        let host = site.fleet.hubs()[0];
         for space in 0..site.secrets.spaces.len() {
-            let host = site.fleet.hubs()[0];
             for (document, kind) in
                 (0..DOCUMENTS).flat_map(|document| [(document, Kind::Put), (document, Kind::Put)])
             {
@@ -66,7 +66,7 @@ impl Documents {
                 self.write(site, agreement, step).await?;
             }
         }
-        Ok(())
+        super::forgetting::check_findable(site, host, &Atom::token(self.number))
     }
 
     pub(super) fn add_followers(&mut self, followers: Followers) {

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::Halt;
 use super::agreement::{Agreement, Needs};
 use super::documents::{self, Documents};
+use super::model::Atom;
 use super::reading;
 use super::site::Site;
 use super::traffic::INTERVAL;
@@ -245,8 +246,16 @@ impl Forgetting {
     }
 }
 
+/// Ends the drill unless a value that was just written is in its host's files. The search for erased ones relies on that.
+pub(super) fn check_findable(site: &Site<'_>, host: usize, value: &Atom) -> Result<(), Halt> {
+    let found = find(&site.directory(host), &[value.to_string()])?;
+    found
+        .map(drop)
+        .ok_or_else(|| Halt::stuck(host, "stores values in a form in which the drill cannot find them"))
+}
+
 /// Returns one of `texts` that a file in the directory or below it contains.
-pub(super) fn find(directory: &Path, texts: &[String]) -> io::Result<Option<String>> {
+fn find(directory: &Path, texts: &[String]) -> io::Result<Option<String>> {
     for entry in fs::read_dir(directory)? {
         let (kind, path) = entry.and_then(|entry| Ok((entry.file_type()?, entry.path())))?;
         let bytes = match kind.is_file().then(|| fs::read(&path)) {
