@@ -240,7 +240,7 @@ warnings! {
         "Erased data is still in the store file.",
         "Anyone who can read the file can recover it. Restart the node, or stop it and compact. Both rewrite the \
          file, which needs free space for a copy of the remaining data.",
-        "starling compact";
+        "systemctl restart starling";
     NO_KEEPER "no-keeper"
         "A space has a retention policy, but none of its keepers may still prune.",
         "Nothing is pruned and no document expires, so the store grows. No data is lost. An admin can name a \

@@ -82,8 +82,14 @@ fn split(command: &str) -> Vec<String> {
     words
 }
 
-/// The overdue edits of one space that `readmit` has left for a person: each document with the hosts that hold one.
-pub(super) struct Clashes(BTreeMap<String, BTreeSet<usize>>);
+/// The overdue edits of one space that `readmit` has left for a person, by document.
+pub(super) struct Clashes(BTreeMap<String, Vec<Clash>>);
+
+struct Clash {
+    holder: usize,
+    /// `None` if its key is no longer a member's.
+    author: Option<usize>,
+}
 
 impl Clashes {
     /// Readmits every hidden change that does not clash.
@@ -93,7 +99,7 @@ impl Clashes {
         documents: &mut Documents,
         space: usize,
     ) -> Result<Self, Halt> {
-        let (hosts, mut clashes) = (agreement.hosts(site, space, 0), BTreeMap::<_, BTreeSet<_>>::new());
+        let (hosts, mut clashes) = (agreement.hosts(site, space, 0), BTreeMap::<_, Vec<_>>::new());
         for &host in &hosts {
             reading::agreed(site, agreement, (&hosts, space), DATA).await?;
             if !reading::quarantine(site, host, space).await?.is_empty() {
@@ -105,17 +111,19 @@ impl Clashes {
         reading::agreed(site, agreement, (&hosts, space), DATA).await?;
         for &host in &hosts {
             for item in reading::quarantine(site, host, space).await? {
-                clashes.entry(item.doc).or_default().insert(host);
+                let author = agreement.roster.keys.iter().find(|(_, key)| **key == item.writer.author);
+                let clash = Clash { holder: host, author: author.map(|(author, _)| *author) };
+                clashes.entry(item.doc).or_default().push(clash);
             }
         }
         Ok(Self(clashes))
     }
 
-    /// The fate of each side's edits of a document. After rival prunes, hosts of both sides list the loser.
+    /// The fate of each side's edits of a document. After rival prunes, hosts of either side list the loser.
     pub(super) fn doubts(&self, name: &str, isolated: &[usize]) -> [Delivery; 2] {
-        let holders = || self.0.get(name).into_iter().flatten();
-        let on_main = holders().any(|host| !isolated.contains(host));
-        [on_main, holders().next().is_some()]
+        let clashes = self.0.get(name).map_or(&[][..], Vec::as_slice);
+        let mut hosts = clashes.iter().flat_map(|clash| [Some(clash.holder), clash.author]).flatten();
+        [hosts.any(|host| !isolated.contains(&host)), !clashes.is_empty()]
             .map(|is_listed| if is_listed { Delivery::Doubtful } else { Delivery::Certain })
     }
 
@@ -127,7 +135,8 @@ impl Clashes {
         documents: &mut Documents,
         (space, draws): (usize, &mut Draws),
     ) -> Result<(), Halt> {
-        let (holders, choice) = (BTreeSet::from_iter(self.0.values().flatten().copied()), draws.below(3));
+        let (holders, choice) =
+            (BTreeSet::from_iter(self.0.values().flatten().map(|clash| clash.holder)), draws.below(3));
         for host in holders {
             if choice == 0 {
                 self.0.keys().for_each(|name| documents.release(space, name));

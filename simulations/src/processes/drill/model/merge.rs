@@ -91,8 +91,19 @@ fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> B
             } else if is_concurrent && operation.effect == Effect::Delete {
                 // A document that was deleted and edited survives, with values that the deletion had seen.
                 optional.extend(&operation.removed);
+            } else if has(Effect::Observed) {
+                // A revert sets a counter, although the drill records only the difference.
+                optional.extend(operation.removed.iter().filter(|item| item.place == Place::Counter));
             }
         }
+    }
+    // A unique value that one side has put back is still the value that the other side knowingly replaced.
+    for (this, that) in [(&own[0], &own[1]), (&own[1], &own[0])] {
+        let is_replaced = |item: &&Item| {
+            let mut removed = that.iter().flat_map(|operation| &operation.removed);
+            item.atom.number().is_some() && removed.any(|other| other.atom == item.atom)
+        };
+        optional.extend(this.iter().flat_map(|operation| &operation.added).filter(is_replaced));
     }
     let is_required = |item: &Item| {
         // Equal writes of a flag count once, so replacing one of them replaces both.
