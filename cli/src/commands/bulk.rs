@@ -126,14 +126,14 @@ impl Report {
     }
 
     /// Prints the summary. Fails if a document failed or a place was left alone.
-    pub(crate) fn end(self) -> Result<(), Failure> {
+    pub(crate) fn end(self, out: &Output) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         let counts =
             self.effects.iter().map(|(effect, count)| format!("{count} {}", effect.name().replace('-', " ")));
         let counts =
             Vec::from_iter(counts.chain((self.failed > 0).then(|| format!("{} failed", self.failed))));
         let details = if counts.is_empty() { String::new() } else { format!(": {}", counts.join(", ")) };
-        note(&format!("{}{details}", counted(self.documents(), "document")));
+        out.summary(&format!("{}{details}", counted(self.documents(), "document")));
         if let Some(exit) = self.first_failure {
             return Err(Failure::new(
                 exit,

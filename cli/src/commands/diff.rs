@@ -54,7 +54,7 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
         };
         report.pages(out, page).await?;
         let count = report.documents();
-        report.end()?;
+        report.end(out)?;
         (count, "documents")
     } else {
         let query = DiffQuery { from: args.from.unwrap_or_default(), to: args.to };

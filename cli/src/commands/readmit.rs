@@ -127,7 +127,7 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
     let documents = BTreeSet::from_iter(restored.iter().map(|item| &item.doc)).len() as u64;
     let changes = counted(restored.iter().map(|item| item.restored).sum(), "change");
     let verb = if args.dry_run { "would restore" } else { "restored" };
-    note(&format!("{verb} {changes} in {}", counted(documents, "document")));
+    out.summary(&format!("{verb} {changes} in {}", counted(documents, "document")));
     let remaining = all.items.iter().map(|item| item.remaining).sum();
     if args.dry_run && remaining > 0 {
         note(&format!("{} would stay hidden; `starling quarantine` shows why", counted(remaining, "change")));

@@ -97,7 +97,7 @@ async fn revert_many(
         session.client.revert(space, &request).await
     };
     report.pages(out, page).await?;
-    report.end()?;
+    report.end(out)?;
     if !args.dry_run {
         write::confirm_all(&session, space, args.write.confirm).await?;
     }

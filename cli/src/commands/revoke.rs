@@ -235,7 +235,7 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     }
     if !change.equals.is_empty() {
         lines.push(format!(
-            "warning: {} can still revoke this admin in turn; repeat the revocation from a more senior admin",
+            "warning: {} can still revoke this admin in turn; repeat the revocation from a more senior admin, if there is one",
             names(&change.equals)
         ));
     }

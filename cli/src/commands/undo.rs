@@ -108,7 +108,7 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
         report.pages(out, page).await?;
         unknown.extend(request.unit.filter(|_| report.documents() == before));
     }
-    report.end()?;
+    report.end(out)?;
     if !unknown.is_empty() {
         return Err(not_found(&format!("of unit {}", unknown.join(", "))).because(
             "a command that changed nothing leaves no unit, and this node may not have received it yet",

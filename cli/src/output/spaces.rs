@@ -105,6 +105,14 @@ impl Output {
         self.spaces.current = Some((space.clone(), layout));
     }
 
+    /// Prints a command's summary on stderr, after the name of its space if it runs in several.
+    pub(crate) fn summary(&self, text: &str) {
+        match &self.spaces.current {
+            Some((space, _)) => super::note(&format!("{}: {text}", space.text)),
+            None => super::note(text),
+        }
+    }
+
     pub(crate) fn leave_space(&mut self) -> io::Result<()> {
         self.out.prefix.clear();
         let Some(((space, layout), held)) = self.spaces.current.take().zip(self.out.held.take()) else {

@@ -62,6 +62,7 @@ fn the_guide_replaces_the_founder_whose_write_off_ends_when_it_is_heard() {
     }
     assert!(text(&new, "get d /n").contains('5'));
     [&b, &c, &new].into_iter().for_each(|node| until_state(node, &founder, "left"));
+    assert_eq!(json(&b, "status")["lag"][0]["others"], 2, "the founder is not counted");
     assert!(ask(&b, "undo --author a --since 1h --yes").stderr.contains(&founder));
 
     let old = start(home.path(), "a", "a");

@@ -175,9 +175,9 @@ fn the_guide_keeps_shops_apart_through_a_lost_hub_and_a_theft() {
     hang_up(chain.running.get_mut("hub-2").unwrap());
     until("the reload", TIMEOUT, || chain.running["hub-2"].log().contains("bootstrap_skipped"));
     chain.shell("hub-2", "starling space show shop-8").expect(3);
-    chain
-        .shell("office", "starling --space '*' charter && starling --space '*' readmit --all --dry-run")
-        .expect(0);
+    let line = "starling --space '*' charter && starling --space '*' readmit --all --dry-run";
+    let summaries = chain.shell("office", line).expect(0).stderr;
+    assert!(summaries.contains("\nshop-9: would restore 0 changes"), "{summaries}");
 
     let grant = "starling --space shop-9 invite --admin-key";
     chain.follow("Replace the admin key", "");

@@ -41,7 +41,7 @@ pub struct StoreStatus {
 pub struct Lag {
     /// ID of the space.
     pub space: String,
-    /// Members besides this node.
+    /// Members besides this node, except those that were written off.
     pub others: u64,
     /// Number of those members that had exactly this node's current data.
     pub in_sync: u64,

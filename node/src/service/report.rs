@@ -157,7 +157,9 @@ pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration, uptime:
 
 /// Computes the replication lag of a space. Returns `None` if it has no other members.
 pub(super) fn lag(space: &SpaceSnapshot, mut others: Vec<Member>) -> Option<Lag> {
-    others.retain(|member| member.state != MemberState::Own);
+    // Only a member that was written off has left without a reason.
+    let is_written_off = |member: &Member| member.state == MemberState::Left && member.reason.is_none();
+    others.retain(|member| member.state != MemberState::Own && !is_written_off(member));
     let own = space.report.changes;
     let distance = |member: &Member| {
         let distance = |changes| Distance {

@@ -27,14 +27,15 @@ pub(super) async fn revoke_stolen(
         return Ok(false);
     };
     agreement.roster.closed.extend(agreement::closed(site, by).await?);
-    // Without that flag, the operator closes a further secret only if the command points it out.
-    let secret = site.secrets.current.get(&(SHARED, None)).filter(|_| !has_sites);
-    if secret
-        .is_some_and(|secret| (output.stdout + &output.stderr).contains(&format!("{:.8}", secret.invite)))
-    {
-        return close(site, agreement, by, (SHARED, None)).await;
+    // The operator closes a further secret of the host only if the command points it out.
+    let (printed, mut is_done) = (output.stdout + &output.stderr, true);
+    for slot in site.secrets.slots(on) {
+        let is_named = |secret: &Secret| printed.contains(&format!("{:.8}", secret.invite));
+        if site.secrets.current.get(&slot).is_some_and(is_named) || printed.contains("invites stay open") {
+            is_done &= close(site, agreement, by, slot).await?;
+        }
     }
-    Ok(true)
+    Ok(is_done)
 }
 
 /// Revokes the key of a host that was lost and replaced.

@@ -9,7 +9,7 @@ use super::forgetting::Forgetting;
 use super::hosts::Hosts;
 use super::ledger::Shared;
 use super::model::Delivery;
-use super::record::Taken;
+use super::record::{self, Taken};
 use super::repairs::{self, Clashes};
 use super::secrets::SHARED;
 use super::site::Site;
@@ -19,6 +19,7 @@ use crate::processes::fleet::Outage;
 use crate::processes::judge::Observed;
 use crate::properties::Finding;
 use crate::properties::recovery::CURRENT;
+use crate::record::Violation;
 use crate::scenario::drill::{Kind, Rules, State, Step};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario, Span};
@@ -99,10 +100,17 @@ impl<'a> Operator<'a> {
             }
             clock.sleep_until(step.at.0).await;
             self.ledger.borrow_mut().action = (!step.kind.writes()).then_some((faults + taken.len()) as u32);
+            if !step.kind.writes() {
+                self.hosts.site.remark(&record::describe(step, &self.ledger.borrow().names))?;
+            }
+            let known = self.ledger.borrow().findings.violations.len();
             let (from, result) = (clock.now(), self.take(step).await);
             taken.extend((!step.kind.writes()).then_some(Taken { step, from, to: clock.now() }));
             if let Err(Halt::Violated(findings)) = &result {
                 self.ledger.borrow_mut().report(findings.clone());
+            }
+            for violation in &self.ledger.borrow().findings.violations[known..] {
+                self.hosts.site.remark(&self.describe(violation))?;
             }
             self.note_violation((index + 1).min(steps.len()));
             result?;
@@ -123,12 +131,13 @@ impl<'a> Operator<'a> {
         let node = violation.node.unwrap_or(0) as usize;
         site.log(&["on", site.fleet.name(node), "status"]);
         site.log(&["on", site.fleet.name(node), "ls", "--values", "--space", "*"]);
-        let describe = |violation: &crate::record::Violation| {
-            let node = violation.node.map_or("the fleet", |node| &ledger.names[node as usize]);
-            let document = violation.document.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
-            format!("Violates {}: {node} {}{document}", violation.name, violation.words)
-        };
-        site.script.borrow_mut().end(ledger.findings.violations.iter().map(describe));
+        site.script.borrow_mut().end(ledger.findings.violations.iter().map(|found| self.describe(found)));
+    }
+
+    fn describe(&self, violation: &Violation) -> String {
+        let node = violation.node.map_or("the fleet", |node| self.hosts.site.fleet.name(node as usize));
+        let document = violation.document.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+        format!("Violates {}: {node} {}{document}", violation.name, violation.words)
     }
 
     /// Returns the number of steps up to the first violation, and the counters of the run.

@@ -75,13 +75,17 @@ fn delivery(ledger: &Ledger, write: &Write) -> Option<Delivery> {
 /// The record of the first of `actions`. A revocation lasts until its host has been replaced.
 fn action(actions: &[Taken], names: &[String], end: Time) -> FaultRecord {
     let Taken { step, from, mut to } = actions[0];
-    let (kind, on, by) = (word(step.kind), &names[step.on], &names[step.by]);
     if step.kind == Kind::Revoke {
         let replaces = |later: &&Taken| (later.step.kind, later.step.on) == (Kind::Replace, step.on);
         to = actions.iter().find(replaces).map_or(end, |later| later.to);
     }
-    let what = kind.replace('-', " ");
-    let words = match step.kind {
+    let span = FaultSpan { from_us: from, to_us: to, nodes: vec![step.on as u32] };
+    FaultRecord { drawn: step.is_drawn, ..FaultRecord::action(&word(step.kind), describe(step, names), span) }
+}
+
+pub(super) fn describe(step: Step, names: &[String]) -> String {
+    let (what, on, by) = (word(step.kind).replace('-', " "), &names[step.on], &names[step.by]);
+    match step.kind {
         Kind::Revoke => format!("{what} {on} at {by}"),
         Kind::Isolate => format!("isolate {on}, {}", word(step.state)),
         Kind::Heal | Kind::Outlast => what,
@@ -89,7 +93,5 @@ fn action(actions: &[Taken], names: &[String], end: Time) -> FaultRecord {
         _ if step.rotates => format!("{what} {on}, then rotate its key"),
         _ if step.is_spare => format!("{what} {on} with a spare"),
         _ => format!("{what} {on}"),
-    };
-    let span = FaultSpan { from_us: from, to_us: to, nodes: vec![step.on as u32] };
-    FaultRecord { drawn: step.is_drawn, ..FaultRecord::action(&kind, words, span) }
+    }
 }

@@ -47,6 +47,7 @@ async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Wa
     };
     let fault = |why: &str| Finding::at(REPAIRED, node, format!("warns {code}, and `{command}` {why}"));
     if words.iter().any(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase())) {
+        site.log(&["on", site.fleet.name(node), "status"]);
         agreement.report(fault("has a placeholder"));
         return Ok(());
     }

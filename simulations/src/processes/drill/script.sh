@@ -4,7 +4,8 @@
 set -u
 T=$(mktemp -d)
 declare -A dir pid program port seeds blocked
-trap 'jobs -p | xargs -r kill -9; wait 2>/dev/null; rm -rf "$T"' EXIT
+# A job that is killed before it starts its program runs this trap too.
+trap '[[ $BASHPID != "$$" ]] || { jobs -p | xargs -r kill -9; wait 2>/dev/null; rm -rf "$T"; }' EXIT
 
 run() { "${program[$1]:-${STARLING:-starling}}" --data-dir "${dir[$1]}" "${@:2}" </dev/null; }
 on() { echo "$1\$ starling ${*:2}"; run "$@" | tee "$T/out"; }
@@ -22,7 +23,7 @@ cut() { blocked[$1 $2]=1 blocked[$2 $1]=1 && peers "$1" "$2" block; peers "$2" "
 heal() { unset "blocked[$1 $2]" "blocked[$2 $1]" && peers "$1" "$2" unblock; peers "$2" "$1" unblock; }
 stop() { kill "-$2" "${pid[$1]}" && wait "${pid[$1]}" 2>/dev/null; unset "pid[$1]"; }
 reload() { kill -HUP "${pid[$1]}"; }
-interrupt() { kill "$!"; }
+interrupt() { sleep 1 && kill "$!"; }
 spawn() { "${program[$1]:-${STARLING:-starling}}" --data-dir "${dir[$1]}" "${@:2}" >>"$T/$1.log" 2>&1 </dev/null & }
 start() {
     local other joins=()

@@ -146,6 +146,11 @@ impl<'a> Site<'a> {
         script.add(words);
     }
 
+    /// Adds a comment to `operator.log`.
+    pub(super) fn remark(&self, words: &str) -> io::Result<()> {
+        self.sandbox.log_operator(&format!("# {words}\n"))
+    }
+
     /// Runs `starling` on a host.
     pub(super) async fn attempt(&self, node: usize, arguments: &[&str]) -> Result<Output, Halt> {
         self.log(&[&["on", self.fleet.name(node)], arguments].concat());
