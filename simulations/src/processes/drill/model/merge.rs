@@ -91,8 +91,8 @@ fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> B
             } else if is_concurrent && operation.effect == Effect::Delete {
                 // A document that was deleted and edited survives, with values that the deletion had seen.
                 optional.extend(&operation.removed);
-            } else if has(Effect::Observed) {
-                // A revert sets a counter, although the drill records only the difference.
+            } else if has(Effect::Observed) || is_concurrent && all().any(resets_counter) {
+                // A revert, or the undo of a write, sets a counter, although the drill records only the difference.
                 optional.extend(operation.removed.iter().filter(|item| item.place == Place::Counter));
             }
         }
@@ -116,6 +116,10 @@ fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> B
     let (must, mut may): (Vec<Item>, Vec<Item>) = merged.items.iter().cloned().partition(is_required);
     may.extend(optional.into_iter().filter(|item| !merged.items.contains(item)).cloned());
     Bounds { must, may, contested }
+}
+
+fn resets_counter(operation: &&Operation) -> bool {
+    operation.undoes.is_some() && operation.removed.iter().any(|item| item.place == Place::Counter)
 }
 
 impl Evidence {
