@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::annotation::{Annotation, SeqRange};
-use super::index::ChangeRef;
+use super::index::{ChangeRef, Effect};
 use super::merge::Scope;
 use super::saved::{SavedEdit, value_digest};
+use super::tag::Intent;
 use super::{Document, Edit, EditError, Json, PastChange, Pointer, ReadError};
 use crate::id::ChangeHash;
 use planner::{Planner, Reversed};
@@ -125,6 +126,7 @@ impl Document {
             is_partial: false,
             error: None,
         };
+        let changes = &self.with_clearings(changes);
         let selected =
             changes.changes.iter().map(|hash| self.index.node_of(hash).ok_or(ReadError::UnknownHead(*hash)));
         let runs = planner::runs(&self.index, &selected.collect::<Result<Vec<_>, _>>()?);
@@ -154,6 +156,28 @@ impl Document {
             Inverse { edits: annotate(reversed, &plain), value: undo.value.as_ref().map(value_digest) };
         undo.annotation.inverse = Some(Arc::new(inverse));
         Ok(undo)
+    }
+
+    /// Adds the change that an increment made first, to create a deleted document again. A hash selects only the second.
+    fn with_clearings(&self, selection: &Undoable) -> Undoable {
+        let mut all = Undoable { changes: Vec::new(), ..selection.clone() };
+        for change in &selection.changes {
+            let clearing = self.clearing_of(change).filter(|clearing| all.cancelled.insert(*clearing));
+            all.changes.extend(clearing.into_iter().chain([*change]));
+        }
+        all
+    }
+
+    fn clearing_of(&self, increment: &ChangeHash) -> Option<ChangeHash> {
+        let (index, change) = (&self.index, self.index.node_of(increment)?);
+        let &[before] = index.dependencies(change) else { return None };
+        let node = index.node(before);
+        let only_clears = index.node(change).intent == Intent::Increment
+            && !node.is_empty()
+            && index.starts_afresh(before)
+            && index.ops_of(before).all(|op| index.op(op).effect == Effect::Delete);
+        let write = |hash| index.past_change(hash).map(|change| (change.actor, change.time_seconds));
+        (only_clears && write(&node.hash) == write(increment)).then_some(node.hash)
     }
 
     fn seqs(&self, run: &[ChangeRef]) -> Result<SeqRange, ReadError> {

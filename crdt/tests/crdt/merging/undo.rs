@@ -121,6 +121,27 @@ fn each_story_ends_as_told_and_a_prune_changes_nothing() {
     assert_survives_prune(&mut fleet);
 }
 
+#[test]
+fn undoing_by_hash_an_increment_that_created_a_document_again_deletes_it() {
+    let mut fleet = Fleet::new(2);
+    for (name, before, expected) in [("cleared", "0 rm", "none"), ("emptied", "0 rm; 0 put {}", "{}")] {
+        fleet.run(0, name, &counters(r#"put {"n":#1}"#));
+        play(&mut fleet, name, before);
+        fleet.wait(2);
+        let mut filter = ChangeFilter::default();
+        filter.hashes = vec![fleet.run(0, name, "inc /n 5").to_string()];
+        fleet.heal();
+        assert_eq!(fleet.undo(1, name, &filter, &unit(9)), [""; 0]);
+        fleet.heal();
+        assert_eq!(fleet.shown(name), expected);
+    }
+    let mut deletion = ChangeFilter::default();
+    deletion.unit = Some(unit(1));
+    assert_eq!(fleet.undo(0, "cleared", &deletion, &unit(10)), [""; 0]);
+    fleet.heal();
+    assert_eq!(fleet.shown("cleared"), counters(r#"{"n":#1}"#));
+}
+
 fn assert_survives_prune(fleet: &mut Fleet) {
     let before = fleet.mesh.contents(0, fleet.space);
     fleet.mesh.set_retention(fleet.space, [10, 100], &[0]);

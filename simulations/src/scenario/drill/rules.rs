@@ -17,6 +17,8 @@ pub(crate) struct Rules {
     done: BTreeSet<(usize, Kind)>,
     isolated: Vec<usize>,
     state: State,
+    /// The member at which the operator finishes the replacement of an isolated host.
+    helper: Option<usize>,
     has_amended: bool,
 }
 
@@ -31,6 +33,7 @@ impl Rules {
             done: BTreeSet::new(),
             isolated: Vec::new(),
             state: State::Apart,
+            helper: None,
             has_amended: false,
         }
     }
@@ -117,18 +120,22 @@ impl Rules {
             Kind::Revoke if self.state == State::Empty && !is_unaware(by) && !self.behind_nat[on] => {
                 "the new host needs this hub"
             }
+            Kind::Revoke if self.helper == Some(on) => {
+                "the operator needs this host to finish the replacement"
+            }
             _ => return Ok(()),
         };
         Err(refusal.into())
     }
 
-    fn apply(&mut self, &Step { kind, on, with, state, .. }: &Step) {
+    fn apply(&mut self, &Step { kind, on, by, with, state, .. }: &Step) {
         self.has_amended |= kind.amends();
         match kind {
             Kind::Revoke => drop(self.members.remove(&on)),
             Kind::Isolate => {
                 (self.isolated, self.state, self.has_amended) =
                     ([on].into_iter().chain(with).collect(), state, false);
+                self.helper = (state == State::Empty).then_some(by);
             }
             Kind::Heal => self.isolated.clear(),
             _ => {}
