@@ -8,3 +8,9 @@ pub use crate::view::preview::{Preview, preview_readmission};
 pub fn is_of_store(position: crate::id::Position, store: crate::id::StoreId) -> bool {
     u64::try_from(u128::from_be_bytes(position.store.0).wrapping_sub(u128::from_be_bytes(store.0))).is_ok()
 }
+
+/// Returns true if any statement that admitted `key` gave it this name, even one that was struck.
+#[must_use]
+pub fn has_had_name(charter: &crate::charter::Charter, key: crate::id::AuthorKey, name: &str) -> bool {
+    charter.names_of(key).any(|known| known.as_str() == name)
+}

@@ -136,6 +136,24 @@ fn a_replacement_takes_the_name_and_the_dead_host_is_cleared_with_an_offline_key
 }
 
 #[test]
+fn a_host_that_was_renamed_still_makes_its_first_name_ambiguous() {
+    let home = tempfile::tempdir().unwrap();
+    let (hub, ticket) = hub(home.path());
+    let directory = home.path().join("renamed").display().to_string();
+    let identity = run(["--data-dir", &directory, "--output", "json", "id"]).expect(0).json();
+    let renamed = identity["key"].as_str().unwrap().to_owned();
+    for (role, name) in [("writer", "shop"), ("admin", "other")] {
+        hub.run(&["grant", &renamed, "--role", role, "--name", name]).expect(0);
+    }
+    let shop = joined(&home.path().join("shop"), "shop", &ticket);
+    for command in [&["revoke", "shop", "--yes"][..], &["undo", "--author", "shop", "--since", "1h", "--yes"]]
+    {
+        let refusal = hub.run(command).expect(2).stderr;
+        assert!(refusal.contains(&renamed) && refusal.contains(&key(&shop)), "{refusal}");
+    }
+}
+
+#[test]
 fn a_rotated_founder_keeps_its_rights_and_the_old_key_is_retired() {
     let home = tempfile::tempdir().unwrap();
     let (hub, ticket) = hub(home.path());

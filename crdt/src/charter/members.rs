@@ -59,6 +59,12 @@ impl Charter {
         chains.map(|holder| holder.key).collect()
     }
 
+    /// The name in each statement that admitted `key` or its predecessors.
+    pub(crate) fn names_of(&self, key: AuthorKey) -> impl Iterator<Item = Label> + '_ {
+        let titles = self.authority.given(key).iter();
+        titles.filter_map(|title| name_in(self, self.authority.title(*title).chain[0].link?))
+    }
+
     /// The retired keys that first held the live titles of `key`.
     pub(crate) fn original_keys(&self, key: AuthorKey) -> Vec<AuthorKey> {
         let first = self.authority.live(key).iter().map(|title| self.authority.title(*title).chain[0].key);

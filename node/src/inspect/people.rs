@@ -7,6 +7,7 @@ use starling_crdt::{
     charter::Charter,
     document::PastChange,
     id::{AuthorKey, ChangeHash},
+    internal::has_had_name,
 };
 
 use super::{Inspected, Inspector, load_problem, moment, problem, store_problem};
@@ -23,7 +24,10 @@ impl Inspector<'_> {
         if let Ok(key) = text.parse::<AuthorKey>() {
             return Ok(keys(key));
         }
-        let named: Vec<_> = self.names.iter().filter(|(_, name)| *name == text).collect();
+        // A thief can give a stolen host another name, which must not make its first one mean the replacement.
+        let is_named =
+            |(key, name): &(&AuthorKey, &String)| *name == text || has_had_name(&charter, **key, text);
+        let named: Vec<_> = self.names.iter().filter(is_named).collect();
         let digits = text.to_ascii_lowercase();
         let found = if named.is_empty() && digits.len() >= PREFIX_DIGITS_MIN {
             self.names.iter().filter(|(key, _)| key.to_string().starts_with(&digits)).collect()

@@ -359,7 +359,7 @@ fn find_member(charter: &Charter, roster: &Roster, text: &str) -> Result<AuthorK
         !charter.is_member(key)
             && own.any(|statement| matches!(statement.kind(), StatementKind::Succession(_)))
     };
-    roster.resolve_unique(text, has_rotated)
+    roster.resolve_unique(charter, text, has_rotated)
 }
 
 fn find_statement(

@@ -4,8 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use starling_api::{Code, Problem, duration, member::Holder};
 use starling_crdt::{
+    charter::Charter,
     feature::Feature,
     id::{AuthorKey, SpaceId},
+    internal::has_had_name,
     presence::State,
     replica::MemberReport,
 };
@@ -66,10 +68,11 @@ impl Roster {
 
     /// Resolves `text` to exactly one key, for a command that changes rights.
     ///
-    /// A host chooses its own name and can change it, so the name it joined under also matches, and no match takes
+    /// A host chooses its own name and can change it, so every name that it joined under also matches, and no match takes
     /// precedence. Keys for which `is_superseded` is true match only in full.
     pub(super) fn resolve_unique(
         &self,
+        charter: &Charter,
         text: &str,
         is_superseded: impl Fn(AuthorKey) -> bool,
     ) -> Result<AuthorKey, ServiceError> {
@@ -78,7 +81,7 @@ impl Roster {
         }
         let matches = |report: &&MemberReport| {
             report.name.as_deref() == Some(text)
-                || report.member.name.as_ref().is_some_and(|name| name.as_str() == text)
+                || has_had_name(charter, report.member.key, text)
                 || (text.len() >= PREFIX_DIGITS_MIN && report.member.key.to_string().starts_with(text))
         };
         let found: Vec<_> = self

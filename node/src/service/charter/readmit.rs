@@ -129,17 +129,17 @@ async fn find_authors(
     roster: &Roster,
     text: &str,
 ) -> Result<BTreeSet<AuthorKey>, ServiceError> {
-    let error = match roster.resolve_unique(text, |_| false) {
-        Ok(key) => return Ok([key].into()),
-        Err(error) => error,
-    };
     let charter = node.run_blocking(move |reader| -> Result<_, ServiceError> {
         Ok(Charter::load(&*reader.store().snapshot()?, &reader.space(space)?)?)
     });
     let charter = charter.await??;
+    let error = match roster.resolve_unique(&charter, text, |_| false) {
+        Ok(key) => return Ok([key].into()),
+        Err(error) => error,
+    };
     let earlier = |key| charter.lineage(key).into_iter().filter(move |earlier| *earlier != key);
     let rotated = BTreeSet::from_iter(roster.names().into_keys().flat_map(earlier));
-    let latest = roster.resolve_unique(text, |key| rotated.contains(&key)).map_err(|_| error)?;
+    let latest = roster.resolve_unique(&charter, text, |key| rotated.contains(&key)).map_err(|_| error)?;
     Ok(earlier(latest).chain([latest]).collect())
 }
 

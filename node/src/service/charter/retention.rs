@@ -140,7 +140,7 @@ fn plan_retention(
         }
         None => {
             let policy = requested_policy(charter, request, own, |text| {
-                roster.resolve_unique(text, |key| !charter.is_member(key))
+                roster.resolve_unique(charter, text, |key| !charter.is_member(key))
             })?;
             (policy.clone(), planner.retention(policy)?)
         }

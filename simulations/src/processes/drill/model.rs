@@ -137,11 +137,13 @@ impl Log {
         number
     }
 
-    /// The unique values that `version` knows to be replaced.
+    /// The unique values that `version` knows to be replaced, and that no operation unknown to it has written again.
     pub(super) fn replaced(&self, version: &Version) -> BTreeSet<Atom> {
         let removed = version.seen.iter().flat_map(|number| &self.0[*number].removed).map(|item| &item.atom);
+        let unseen = self.0.iter().enumerate().filter(|(number, _)| !version.has_seen(*number));
+        let live = Vec::from_iter(unseen.flat_map(|(_, operation)| &operation.added).chain(&version.items));
         let is_replaced =
-            |atom: &&Atom| atom.number().is_some() && version.items.iter().all(|item| item.atom != **atom);
+            |atom: &&Atom| atom.number().is_some() && live.iter().all(|item| item.atom != **atom);
         removed.filter(is_replaced).cloned().collect()
     }
 

@@ -77,6 +77,7 @@ fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> B
     let is_contested = |place: &Place| {
         has(Effect::Delete)
             || has(Effect::Observed)
+            || is_concurrent && all().any(|operation| operation.has_created && operation.undoes.is_some())
             || own.iter().all(|side| touches(side, *place))
                 && all()
                     .any(|operation| operation.effect == Effect::Replace && operation.places.contains(place))
