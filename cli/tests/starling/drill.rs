@@ -49,9 +49,9 @@ fn subcommands(command: &[&str]) -> Vec<String> {
     rows.filter_map(|row| Some(row.split_whitespace().next()?.to_owned())).collect()
 }
 
-/// Runs the runbook drill with these keys replaced, in `directory`. Asserts its exit code and returns its output.
-fn drill(directory: &Path, keys: &str, options: &[&str], code: i32) -> String {
-    fs::write(directory.join("drill.toml"), format!("extends = 'runbook-drill'\n{keys}")).expect("a file");
+/// Runs a drill in `directory`. Asserts its exit code and returns its output.
+fn drill(directory: &Path, scenario: &str, options: &[&str], code: i32) -> String {
+    fs::write(directory.join("drill.toml"), scenario).expect("a file");
     fs::create_dir(directory.join("tmp")).expect("a directory");
     let mut command = starling(["sim", "processes", "drill.toml", "--logs", "logs"]);
     command.args(options).current_dir(directory).env("TMPDIR", directory.join("tmp"));
@@ -67,7 +67,7 @@ fn drill(directory: &Path, keys: &str, options: &[&str], code: i32) -> String {
 #[test]
 fn the_runbook_drill_holds() {
     let directory = tempfile::tempdir().expect("a directory");
-    let summary = drill(directory.path(), "", &[], 0);
+    let summary = drill(directory.path(), "extends = 'runbook-drill'", &[], 0);
     for action in ["revoke shop-1 at office-0", "replace hub-0", "restore office-0, then rotate its key"] {
         assert!(summary.contains(action), "{summary}");
     }
@@ -82,7 +82,8 @@ fn the_runbook_drill_holds() {
 fn a_drill_catches_a_program_that_rotates_a_stale_store() {
     let directory = tempfile::tempdir().expect("a directory");
     write_careless(directory.path(), r#"[ "$4" = rotate ] && set -- "$@" --allow-stale"#);
-    let keys = "group = [{ name = 'shop', count = 1 }]
+    let keys = "extends = 'runbook-drill'
+        group = [{ name = 'shop', count = 1 }]
         workload.documents = 1
         action = [{ kind = 'copy', on = 'shop', at = '0s' }, { kind = 'upgrade', on = 'shop', at = '7s' },
                   { kind = 'roll-back', on = 'shop', rotate = true, at = '7s' }]";
@@ -134,15 +135,14 @@ fn a_drill_runs_every_command_that_changes_data_membership_or_policy() {
 fn a_wrong_count_is_caught_and_shrunk_to_a_script() {
     let directory = tempfile::tempdir().expect("a directory");
     write_careless(directory.path(), &format!(r#"[ "$3" = inc ] && '{REAL}' "$@" >/dev/null"#));
-    let keys = "duration = '1s'
-        group = [{ name = 'shop', count = 1 }]
-        workload = { rate = 0.0, documents = 1 }
-        fault = []
-        action = [{ kind = 'splice', on = 'hub', at = '0s' }, { kind = 'inc', on = 'shop', at = '0s' }]";
+    let keys = "extends = 'fleet-drill'
+        rounds = 0
+        group = [{ name = 'host', count = 2 }]
+        action = [{ kind = 'splice', on = 'host-0', at = '0s' }, { kind = 'inc', on = 'host-1', at = '0s' }]";
     let summary = drill(directory.path(), keys, &["--binary", "./careless", "--shrink", "1"], 8);
     assert!(summary.contains("exact-counters"), "{summary}");
-    let path = directory.path().join("starling-runs/runbook-drill-processes-1.sh");
+    let path = directory.path().join("starling-runs/fleet-drill-processes-1.sh");
     let script = fs::read_to_string(path).expect("a script");
-    assert!(script.contains("\non shop-0 inc data/0 /count ") && !script.contains(" splice "), "{script}");
+    assert!(script.contains("\non host-1 inc data/0 /count ") && !script.contains(" splice "), "{script}");
     assert!(script.contains("\n# Violates exact-counters: "), "{script}");
 }

@@ -47,6 +47,8 @@ pub(crate) struct Write {
     pub(crate) is_confirmed: bool,
     /// True if its author was revoked by a node that may not have had it.
     pub(crate) is_late: bool,
+    /// True if it lost a conflict that the operator has resolved.
+    pub(crate) is_resolved: bool,
 }
 
 impl Write {
@@ -61,7 +63,8 @@ impl Write {
             (&other.document, other.field) == (&self.document, self.field)
                 && other.acknowledged.is_none_or(|at| at >= self.sent)
         };
-        view.contains(&self.number)
+        self.is_resolved
+            || view.contains(&self.number)
             || self.field.is_some() && view.iter().filter_map(|number| writes.get(number)).any(replaces)
     }
 

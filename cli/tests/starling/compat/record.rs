@@ -117,6 +117,7 @@ fn simulations(out: &Path) {
     fs::copy(sources.join("tests/every-fault.toml"), out.join("every-fault.toml")).unwrap();
     fs::copy(sources.join("scenarios/one-way-firewall.toml"), out.join("scenario.toml")).unwrap();
     fs::copy(sources.join("drills/runbook-drill.toml"), out.join("drill.toml")).unwrap();
+    fs::copy(sources.join("drills/sites-drill.toml"), out.join("rounds.toml")).unwrap();
     fs::copy(sources.join("scenarios/prune-long-absence.toml"), out.join("retention.toml")).unwrap();
     fs::write(out.join("revocation.toml"), include_str!("revocation.toml")).unwrap();
     fs::write(out.join("fork.toml"), include_str!("fork.toml")).unwrap();
@@ -135,9 +136,16 @@ fn simulations(out: &Path) {
 
 /// The recorded scenarios use each section of the format, and each key of a group and of the workload.
 fn assert_scenario_keys(out: &Path) {
-    let texts =
-        ["every-fault.toml", "revocation.toml", "fork.toml", "drill.toml", "retention.toml", "spaces.toml"]
-            .map(|name| fs::read_to_string(out.join(name)).unwrap());
+    let texts = [
+        "every-fault.toml",
+        "revocation.toml",
+        "fork.toml",
+        "drill.toml",
+        "rounds.toml",
+        "retention.toml",
+        "spaces.toml",
+    ]
+    .map(|name| fs::read_to_string(out.join(name)).unwrap());
     let lines = texts.iter().flat_map(|text| text.lines());
     let used: Vec<&str> =
         lines.filter_map(|line| line.trim_start_matches('[').split([' ', ']']).next()).collect();

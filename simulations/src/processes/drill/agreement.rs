@@ -142,6 +142,21 @@ impl Agreement {
         self.check(finding.property, Some(finding));
     }
 
+    /// Records that the operator gives up these writes of the workload.
+    pub(super) fn give_up(&self, numbers: impl Iterator<Item = u64>) {
+        for number in numbers {
+            self.ledger.borrow_mut().writes.entry(number).and_modify(|write| write.is_resolved = true);
+        }
+    }
+
+    /// Records that the operator has seen the warning about the writes that are hidden now, and has dismissed it.
+    pub(super) fn accept_hidden(&self) {
+        let mut ledger = self.ledger.borrow_mut();
+        for node in ledger.members() {
+            ledger.hosts[node].shown = ledger.hosts[node].view.clone();
+        }
+    }
+
     /// Adds a process that is neither a member for long nor an intruder.
     pub(super) fn add_process(&self) {
         self.ledger.borrow_mut().add(Standing::Guest);

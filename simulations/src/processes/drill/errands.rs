@@ -58,7 +58,8 @@ pub(super) async fn maintain(site: &Site<'_>, agreement: &Agreement, step: Step)
 
 /// Joins another space and leaves it. Its secret, if it has one, must not bring it back.
 pub(super) async fn leave(site: &mut Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
-    let (on, out, has_secret) = (step.on, site.unused_path("visited"), site.secrets.has_sites());
+    let (on, out) = (step.on, site.unused_path("visited"));
+    let has_secret = site.secrets.has_sites() && step.draws().below(3) > 0;
     let name = out.rsplit('/').next().unwrap_or_default().to_owned();
     let client = site.fleet.client(on);
     if has_secret {

@@ -11,7 +11,7 @@ use super::documents::Documents;
 use super::model::Delivery;
 use super::reading::{self, DATA};
 use super::site::Site;
-use super::traffic::INTERVAL;
+use super::traffic::{self, INTERVAL};
 use crate::properties::Finding;
 use crate::properties::recovery::REPAIRED;
 use crate::world::chance::Draws;
@@ -164,6 +164,9 @@ impl Clashes {
 
 async fn dismiss(site: &Site<'_>, agreement: &Agreement, at: (usize, usize), code: &str) -> Result<(), Halt> {
     let command = ["dismiss", code, "--admin-key", &site.secrets.admin_key];
+    if code == "hidden-changes" {
+        agreement.accept_hidden();
+    }
     agreement.amend(site, at, &command, Needs::Nothing).await.map(drop)
 }
 
@@ -177,9 +180,13 @@ pub(super) async fn resolve_all(
     let hosts = agreement.hosts(site, space, 0);
     let Some(&host) = hosts.iter().find(|host| !site.is_old(**host)) else { return Ok(()) };
     let (client, name) = (site.fleet.client(host), &site.secrets.spaces[space].name);
-    for document in reading::list(site, host, space, "").await?.contents().into_keys() {
+    let listing = reading::list(site, host, space, "").await?;
+    for document in listing.contents().into_keys() {
+        let shown = listing.value(&document).map(traffic::numbers).unwrap_or_default();
         let conflicts = client.conflicts(name, &document).await.map(|list| list.items).unwrap_or_default();
         for conflict in conflicts.iter().rev() {
+            let values = conflict.values.iter().filter_map(|value| value.value.as_ref());
+            agreement.give_up(values.flat_map(traffic::numbers).filter(|number| !shown.contains(number)));
             // An expiring document can be gone by now.
             site.attempt_in(host, space, &["resolve", &document, &conflict.pointer]).await?;
             documents.resolved(&(space, document.clone()));

@@ -155,7 +155,7 @@ async fn read(client: &Client, documents: &mut Documents) -> Result<Option<View>
 }
 
 /// The numbers of the writes whose values, such as `"w12-abc"`, are in `value`.
-fn numbers(value: &Value) -> Vec<u64> {
+pub(super) fn numbers(value: &Value) -> Vec<u64> {
     match value {
         Value::String(text) => {
             Vec::from_iter(text.strip_prefix('w').and_then(|text| text.split_once('-')?.0.parse().ok()))
