@@ -77,7 +77,10 @@ impl Removable {
             |key: AuthorKey| reported.revoked.iter().any(|member| member.key == key.to_string());
         let is_expected =
             |key| self.members.contains(&key) || self.secrets.contains(&key) || is_reported(key);
-        if before.members().any(|member| !after.is_member(member.key) && !is_expected(member.key)) {
+        // A restored node syncs before it prepares a removal, and may learn of other removals then.
+        let has_only_grown = before.statements().all(|statement| now.statement(statement.id()).is_some());
+        let known = if has_only_grown { now } else { before };
+        if known.members().any(|member| !after.is_member(member.key) && !is_expected(member.key)) {
             return Err("it removes a member that the node did not list");
         }
         let is_revoked = |text: &String| after.former_members().any(|member| is_named(&member, text));
