@@ -21,7 +21,7 @@ use crate::time::WallTime;
 pub(super) enum IfEmpty {
     /// Watchers learn that it is gone, unless it was already deleted.
     Report,
-    /// A new first change follows in this step.
+    /// A new first change follows in this step, or a base when a rival baseline is merged.
     Replace,
 }
 

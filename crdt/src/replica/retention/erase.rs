@@ -162,7 +162,11 @@ pub(super) fn erase_page(
         space.retention.overdue.erase(step, space.index, &erasures, released)?;
     }
     next.has_skipped |= run_page(step, "erase", names, |step, name| {
-        erase_document(writer, step, name, IfEmpty::Report).map_err(store_error)
+        // The new value may be a base of a rival baseline, which can be merged only after the erasure.
+        let is_in_rival =
+            writer.space().retention.rivals.iter().any(|rival| rival.baseline.manifest.contains_key(name));
+        let if_empty = if is_in_rival { IfEmpty::Replace } else { IfEmpty::Report };
+        erase_document(writer, step, name, if_empty).map_err(store_error)
     })?;
     Ok(next)
 }

@@ -139,6 +139,24 @@ fn an_edit_that_a_rival_keeper_pruned_during_an_erasure_is_listed() {
 }
 
 #[test]
+fn a_watcher_sees_no_deletion_while_the_new_value_is_in_a_rival_baseline() {
+    let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    leak(&mut mesh, space);
+    isolate(&mut mesh, 2);
+    mesh.set(2, space, "config", "/late", "1");
+    mesh.erase(0, space, "config");
+    mesh.put(0, space, "config", CLEAN);
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    mesh.heal();
+    wait(&mut mesh, 4 * PERIOD);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(CLEAN));
+    let effects = mesh.nodes.iter().flat_map(|node| &node.effects);
+    let changes = effects.filter(|effect| effect.starts_with("Changed") && effect.contains("config"));
+    assert_eq!(Vec::from_iter(changes.filter(|effect| effect.contains("deleted: true"))), [""; 0]);
+    assert!((0..3).all(|index| !holds(&mesh, index, "hunter2")));
+}
+
+#[test]
 fn an_edit_is_listed_although_the_erasing_side_pruned_more_often() {
     let (mut mesh, space) = fleet(3, 3, &[0, 2]);
     leak(&mut mesh, space);
