@@ -35,6 +35,9 @@ pub mod duration;
 pub mod evidence;
 pub mod exit;
 pub mod feed;
+#[cfg(feature = "filter")]
+#[doc(hidden)]
+pub mod filter;
 pub mod fleet;
 pub mod heads;
 #[doc(alias = "maintenance")]

@@ -52,6 +52,12 @@ impl From<Problem> for ServiceError {
     }
 }
 
+impl From<Box<Problem>> for ServiceError {
+    fn from(problem: Box<Problem>) -> Self {
+        Self(problem)
+    }
+}
+
 impl From<StoreError> for ServiceError {
     fn from(error: StoreError) -> Self {
         store(&error).into()

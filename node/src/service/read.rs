@@ -2,7 +2,6 @@
 //!
 //! They block, and check no access. History, blame and conflicts are in [`crate::inspect`].
 
-mod filter;
 mod names;
 mod scan;
 mod spaces;
@@ -25,7 +24,6 @@ use starling_crdt::{
 
 pub use super::charter::late::late_changes;
 pub use super::tokens::stored_tokens;
-pub(super) use filter::Filter;
 pub(super) use names::SpaceNames;
 pub use names::{find_space, space_names};
 pub(super) use scan::{Scan, parse_value};

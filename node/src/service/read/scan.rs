@@ -20,12 +20,13 @@ use starling_crdt::{
     view::{Reader, peek},
 };
 
-use super::{ValueCache, filter::Filter, position};
+use super::{ValueCache, position};
 use crate::{
     entries::LiveEntries,
     inspect::{self, Inspector},
     service::{ServiceError, limits::PAGE_ITEMS_MAX, refused, report},
 };
+use starling_api::filter::Filter;
 
 /// Documents, and entries, that one page tests against a filter.
 const SCANNED_MAX: usize = 4_096;
@@ -79,7 +80,7 @@ impl Scan<'_> {
                 Row::Entry(entry, _) => Some(entry.value.as_str().into()),
             };
             let selected = match (&filter, &text) {
-                (Some(filter), Some(text)) => filter.matches(&name, parse_value(text)?)?,
+                (Some(filter), Some(text)) => filter.matches(&name, &parse_value(text)?)?,
                 (Some(_), None) => false,
                 (None, _) => query.deleted || !row.is_deleted(),
             };

@@ -9,7 +9,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use starling_api::{Code, feed::Change, listing::ListingQuery};
 
 use super::Watch;
-use crate::service::{ServiceError, backend::Backend, read::Filter};
+use crate::service::{ServiceError, backend::Backend};
+use starling_api::filter::Filter;
 
 /// Most names remembered. Beyond that, every change to a name that does not match is reported.
 const MATCHING_MAX: usize = 65_536;
@@ -82,7 +83,7 @@ impl Selection {
     async fn matches(&self, node: &Backend, change: &Change) -> Result<bool, ServiceError> {
         let Some(value) = change.value.clone() else { return Ok(true) };
         let (filter, name) = (self.filter.clone(), change.name.clone());
-        match node.run_blocking(move |_| filter.matches(&name, value)).await? {
+        match node.run_blocking(move |_| filter.matches(&name, &value).map_err(ServiceError::from)).await? {
             Err(error) if error.code() != Code::Internal => {
                 tracing::warn!(
                     event = "watch_filter_failed",

@@ -2,6 +2,8 @@
 //!
 //! A filter gets the RFC's answer or an error, except that a `$time` compares as an instant. The constructs that
 //! multiply the work are refused, so only regular expressions need a time limit.
+//!
+//! This module only connects Starling's own crates. The compatibility guarantees do not cover it.
 
 mod evaluate;
 mod operand;
@@ -12,9 +14,8 @@ mod syntax;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use starling_api::{Code, Problem};
 
-use crate::service::ServiceError;
+use crate::{Code, Problem};
 use evaluate::Evaluator;
 use parse::SyntaxError;
 use syntax::Test;
@@ -24,10 +25,15 @@ const FILTER_BYTES_MAX: usize = 1_024;
 /// Time limit for the regular expressions of one document.
 const DOCUMENT_TIME_MAX: Duration = Duration::from_secs(2);
 
-pub(in crate::service) struct Filter(Test);
+/// A parsed filter.
+pub struct Filter(Test);
 
 impl Filter {
-    pub(in crate::service) fn parse(text: &str) -> Result<Self, ServiceError> {
+    /// Parses a filter.
+    ///
+    /// # Errors
+    /// The position and cause of a syntax error.
+    pub fn parse(text: &str) -> Result<Self, Box<Problem>> {
         parse::filter(text).map(Self).map_err(|SyntaxError { offset, cause }| {
             let position = text.char_indices().take_while(|(at, _)| *at < offset).count() + 1;
             Problem::new(Code::BadRequest, format!("invalid filter at position {position}: {cause}"))
@@ -36,8 +42,12 @@ impl Filter {
         })
     }
 
-    pub(in crate::service) fn matches(&self, name: &str, value: Value) -> Result<bool, ServiceError> {
-        Evaluator::until(Instant::now() + DOCUMENT_TIME_MAX).test(&self.0, &value).map_err(|error| {
+    /// Tests the value of the document `name`.
+    ///
+    /// # Errors
+    /// If a regular expression cannot be run within its limits.
+    pub fn matches(&self, name: &str, value: &Value) -> Result<bool, Box<Problem>> {
+        Evaluator::until(Instant::now() + DOCUMENT_TIME_MAX).test(&self.0, value).map_err(|error| {
             Problem::new(Code::LimitReached, format!("the filter cannot test document {name:?}: {error}"))
                 .with_hint("use fewer or simpler patterns, or test single fields instead of `..`")
                 .into()

@@ -9,7 +9,7 @@ use super::*;
 fn check(value: &Value, matching: &[&str], failing: &[&str]) {
     for (filters, expected) in [(matching, true), (failing, false)] {
         for filter in filters {
-            let matches = Filter::parse(filter).expect(filter).matches("d", value.clone());
+            let matches = Filter::parse(filter).expect(filter).matches("d", value);
             assert_eq!(matches.ok(), Some(expected), "{filter}");
         }
     }
@@ -113,8 +113,8 @@ fn a_pattern_that_cannot_be_run_gives_no_answer() {
         ("!search(@.a, 'a{2000}')", "a".repeat(1 << 20)),
     ] {
         let error =
-            Filter::parse(filter).expect(filter).matches("d", json!({ "a": value })).expect_err(filter);
-        assert_eq!(error.into_problem().code, Code::LimitReached);
+            Filter::parse(filter).expect(filter).matches("d", &json!({ "a": value })).expect_err(filter);
+        assert_eq!(error.code, Code::LimitReached);
     }
 }
 
@@ -146,7 +146,7 @@ fn a_bad_filter_gets_its_position_and_cause() {
         ("match(@.a, '(?!a).*')", "12: patterns cannot have look-around"),
         (&"@".repeat(1_025), "1,024 bytes"),
     ] {
-        let error = Filter::parse(filter).err().expect(filter).into_problem();
+        let error = Filter::parse(filter).err().expect(filter);
         assert!(error.detail.contains(expected), "{filter}: {}", error.detail);
     }
 }
@@ -157,7 +157,7 @@ fn no_part_of_a_filter_causes_a_panic() {
     let boundaries = || (0..=filter.len()).filter(|at| filter.is_char_boundary(*at));
     for part in boundaries().flat_map(|start| boundaries().filter_map(move |end| filter.get(start..end))) {
         if let Ok(filter) = Filter::parse(part) {
-            filter.matches("d", json!({"é": [1, [2]]})).expect(part);
+            filter.matches("d", &json!({"é": [1, [2]]})).expect(part);
         }
     }
 }

@@ -5,8 +5,9 @@
 
 use std::cmp::Ordering;
 
-use serde_json::{Map, Number, Value, json};
-use starling_crdt::document::Json;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use serde_json::{Map, Number, Value};
 
 use super::syntax::Comparison;
 
@@ -108,9 +109,25 @@ fn exact(number: &Number) -> (f64, i128) {
     (nearest, number.as_i128().unwrap_or(nearest as i128))
 }
 
-/// Returns the milliseconds of an RFC 3339 time, and whether further digits make it later than that.
-fn instant(text: &str) -> Option<(i64, bool)> {
-    let Ok(Json::Time(milliseconds)) = Json::parse(json!({ "$time": text }).to_string()) else { return None };
-    let fraction = text.split_once('.').unwrap_or_default().1.bytes().take_while(u8::is_ascii_digit);
-    Some((milliseconds, fraction.skip(3).any(|digit| digit != b'0')))
+/// Returns an RFC 3339 time as the whole seconds since 1970 and the significant digits of its fraction.
+fn instant(text: &str) -> Option<(SignedDuration, &str)> {
+    let (local, rest) = text.split_at_checked("2000-01-01T00:00:00".len())?;
+    let digits =
+        rest.strip_prefix('.').map_or(0, |rest| 1 + rest.bytes().take_while(u8::is_ascii_digit).count());
+    let (fraction, zone) = rest.split_at(digits);
+    let minutes = |text: &str| {
+        let (hours, minutes) =
+            text.split_once(':').filter(|(hours, minutes)| hours.len() == 2 && minutes.len() == 2)?;
+        let [hours, minutes] = [hours, minutes].map(|part| part.parse::<u8>().ok().map(i64::from));
+        Some(60 * hours.filter(|hours| *hours < 24)? + minutes.filter(|minutes| *minutes < 60)?)
+    };
+    let offset = match zone.split_at_checked(1).filter(|_| fraction != ".")? {
+        ("Z" | "z", "") => 0,
+        ("+", offset) => minutes(offset)?,
+        ("-", offset) => -minutes(offset)?,
+        _ => return None,
+    };
+    let local = DateTime::strptime("%Y-%m-%dT%H:%M:%S", local.to_ascii_uppercase()).ok()?;
+    let since = local.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
+    Some((since - SignedDuration::from_mins(offset), fraction.trim_end_matches(['0', '.'])))
 }
