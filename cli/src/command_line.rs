@@ -111,7 +111,8 @@ fn with_variable(arg: Arg, prefix: &str) -> Arg {
         return arg;
     }
     let switch = matches!(arg.get_action(), ArgAction::SetTrue);
-    let list = matches!(arg.get_action(), ArgAction::Append);
+    // One value of `sim run --set` is itself a list.
+    let list = matches!(arg.get_action(), ArgAction::Append) && arg.get_long() != Some("set");
     let arg = arg.env(variable).hide_env_values(true);
     let arg = if list { arg.value_delimiter(',') } else { arg };
     // `STARLING_NO_MDNS=1`, `=yes` and `=true` switch on; empty, `0`, `no`, `off` and `false` do not.

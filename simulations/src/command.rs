@@ -10,31 +10,80 @@ mod processes;
 mod run;
 mod shrink;
 mod stored;
+mod sweep;
 
 pub(crate) use self::run::quoted;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use clap::Subcommand;
+use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
 
 pub use processes::ProcessesArgs;
 pub use run::{RunArgs, Seeds};
 pub use shrink::ShrinkArgs;
+pub use sweep::SweepArgs;
 
 use crate::scenario::Complaint;
 
 /// Every command of `sim`.
-#[derive(Clone, Debug, Subcommand)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Command {
     /// The commands of release 0.1.0.
+    Base(SimCommand),
+    /// Reduces a failing run to a minimal scenario file.
+    Shrink(ShrinkArgs),
+    /// Runs a scenario on real processes.
+    Processes(ProcessesArgs),
+    /// `run` with `--set`.
+    Sweep(SweepArgs),
+}
+
+/// [`Command`] as clap derives it, without the options that [`RunArgs`] has no field for.
+#[derive(Subcommand)]
+#[command(about = None, long_about = None)]
+enum Derived {
     #[command(flatten)]
     Base(SimCommand),
     /// Reduce a failing run to a minimal scenario file.
     Shrink(ShrinkArgs),
     /// Run a scenario in real time on real `starling` processes (Linux, no root needed).
     Processes(ProcessesArgs),
+}
+
+impl Subcommand for Command {
+    fn augment_subcommands(command: clap::Command) -> clap::Command {
+        let command = Derived::augment_subcommands(command);
+        command.mut_subcommands(|below| match (below.get_name(), below.get_about().cloned()) {
+            ("run", Some(about)) => sweep::Options::augment_args(below).about(about),
+            _ => below,
+        })
+    }
+
+    fn augment_subcommands_for_update(command: clap::Command) -> clap::Command {
+        Self::augment_subcommands(command)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        Derived::has_subcommand(name)
+    }
+}
+
+impl FromArgMatches for Command {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let options = matches.subcommand_matches("run").map(sweep::Options::from_arg_matches).transpose()?;
+        Ok(match (Derived::from_arg_matches(matches)?, options.filter(|options| !options.set.is_empty())) {
+            (Derived::Base(SimCommand::Run(run)), Some(options)) => Self::Sweep(SweepArgs { run, options }),
+            (Derived::Base(command), _) => Self::Base(command),
+            (Derived::Shrink(args), _) => Self::Shrink(args),
+            (Derived::Processes(args), _) => Self::Processes(args),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|command| *self = command)
+    }
 }
 
 impl Command {
@@ -47,6 +96,7 @@ impl Command {
             Self::Base(command) => execute(command, console),
             Self::Processes(args) => processes::run(args, console),
             Self::Shrink(args) => shrink::shrink(args, console),
+            Self::Sweep(args) => sweep::run(args, console),
         }
     }
 }

@@ -6,6 +6,7 @@
 
 pub mod charter_model;
 pub mod command;
+mod journal;
 pub mod oracle;
 mod processes;
 pub mod properties;

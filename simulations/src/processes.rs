@@ -4,6 +4,7 @@
 //! and faults are those of the simulated run with the same seed. Nodes are observed only through their HTTP API, and
 //! the result is an ordinary [`RunRecord`]. No process or data directory outlives the run.
 
+mod application;
 mod arrivals;
 mod clients;
 pub(crate) mod drill;
@@ -24,10 +25,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use starling_api::ClientError;
 use tokio::time::Instant;
 
+use self::application::{Contents, Recorded};
 use self::driver::Driver;
 use self::fleet::Fleet;
 use self::sandbox::Sandbox;
 use crate::record::RunRecord;
+use crate::record::data::FullRecord;
 use crate::scenario::Loaded;
 use crate::world::queue::Time;
 
@@ -83,7 +86,7 @@ pub(crate) fn run(
     simulated: &RunRecord,
     binary: &Path,
     logs: Option<&Path>,
-) -> Result<RunRecord, ProcessError> {
+) -> Result<FullRecord, ProcessError> {
     let scenario = &loaded.scenario;
     let extensions = loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))?;
     if simulated.timings.virtual_us < scenario.end().0 {
@@ -92,16 +95,21 @@ pub(crate) fn run(
     let sandbox = Sandbox::new(logs)?;
     in_real_time(async {
         let mut fleet = Fleet::start(&sandbox, scenario, &extensions, simulated.seed, binary).await?;
-        let observed = Driver::new(&mut fleet, scenario, &extensions, simulated).run().await?;
-        let contents = clients::read_all(&fleet, scenario.workload.documents).await?;
-        Ok(judge::record(scenario, simulated, observed, &contents))
+        application::load(&fleet, scenario, &extensions).await?;
+        let (mut observed, application) =
+            Driver::new(&mut fleet, scenario, &extensions, simulated).run().await?;
+        let contents = Contents::read(&fleet).await?;
+        let Recorded { journal, counts, acknowledged } = application.finish(&fleet, &contents.nodes).await?;
+        observed.add_writes(counts, acknowledged);
+        let record = judge::record(scenario, simulated, observed, &contents);
+        Ok(journal.finish(record, |document, change| contents.dependencies(document, change)))
     })
 }
 
 /// Executes a run on this thread, and records how long it took.
 fn in_real_time(
-    run: impl Future<Output = Result<RunRecord, ProcessError>>,
-) -> Result<RunRecord, ProcessError> {
+    run: impl Future<Output = Result<FullRecord, ProcessError>>,
+) -> Result<FullRecord, ProcessError> {
     // The proxies hold two sockets for every connection in the fleet.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).map_err(io::Error::from)?;

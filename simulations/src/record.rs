@@ -6,6 +6,7 @@
 //! their index in [`RunRecord::faults`].
 
 mod curves;
+pub(crate) mod data;
 mod missed;
 #[cfg(test)]
 mod schema;

@@ -3,12 +3,14 @@
 //! `words` builds sentences and `figures` formats numbers. `terminal` prints the summary, and `page` renders a
 //! self-contained HTML file. `junit`, `stored` and `trace` are machine-readable.
 
+mod data;
 pub mod explain;
 #[doc(alias = "formatting")]
 pub mod figures;
 pub mod junit;
 pub mod page;
 pub mod stored;
+pub(crate) mod sweep;
 pub mod terminal;
 pub mod trace;
 #[doc(alias = "descriptions")]

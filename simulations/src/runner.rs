@@ -3,6 +3,7 @@
 //! A run is a pure function of (binary, scenario, seed). The real clock is read only to report the elapsed time.
 
 mod act;
+mod application;
 mod blame;
 mod compat;
 mod entries;
@@ -44,6 +45,7 @@ use starling_crdt::identity::remembering;
 pub use self::compat::{run, run_seeds};
 use self::faults::PlannedFault;
 use crate::properties::{self, determinism};
+use crate::record::data::FullRecord;
 use crate::record::{RunRecord, Verdict, Violation};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::layout::{self, Layout};
@@ -96,8 +98,9 @@ impl<'a> Stage<'a> {
     }
 
     fn found(scenario: &'a Scenario, extensions: Extensions, toml: String) -> Result<Self, RunError> {
-        let layout = Layout::new(layout::spaces(scenario, &extensions))
-            .map_err(|error| RunError(error.to_string()))?;
+        let mut plans = layout::spaces(scenario, &extensions);
+        plans[layout::SHARED].data = extensions.application.documents().into_iter().collect();
+        let layout = Layout::new(plans).map_err(|error| RunError(error.to_string()))?;
         let (founding, spaces) = remembering(|| Founding::of_spaces(&layout.spaces))
             .map_err(|error| RunError(error.to_string()))?;
         Ok(Self { scenario, extensions, toml, founding, layout: Arc::new(layout), spaces })
@@ -116,20 +119,37 @@ impl<'a> Stage<'a> {
     /// # Errors
     /// [`RunError`] if a node's store cannot be created.
     pub fn run_logged(&self, seed: u64, log: Option<EventLog>) -> Result<RunRecord, RunError> {
+        self.run_and_blame(seed, log).map(|full| full.record)
+    }
+
+    /// Runs one seed, and repeats it with less going wrong to find the cause of each violation.
+    pub(crate) fn run_and_blame(&self, seed: u64, log: Option<EventLog>) -> Result<FullRecord, RunError> {
         let faults = faults::plan(self.scenario, seed);
         let mut record = self.execute(seed, faults.clone(), log)?;
         blame::verify(&mut record, |suspect| {
             // The fault keeps its index, so the others make the same random choices.
             let mut faults = faults.clone();
             faults[suspect as usize].occurrences.clear();
-            self.execute(seed, faults, None)
+            self.execute(seed, faults, None).map(|full| full.record)
         })?;
+        if let Some(lossless) = blame::without_loss(self.scenario).filter(|_| !record.violations.is_empty()) {
+            let control = Stage::found(&lossless, self.extensions.clone(), String::new())?.run_once(seed)?;
+            blame::verify_loss(&mut record, &control);
+        }
         Ok(record)
+    }
+
+    pub(crate) fn run_full(&self, seed: u64, turns: Turns) -> Result<FullRecord, RunError> {
+        let FullRecord { mut record, data } = self.run_and_blame(seed, None)?;
+        if turns == Turns::Twice {
+            record = compared(record, &self.run_once(seed)?);
+        }
+        Ok(FullRecord { record, data })
     }
 
     /// Runs one seed without the extra runs that establish which fault caused a violation.
     pub(crate) fn run_once(&self, seed: u64) -> Result<RunRecord, RunError> {
-        self.execute(seed, faults::plan(self.scenario, seed), None)
+        self.execute(seed, faults::plan(self.scenario, seed), None).map(|full| full.record)
     }
 
     fn execute(
@@ -137,7 +157,7 @@ impl<'a> Stage<'a> {
         seed: u64,
         faults: Vec<PlannedFault>,
         log: Option<EventLog>,
-    ) -> Result<RunRecord, RunError> {
+    ) -> Result<FullRecord, RunError> {
         let run = || run::Run::new(self, seed, faults, log).map(|run| run.finish(&self.toml));
         remembering(run).map_err(RunError)
     }
@@ -147,9 +167,7 @@ impl<'a> Stage<'a> {
     /// # Errors
     /// [`RunError`] if a node's store cannot be created.
     pub fn run_twice(&self, seed: u64) -> Result<RunRecord, RunError> {
-        let first = self.run(seed)?;
-        let second = self.run_once(seed)?;
-        Ok(compared(first, &second))
+        self.run_full(seed, Turns::Twice).map(|full| full.record)
     }
 
     /// Runs seeds on `jobs` threads and calls `done` as each finishes, in any order. Returns the records in seed order,
@@ -164,31 +182,37 @@ impl<'a> Stage<'a> {
         jobs: usize,
         done: impl Fn(&mut RunRecord) + Sync,
     ) -> Result<Vec<RunRecord>, RunError> {
-        let next = AtomicUsize::new(0);
-        let records: Mutex<Vec<(usize, Result<RunRecord, RunError>)>> = Mutex::default();
-        thread::scope(|scope| {
-            for _ in 0..jobs.clamp(1, seeds.len().max(1)) {
-                scope.spawn(|| {
-                    while let Some((place, seed)) = {
-                        let place = next.fetch_add(1, Ordering::Relaxed);
-                        seeds.get(place).map(|seed| (place, *seed))
-                    } {
-                        let mut record = match turns {
-                            Turns::Once => self.run(seed),
-                            Turns::Twice => self.run_twice(seed),
-                        };
-                        if let Ok(record) = &mut record {
-                            done(record);
-                        }
-                        records.lock().unwrap_or_else(PoisonError::into_inner).push((place, record));
-                    }
-                });
-            }
-        });
-        let mut records = records.into_inner().unwrap_or_else(PoisonError::into_inner);
-        records.sort_by_key(|(place, _)| *place);
-        records.into_iter().map(|(_, record)| record).collect()
+        let run = |seed: &u64| {
+            let mut record = self.run_full(*seed, turns)?.record;
+            done(&mut record);
+            Ok(record)
+        };
+        in_parallel(seeds, jobs, run).into_iter().collect()
     }
+}
+
+/// Does each task on one of `jobs` threads, and returns the results in the order of the tasks.
+pub(crate) fn in_parallel<T: Sync, R: Send>(
+    tasks: &[T],
+    jobs: usize,
+    work: impl Fn(&T) -> R + Sync,
+) -> Vec<R> {
+    let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    thread::scope(|scope| {
+        for _ in 0..jobs.clamp(1, tasks.len().max(1)) {
+            scope.spawn(|| {
+                while let place = next.fetch_add(1, Ordering::Relaxed)
+                    && let Some(task) = tasks.get(place)
+                {
+                    let result = work(task);
+                    results.lock().unwrap_or_else(PoisonError::into_inner).push((place, result));
+                }
+            });
+        }
+    });
+    let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    results.sort_by_key(|(place, _)| *place);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 /// Number of runs per seed.

@@ -4,6 +4,7 @@
 //! makes the random choices, such as a selector's nodes, from the seed. Keys that were added after release 0.1.0, such
 //! as revocations and further spaces, are kept beside it in [`Loaded`].
 
+pub(crate) mod application;
 pub(crate) mod drill;
 pub(crate) mod extensions;
 mod format;

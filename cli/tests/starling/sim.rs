@@ -88,3 +88,33 @@ fn what_cannot_be_injected_is_refused_by_name() {
         "{refused}"
     );
 }
+
+#[test]
+fn real_processes_load_a_scenarios_own_data_and_fail_its_assertion() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let scenario = r#"version = 1
+        name = "own"
+        duration = "7s"
+        drain = "8s"
+        group = [{ name = "a", count = 1 }, { name = "b", count = 1 }]
+        fault = [{ kind = "partition", shape = "halves", sides = ["a", "b"], at = "0s", for = "6s" }]
+        data = [{ json = '{"tea": {"n": {"$counter": 1}}, "old": {}}' }]
+        write = [{ at = "1s", op = { op = "increment", doc = "tea", pointer = "/n", by = -1 }, if = "@.n > 0" },
+                 { at = "1s", op = { op = "set", doc = "tea", pointer = "/by", value = "{node}" } },
+                 { on = "a", at = "1s", op = { op = "delete", doc = "old" } }]
+        assert = [{ name = "never negative", prefix = "tea", holds = "@.n >= 0" }]"#;
+    std::fs::write(directory.path().join("own.toml"), scenario).expect("a file");
+    let mut command = crate::support::starling(["sim", "processes", "own.toml", "--output", "json"]);
+    let output = command.current_dir(&directory).output().expect("it starts");
+    let runs: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let (run, data) = (&runs["runs"][0], &runs["runs"][0]["data"]);
+    assert_eq!(
+        (output.status.code(), &run["violations"][0]["name"]),
+        (Some(8), &"assertion \"never negative\"".into())
+    );
+    assert_eq!(
+        [&run["writes"]["acknowledged"], &data["documents_total"], &data["conflicts_total"]],
+        [5, 1, 1],
+        "{data}"
+    );
+}

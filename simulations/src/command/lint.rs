@@ -9,8 +9,11 @@ use super::{CHECK_FAILED, Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE}
 use crate::report::figures::several;
 use crate::scenario::{self, shipped};
 
-/// The file that `new` writes without `--from`.
-const TEMPLATE: &str = include_str!("template.toml");
+/// The file that `new` writes without `--from`: the first example, under a name of its own.
+fn template() -> String {
+    let shipped::Shipped { name, text } = shipped::EXAMPLES[0];
+    text.replace(name, "my-first-rehearsal")
+}
 
 pub(super) fn lint(scenarios: &[PathBuf], console: &mut Console<'_>) -> io::Result<u8> {
     let (mut code, mut found) = (HELD, Vec::new());
@@ -97,7 +100,7 @@ pub(super) fn list(console: &mut Console<'_>) -> io::Result<u8> {
 
 pub(super) fn new(file: &Path, from: Option<&str>, console: &mut Console<'_>) -> io::Result<u8> {
     let text = match from.map(|name| (name, shipped::find(name))) {
-        None => TEMPLATE,
+        None => &template(),
         Some((_, Some(shipped))) => shipped.text,
         Some((name, None)) => {
             let list = format!("see `{} list`", console.program);
@@ -128,7 +131,7 @@ pub(super) fn new(file: &Path, from: Option<&str>, console: &mut Console<'_>) ->
 mod tests {
     #[test]
     fn the_template_is_a_scenario() {
-        let loaded = crate::scenario::load_text("template.toml", super::TEMPLATE, None);
+        let loaded = crate::scenario::load_text("template.toml", &super::template(), None);
         loaded.unwrap_or_else(|found| panic!("{found:#?}"));
     }
 }

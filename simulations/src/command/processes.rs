@@ -13,6 +13,7 @@ use super::{Console, FAILED, USAGE};
 use crate::processes::drill::{Drill, Drilled};
 use crate::processes::{self, Binaries, support};
 use crate::record::RunRecord;
+use crate::record::data::FullRecord;
 use crate::report::figures::{several, time};
 use crate::report::stored;
 use crate::report::terminal::harmless;
@@ -97,14 +98,15 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
 
 /// The result of one seed.
 enum Run {
-    Scenario(RunRecord),
+    Scenario(FullRecord),
     Drill(Drilled),
 }
 
 impl Run {
-    fn into_record(self) -> RunRecord {
+    fn into_record(self) -> FullRecord {
         match self {
-            Self::Scenario(record) | Self::Drill(Drilled { record, .. }) => record,
+            Self::Scenario(record) => record,
+            Self::Drill(drilled) => drilled.record.into(),
         }
     }
 }
@@ -223,7 +225,7 @@ fn run_seed(
     let record =
         processes::run(loaded, &simulated, binary, logs.as_deref()).map_err(|error| error.to_string())?;
     let [real, simulated] =
-        [&record, &simulated].map(|record| record.timings.convergence_us.map_or("never".to_owned(), time));
+        [&*record, &simulated].map(|record| record.timings.convergence_us.map_or("never".to_owned(), time));
     Ok((
         Run::Scenario(record),
         format!("convergence after the last heal: {real} real, {simulated} simulated"),

@@ -12,10 +12,11 @@ use serde_json::json;
 
 use super::keep::{self, Files, keep};
 use super::{Console, FAILED, NOT_FOUND, OutputFormat, USAGE};
+use crate::record::data::FullRecord;
 use crate::record::{RunRecord, Verdict};
 use crate::report::terminal::{self, Kept};
-use crate::report::{self, stored, trace};
-use crate::runner::{RunError, Stage, Turns};
+use crate::report::{stored, trace};
+use crate::runner::{RunError, Stage, Turns, in_parallel};
 use crate::scenario::{self, Loaded};
 use crate::world::log::EventLog;
 
@@ -95,11 +96,11 @@ impl FromStr for Seeds {
 }
 
 impl RunArgs {
-    fn turns(&self) -> Turns {
+    pub(super) fn turns(&self) -> Turns {
         if self.twice { Turns::Twice } else { Turns::Once }
     }
 
-    fn seeds(&self, own: u64) -> Vec<u64> {
+    pub(super) fn seeds(&self, own: u64) -> Vec<u64> {
         chosen_seeds(self.seed, self.seeds, own)
     }
 }
@@ -126,9 +127,17 @@ pub(super) enum BatchError {
 }
 
 pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
+    match prepare(args, console)? {
+        Ok(loaded) => run_loaded(args, &loaded, "", console),
+        Err(code) => Ok(code),
+    }
+}
+
+/// Loads the scenarios. On failure, prints the errors and returns the exit code.
+pub(super) fn prepare(args: &RunArgs, console: &mut Console<'_>) -> io::Result<Result<Vec<Loaded>, u8>> {
     if let Some(defect) = args.plant.as_deref().filter(|defect| !starling_crdt::planted::plant(defect)) {
         let why = format!("cannot inject {defect}: this needs a build with STARLING_PLANTED=1");
-        return console.fail(USAGE, why);
+        return console.fail(USAGE, why).map(Err);
     }
     let mut loaded = Vec::new();
     for path in &args.scenarios {
@@ -138,16 +147,26 @@ pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
                 let why = format!(
                     "{label} is a drill, which needs real processes\nnext: {program} processes {label}"
                 );
-                return console.fail(USAGE, why);
+                return console.fail(USAGE, why).map(Err);
             }
             Ok(scenario) => loaded.push(scenario),
-            Err(code) => return Ok(code),
+            Err(code) => return Ok(Err(code)),
         }
     }
     if let Some(why) = duplicate_name(&loaded) {
-        return console.fail(USAGE, why);
+        return console.fail(USAGE, why).map(Err);
     }
-    let records = match run_all(args, &loaded, console) {
+    Ok(Ok(loaded))
+}
+
+/// Runs scenarios that `options` may have changed.
+pub(super) fn run_loaded(
+    args: &RunArgs,
+    loaded: &[Loaded],
+    options: &str,
+    console: &mut Console<'_>,
+) -> io::Result<u8> {
+    let records = match run_all(args, loaded, options, console) {
         Ok(records) => records,
         Err(why) => return console.fail(FAILED, why),
     };
@@ -167,7 +186,7 @@ pub(super) fn load(path: &Path, console: &mut Console<'_>) -> io::Result<Result<
 }
 
 /// Saves and prints finished runs, and returns their exit code.
-pub(super) fn finish(files: &Files<'_>, records: &[RunRecord], console: &mut Console<'_>) -> io::Result<u8> {
+pub(super) fn finish(files: &Files<'_>, records: &[FullRecord], console: &mut Console<'_>) -> io::Result<u8> {
     let (kept, failed) = match keep(files, records, console.program) {
         Ok(kept) => (kept, None),
         Err(error) => (Vec::new(), Some(error)),
@@ -178,7 +197,7 @@ pub(super) fn finish(files: &Files<'_>, records: &[RunRecord], console: &mut Con
         shown => shown?,
     }
     match failed {
-        None => Ok(report::verdict(records).exit_code()),
+        None => Ok(FullRecord::verdict_of(records).exit_code()),
         Some(error) => console.fail(FAILED, error),
     }
 }
@@ -197,15 +216,27 @@ fn duplicate_name(loaded: &[Loaded]) -> Option<String> {
 }
 
 /// Runs every scenario.
-fn run_all(args: &RunArgs, loaded: &[Loaded], console: &mut Console<'_>) -> Result<Vec<RunRecord>, String> {
+fn run_all(
+    args: &RunArgs,
+    loaded: &[Loaded],
+    options: &str,
+    console: &mut Console<'_>,
+) -> Result<Vec<FullRecord>, String> {
     let trace = args.trace.as_deref().map(stored::create).transpose().map_err(|error| error.to_string())?;
     let mut records = Vec::new();
     let curves = args.out.is_some() || args.report || console.format == OutputFormat::Json;
     for scenario in loaded {
         let seeds = &args.seeds(scenario.scenario.seed);
         let (turns, jobs, trace) = (args.turns(), args.jobs, trace.as_ref());
-        let batch =
-            Batch { seeds, turns, jobs, trace, failing: Some(keep::directory(args.out.as_deref())), curves };
+        let batch = Batch {
+            seeds,
+            turns,
+            jobs,
+            trace,
+            failing: Some(keep::directory(args.out.as_deref())),
+            curves,
+            options,
+        };
         let runs = batch.out(scenario, console);
         records.extend(runs.map_err(|error| format!("{}: {error}", scenario.label))?);
     }
@@ -225,6 +256,8 @@ pub(super) struct Batch<'a> {
     pub failing: Option<&'a Path>,
     /// True to keep time series even for runs that held.
     pub curves: bool,
+    /// The `--set` options that changed the scenario, for the command that repeats a run.
+    pub options: &'a str,
 }
 
 impl Batch<'_> {
@@ -233,12 +266,12 @@ impl Batch<'_> {
         &self,
         loaded: &Loaded,
         console: &mut Console<'_>,
-    ) -> Result<Vec<RunRecord>, BatchError> {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let (name, all, shown) = (&loaded.scenario.name, self.seeds.len(), console.progress);
+    ) -> Result<Vec<FullRecord>, BatchError> {
+        let (name, all, shown) =
+            (terminal::harmless(&loaded.scenario.name), self.seeds.len(), console.progress);
         let program = console.program;
         let progress = Mutex::new((&mut *console.err, 0usize, 0usize));
-        let show_progress = |record: Option<&RunRecord>| {
+        let show_progress = |record: Option<&FullRecord>| {
             let mut state = progress.lock().unwrap_or_else(PoisonError::into_inner);
             let (err, done, failed) = &mut *state;
             if let Some(record) = record {
@@ -252,13 +285,13 @@ impl Batch<'_> {
                 let _ = err.flush();
             }
         };
-        let done = |record: &mut RunRecord| {
+        let done = |record: &mut FullRecord| {
             if record.verdict == Verdict::Held && !self.curves {
-                record.forget_curves();
+                record.forget_details();
             }
             if let Some(directory) = self.failing.filter(|_| record.verdict != Verdict::Held) {
                 let mut record = record.clone();
-                complete(&mut record, loaded, program);
+                complete(&mut record, loaded, self.options, program);
                 // The run is saved again at the end, and any error is reported then.
                 let _ = keep::store(directory, &record);
             }
@@ -268,9 +301,14 @@ impl Batch<'_> {
         let runs = match self.trace {
             Some(trace) => traced(loaded, self.seeds, trace, done),
             None => {
-                let jobs = self.jobs.unwrap_or(cores);
-                let runs =
-                    Stage::load(loaded).and_then(|stage| stage.run_seeds(self.seeds, self.turns, jobs, done));
+                let runs = Stage::load(loaded).and_then(|stage| {
+                    let run = |seed: &u64| {
+                        let mut record = stage.run_full(*seed, self.turns)?;
+                        done(&mut record);
+                        Ok(record)
+                    };
+                    in_parallel(self.seeds, jobs(self.jobs), run).into_iter().collect()
+                });
                 runs.map_err(BatchError::from)
             }
         };
@@ -279,10 +317,15 @@ impl Batch<'_> {
         }
         let mut runs = runs?;
         for record in &mut runs {
-            complete(record, loaded, program);
+            complete(record, loaded, self.options, program);
         }
         Ok(runs)
     }
+}
+
+/// The number of parallel runs: as asked, or one per core.
+pub(super) fn jobs(asked: Option<usize>) -> usize {
+    asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
 }
 
 /// Runs the seeds sequentially and writes their events to `trace`.
@@ -290,14 +333,14 @@ fn traced(
     loaded: &Loaded,
     seeds: &[u64],
     mut trace: &File,
-    done: impl Fn(&mut RunRecord),
-) -> Result<Vec<RunRecord>, BatchError> {
+    done: impl Fn(&mut FullRecord),
+) -> Result<Vec<FullRecord>, BatchError> {
     let stage = Stage::load(loaded)?;
     let mut records = Vec::new();
     for seed in seeds {
         trace.write_all(trace::begins(&loaded.scenario, &loaded.digest, *seed).as_bytes())?;
         let log = EventLog::new(Box::new(BufWriter::new(trace.try_clone()?)));
-        let mut record = stage.run_logged(*seed, Some(log.clone()))?;
+        let mut record = stage.run_and_blame(*seed, Some(log.clone()))?;
         let written = log.finish()?;
         trace.write_all(trace::ends(&record, &written).as_bytes())?;
         done(&mut record);
@@ -307,9 +350,9 @@ fn traced(
 }
 
 /// Adds the command that repeats the run, which only the caller knows.
-fn complete(record: &mut RunRecord, loaded: &Loaded, program: &str) {
+pub(super) fn complete(record: &mut RunRecord, loaded: &Loaded, options: &str, program: &str) {
     let plant = record.planted.as_ref().map_or(String::new(), |defect| format!(" --plant {defect}"));
-    record.replay = format!("{program} run {} --seed {}{plant}", quoted(&loaded.label), record.seed);
+    record.replay = format!("{program} run {}{options} --seed {}{plant}", quoted(&loaded.label), record.seed);
 }
 
 /// Quotes `text` as one shell word.
@@ -322,11 +365,13 @@ pub(crate) fn quoted(text: &str) -> String {
 }
 
 /// Prints the runs and the files written for them.
-pub(super) fn show(records: &[RunRecord], kept: &[Kept], console: &mut Console<'_>) -> io::Result<()> {
+pub(super) fn show(records: &[FullRecord], kept: &[Kept], console: &mut Console<'_>) -> io::Result<()> {
     match console.format {
-        OutputFormat::Table => write!(console.out, "{}", terminal::summary(records, kept, console.colour)),
+        OutputFormat::Table => {
+            write!(console.out, "{}", terminal::full_summary(records, kept, console.colour))
+        }
         OutputFormat::Json => {
-            let verdict = report::verdict(records);
+            let verdict = FullRecord::verdict_of(records);
             writeln!(console.out, "{:#}", json!({ "version": 1, "verdict": verdict, "runs": records }))
         }
     }
@@ -357,9 +402,16 @@ mod tests {
             program: "starling-sim",
         };
         let failing = Some(directory.as_path());
-        let batch =
-            Batch { seeds: &[7], turns: Turns::Once, jobs: None, trace: None, failing, curves: false };
-        let run = batch.out(&loaded, &mut console).expect("it runs").remove(0);
+        let batch = Batch {
+            seeds: &[7],
+            turns: Turns::Once,
+            jobs: None,
+            trace: None,
+            failing,
+            curves: false,
+            options: "",
+        };
+        let run = batch.out(&loaded, &mut console).expect("it runs").remove(0).record;
         let stored = stored::read(&stored::path_of(&directory, &run, "json")).ok();
         std::fs::remove_dir_all(&directory).expect("the directory goes");
         (run, stored)
@@ -379,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_are_a_count_or_a_range_and_never_none() {
+    pub(super) fn seeds_are_a_count_or_a_range_and_never_none() {
         assert_eq!("20".parse(), Ok(Seeds::Count(20)));
         assert_eq!("5..7".parse(), Ok(Seeds::Range(5, 7)));
         for wrong in ["0", "7..5", "x", "1..", "1..99999999999"] {

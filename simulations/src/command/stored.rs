@@ -6,15 +6,15 @@ use std::path::Path;
 use serde_json::json;
 
 use super::{Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE, run};
-use crate::record::RunRecord;
+use crate::record::data::FullRecord;
 use crate::report::terminal::{Kept, harmless};
 use crate::report::{explain, page, stored};
 use crate::runner::Turns;
 use crate::scenario;
 
 /// Reads a saved run. On failure, prints the error and returns the exit code.
-pub(super) fn read(path: &Path, console: &mut Console<'_>) -> io::Result<Result<RunRecord, u8>> {
-    match stored::read(path) {
+pub(super) fn read(path: &Path, console: &mut Console<'_>) -> io::Result<Result<FullRecord, u8>> {
+    match stored::read_full(path) {
         Ok(record) => Ok(Ok(record)),
         Err(error) => console.fail(if path.exists() { USAGE } else { NOT_FOUND }, error).map(Err),
     }
@@ -30,10 +30,11 @@ pub(super) fn explain(path: &Path, console: &mut Console<'_>) -> io::Result<u8> 
             "version": 1, "verdict": record.verdict, "cause": crate::report::words::cause(&record),
             "violations": record.violations, "missed": record.missed,
             "missed_total": record.missed_total, "waits": crate::report::words::waits(&record), "replay": record.replay,
+            "data": record.data,
         });
         writeln!(console.out, "{explained:#}")?;
     } else {
-        write!(console.out, "{}", harmless(&explain::explain(&record)))?;
+        write!(console.out, "{}", harmless(&explain::explain_with(&record, record.data.as_ref())))?;
     }
     Ok(HELD)
 }
@@ -44,7 +45,7 @@ pub(super) fn report(path: &Path, out: Option<&Path>, console: &mut Console<'_>)
         Err(code) => return Ok(code),
     };
     let target = out.map_or_else(|| path.with_extension("html"), Path::to_path_buf);
-    match stored::write(&target, &page::page(&record, &[])) {
+    match stored::write(&target, &page::page_with(&record, record.data.as_ref(), &[])) {
         Ok(()) => {
             writeln!(console.out, "{}", target.display())?;
             Ok(HELD)
@@ -69,7 +70,8 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
         Err(complaints) => return console.complain(USAGE, &complaints),
     };
     let (seeds, turns) = (&[before.seed], Turns::Once);
-    let batch = run::Batch { seeds, turns, jobs: None, trace: None, failing: None, curves: true };
+    let batch =
+        run::Batch { seeds, turns, jobs: None, trace: None, failing: None, curves: true, options: "" };
     let mut again = match batch.out(&loaded, console) {
         Ok(records) => records,
         Err(error) => return console.fail(FAILED, error),
@@ -85,7 +87,7 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
     let same = again.iter().all(|record| record.trace_hash == before.trace_hash);
     if same {
         writeln!(console.err, "the replay has the same trace as the saved run")?;
-        return Ok(crate::report::verdict(&again).exit_code());
+        return Ok(FullRecord::verdict_of(&again).exit_code());
     }
     let planted = before.planted.as_ref();
     let planted = planted.map_or(String::new(), |planted| format!(" with the injected defect {planted}"));

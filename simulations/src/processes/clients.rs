@@ -1,19 +1,16 @@
-//! The HTTP requests of a run: writes, watches, probes and the final reading.
+//! The HTTP requests of a run: writes, watches and probes.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::json;
 use starling_api::client::WriteOptions;
-use starling_api::document::{Document, Operation, WatchQuery, Written};
+use starling_api::document::{Operation, WatchQuery, Written};
 use starling_api::member::MemberState;
-use starling_api::past::HistoryQuery;
 use starling_api::{Client, ClientError};
 use tokio::sync::mpsc::Sender;
 
-use super::arrivals::{Graph, Sighting};
-use super::fleet::Fleet;
+use super::arrivals::Sighting;
 use super::{Clock, POLL, SPACE};
 use crate::runner::workload::{PlannedEdit, PlannedWrite};
 use crate::world::founding::document_name;
@@ -71,33 +68,4 @@ pub(super) async fn probe(client: &Client) -> Result<Report, ClientError> {
     let counters = metrics.lines().filter(|line| line.starts_with("starling_offences_total"));
     let offences = counters.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum();
     Ok(Report { absent: absent.map(|member| member.name).collect(), offences })
-}
-
-/// The fleet's documents at the end of a run.
-#[derive(Default)]
-pub(super) struct Contents {
-    /// Every document, for each node that serves.
-    pub(super) nodes: BTreeMap<usize, Vec<Document>>,
-    pub(super) graph: Graph,
-}
-
-/// Reads every document at every node, and the history behind each distinct version.
-pub(super) async fn read_all(fleet: &Fleet<'_>, documents: u32) -> Result<Contents, ClientError> {
-    let mut contents = Contents::default();
-    for node in (0..fleet.size()).filter(|node| fleet.is_serving(*node)) {
-        let client = fleet.client(node);
-        for name in (0..documents).map(document_name) {
-            let document = client.document(SPACE, name.as_str()).await?;
-            let changes = contents.graph.entry(name.as_str().to_owned()).or_default();
-            let mut more = !document.heads.hashes().iter().all(|head| changes.contains_key(head));
-            let mut query = HistoryQuery::default();
-            while more {
-                let page = client.history(SPACE, Some(name.as_str()), &query).await?;
-                changes.extend(page.items.into_iter().map(|change| (change.writer.change, change.rests_on)));
-                (more, query.after) = (page.next.is_some(), page.next);
-            }
-            contents.nodes.entry(node).or_default().push(document);
-        }
-    }
-    Ok(contents)
 }

@@ -136,9 +136,9 @@ impl Drill<'_> {
             let Drilled { record, script, steps } =
                 self.rehearse(&sandbox, &extensions, &simulated, steps).await?;
             found = (script, steps);
-            Ok(record)
+            Ok(record.into())
         })?;
-        Ok(Drilled { record, script: found.0, steps: found.1 })
+        Ok(Drilled { record: record.record, script: found.0, steps: found.1 })
     }
 
     async fn rehearse(

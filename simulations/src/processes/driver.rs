@@ -8,6 +8,7 @@ use starling_api::member::{Nodes, Wait, Waited};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local};
 
+use super::application::Application;
 use super::arrivals::Sighting;
 use super::clients::{self, Report};
 use super::fleet::Fleet;
@@ -91,9 +92,11 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     /// Runs to the end of the drain.
-    pub(super) async fn run(mut self) -> Result<Observed, ProcessError> {
+    pub(super) async fn run(mut self) -> Result<(Observed, Application), ProcessError> {
         let mut actions = timeline::plan(self.scenario, self.simulated).into_iter().peekable();
         let mut sightings = self.start_watches().await?;
+        let application =
+            Application::start(self.fleet, self.scenario, self.extensions, self.simulated.seed, self.clock);
         let setup_bytes = self.fleet.network().counts().bytes;
         let mut ticks = 0;
         while ticks * TICK <= self.scenario.end().0 {
@@ -112,7 +115,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
                 }
             }
         }
-        Ok(self.finish(setup_bytes).await)
+        Ok((self.finish(setup_bytes).await, application))
     }
 
     /// Watches every node from its current position, and starts the clock.

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::application::Contents;
 use super::arrivals::{Arrivals, Sighting};
-use super::clients::Contents;
 use super::support;
 use crate::properties::{Finding, durability, firing, liveness};
 use crate::record::{Divergence, Judged, MISSED_MAX, Missed, RunRecord, Timings, Writes};
@@ -13,7 +13,6 @@ use crate::runner::expected::{at_least, at_most};
 use crate::runner::findings::{Findings, cut_between};
 use crate::runner::summarise::{distribution, not_as_expected};
 use crate::scenario::{Expect, Scenario, Span};
-use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};
 
 /// The observations of a run.
@@ -40,6 +39,19 @@ pub(super) struct Observed {
     pub(super) starts: Vec<u64>,
     pub(super) bytes: u64,
     pub(super) idle_rate: Option<f64>,
+}
+
+impl Observed {
+    /// Adds the scenario's own writes to those of the workload.
+    pub(super) fn add_writes(&mut self, counts: Writes, acknowledged: Vec<Acknowledged>) {
+        self.writes.asked += counts.asked;
+        self.writes.acknowledged += counts.acknowledged;
+        self.writes.refused += counts.refused;
+        self.healthy_writes += counts.acknowledged + counts.refused;
+        self.healthy_acknowledged += counts.acknowledged;
+        let first = self.acknowledged.last_key_value().map_or(1, |(last, _)| last + 1);
+        self.acknowledged.extend((first..).zip(acknowledged));
+    }
 }
 
 /// A write that its node acknowledged.
@@ -161,11 +173,11 @@ pub(super) fn outline(simulated: &RunRecord, observed: &Observed) -> RunRecord {
 
 fn deliveries(observed: &mut Observed, contents: &Contents, end: Time) -> Vec<Delivery> {
     let last = contents.nodes.iter().flat_map(|(node, documents)| {
-        (0..).zip(documents).map(move |(index, document)| Sighting {
+        documents.iter().map(move |document| Sighting {
             at: end,
             node: *node,
-            document: document_name(index).as_str().to_owned(),
-            heads: document.heads.hashes().to_vec(),
+            document: document.name.clone(),
+            heads: document.heads.clone(),
         })
     });
     let last: Vec<Sighting> = last.collect();
@@ -295,13 +307,14 @@ fn settled(record: &RunRecord, contents: &Contents, deliveries: &[Delivery]) -> 
 fn differing_values(contents: &Contents) -> Vec<Finding> {
     let (mut first, mut findings) = (BTreeMap::new(), Vec::new());
     for (node, documents) in &contents.nodes {
-        for (index, document) in (0..).zip(documents) {
-            let (other, value) = *first.entry((index, &document.heads)).or_insert((*node, &document.value));
+        for document in documents {
+            let (other, value) =
+                *first.entry((&document.name, &document.heads)).or_insert((*node, &document.value));
             if *value != document.value {
                 findings.push(
                     Finding::at(1, *node, "has the same heads as {other} but shows different JSON")
                         .about(other)
-                        .in_document(document_name(index).as_str()),
+                        .in_document(&document.name),
                 );
             }
         }
@@ -338,9 +351,8 @@ pub(super) fn expectations(
 
 #[cfg(test)]
 mod tests {
-    use starling_api::document::Document;
-
     use super::*;
+    use crate::journal::Version;
     use crate::record::NodeRecord;
 
     /// Node 0 writes change `a…` at 1 s, the heal is at 4 s, and node 1 sees it at 6 s. Each node ends with the given
@@ -350,7 +362,7 @@ mod tests {
             crate::scenario::load_text("s", "extends = 'rolling-restart'", None).expect("it loads").scenario;
         let timings = Timings { virtual_us: 9 * SECOND, healed_us: 4 * SECOND, ..Timings::default() };
         let simulated = RunRecord { nodes: vec![NodeRecord::default(); 2], timings, ..RunRecord::default() };
-        let (document, heads) = (document_name(0).as_str().to_owned(), vec!["a".repeat(64)]);
+        let (document, heads) = ("d".to_owned(), vec!["a".repeat(64)]);
         let observed = Observed {
             starts: vec![1, 1],
             sightings: vec![Sighting {
@@ -363,11 +375,7 @@ mod tests {
             ..Observed::default()
         };
         let ends = ends.map(|(head, value)| {
-            vec![Document {
-                value: value.into(),
-                heads: head.repeat(64).parse().expect("a hash"),
-                etag: None,
-            }]
+            vec![Version { name: "d".into(), heads: vec![head.repeat(64)], value: Some(value.into()) }]
         });
         record(
             &scenario,

@@ -7,7 +7,8 @@ use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 const NODES_MAX: usize = 100;
 
 /// The added scenario keys that real runs implement.
-const KEYS: [&str; 10] = [
+const KEYS: [&str; 11] = [
+    "expect.conflicts_max",
     "profile",
     "group.nat",
     "workload.confirm",
@@ -37,11 +38,10 @@ pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
         ("systems other than Linux", !cfg!(target_os = "linux")),
     ];
     found.extend(settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()));
-    found.extend(
-        extensions::keys_in(&loaded.toml)
-            .into_iter()
-            .filter(|key| !KEYS.contains(&key.as_str()) && !key.starts_with("action.")),
-    );
+    found.extend(extensions::keys_in(&loaded.toml).into_iter().filter(|key| {
+        !KEYS.contains(&key.as_str())
+            && !["action.", "data.", "write.", "assert."].iter().any(|table| key.starts_with(table))
+    }));
     if scenario.nodes().len() > NODES_MAX {
         found.push(format!("more than {NODES_MAX} nodes"));
     }

@@ -91,6 +91,17 @@ fn records_match_the_committed_schema() {
 }
 
 #[test]
+fn the_data_of_a_run_matches_the_committed_schema() {
+    let (root, mut found) = (schema(), Vec::new());
+    for name in ["flag-in-two-datacentres", "stock-oversells"] {
+        let loaded = crate::scenario::load(name.as_ref()).expect("it loads");
+        let run = crate::runner::Stage::load(&loaded).and_then(|stage| stage.run_and_blame(1, None));
+        wrong(&json!(run.expect("it runs")), &json!({ "$ref": "#/$defs/RunRecord" }), &root, "", &mut found);
+    }
+    assert_eq!(found, Vec::<String>::new());
+}
+
+#[test]
 fn a_member_that_is_missing_new_or_of_another_kind_is_noticed() {
     let (root, mut found) = (schema(), Vec::new());
     let mut record = json!(held());

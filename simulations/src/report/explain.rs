@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::{figures, words};
+use crate::record::data::Data;
 use crate::record::{Judged, Missed, RunRecord, Violation, Waited};
 
 /// Maximum entries per section.
@@ -15,11 +16,22 @@ const WAITS_MAX: usize = 24;
 
 /// The explanation as text.
 pub fn explain(record: &RunRecord) -> String {
+    explain_with(record, None)
+}
+
+/// Like [`explain`], starting with what happened to the data.
+pub(crate) fn explain_with(record: &RunRecord, data: Option<&Data>) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "{}: {} (seed {})", record.verdict.word(), record.scenario, record.seed);
     let _ = writeln!(out, "{}", words::cause(record));
     if let Some(planted) = &record.planted {
         let _ = writeln!(out, "This build has an injected defect: {planted}.");
+    }
+    if let Some(data) = data {
+        out.push_str("\nwhat happened to the data\n");
+        for (label, text) in super::data::lines(record, data, LINES_MAX) {
+            let _ = writeln!(out, "  {label:<9} {text}");
+        }
     }
     violations(record, &mut out);
     expectations(record, &mut out);
@@ -51,8 +63,8 @@ fn violations(record: &RunRecord, out: &mut String) {
         if let Some(culprits) = words::culprits(record, violation) {
             let _ = writeln!(out, "  {:>12}  responsible: {culprits}", "");
         }
-        if let Some(fault) = words::blamed(record, violation) {
-            let _ = writeln!(out, "  {:>12}  likely cause: {}", "", words::fault(record, fault));
+        if let Some(cause) = words::likely_cause(record, violation) {
+            let _ = writeln!(out, "  {:>12}  likely cause: {cause}", "");
         }
     }
     more(record.violations.len() as u64, LINES_MAX, out);

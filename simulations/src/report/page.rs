@@ -6,9 +6,11 @@
 
 mod chart;
 mod curves;
+mod data;
 mod fleet;
 mod frame;
 mod islands;
+mod sweep;
 mod timeline;
 
 use std::fmt::Write as _;
@@ -16,6 +18,7 @@ use std::fmt::Write as _;
 use super::figures;
 use super::junit::escape;
 use super::words;
+use crate::record::data::Data;
 use crate::record::{RunRecord, Verdict};
 
 /// A summary of one run of the reported scenario.
@@ -30,24 +33,51 @@ pub struct Beside {
 
 /// Renders the report for `record`. `beside` lists all runs of the same scenario, for the count in the header.
 pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
-    let mut out = String::with_capacity(1 << 18);
-    let title = format!("{}: {}", record.verdict.word(), record.scenario);
-    let _ = write!(
-        out,
+    page_with(record, None, beside)
+}
+
+/// Like [`page`], starting with what happened to the data. Starling's own measurements then fold away below.
+pub(crate) fn page_with(record: &RunRecord, data: Option<&Data>, beside: &[Beside]) -> String {
+    document(&format!("{}: {}", record.verdict.word(), record.scenario), |out| {
+        head(record, beside, out);
+        if let Some(data) = data {
+            data::section(record, data, out);
+        }
+        timeline::pictures(record, out);
+        let is_folded =
+            data.is_some() && record.violations.iter().all(|violation| violation.property.is_none());
+        let open = if is_folded { "" } else { " open" };
+        let _ = write!(
+            out,
+            "<details class=\"inside\"{open}><summary>Replication, traffic and invariants</summary>"
+        );
+        tiles(record, out);
+        fleet::pictures(record, out);
+        curves::pictures(record, out);
+        tables(record, out);
+        let _ = write!(
+            out,
+            "<section><h2>Details</h2><pre>{}</pre></section></details>",
+            escape(&super::explain::explain(record))
+        );
+        foot(record, out);
+    })
+}
+
+/// Renders the chart of a sweep.
+pub(crate) fn sweep(name: &str, rows: &[super::sweep::Row]) -> String {
+    document(name, |out| sweep::chart(name, rows, out))
+}
+
+fn document(title: &str, body: impl FnOnce(&mut String)) -> String {
+    let mut out = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
          <title>{}</title><style>{STYLE}</style></head><body><main>",
-        escape(&title)
+        escape(title)
     );
-    head(record, beside, &mut out);
-    tiles(record, &mut out);
-    timeline::pictures(record, &mut out);
-    fleet::pictures(record, &mut out);
-    curves::pictures(record, &mut out);
-    tables(record, &mut out);
-    foot(record, &mut out);
-    out.push_str("</main></body></html>\n");
-    out
+    body(&mut out);
+    out + "</main></body></html>\n"
 }
 
 const STYLE: &str = include_str!("page/page.css");
@@ -70,6 +100,10 @@ fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
         cause = escape(&words::cause(record)),
         replay = escape(&record.replay),
     );
+    let file = toml::from_str::<toml::Table>(&record.scenario_toml).unwrap_or_default();
+    if let Some(lesson) = file.get("learn").and_then(toml::Value::as_str) {
+        let _ = write!(out, "<p class=\"beside\">Lesson: {}</p>", escape(lesson));
+    }
     if beside.len() > 1 {
         let held = beside.iter().filter(|run| run.verdict == Verdict::Held).count();
         let failing = beside.iter().filter(|run| run.verdict != Verdict::Held);
@@ -196,10 +230,8 @@ fn tables(record: &RunRecord, out: &mut String) {
 fn foot(record: &RunRecord, out: &mut String) {
     let _ = write!(
         out,
-        "<section><h2>Details</h2><pre>{}</pre></section>\
-         <details><summary>Scenario file</summary><pre>{}</pre></details>\
+        "<details><summary>Scenario file</summary><pre>{}</pre></details>\
          <footer>starling {} · trace {} · scenario {} · {} events</footer>",
-        escape(&super::explain::explain(record)),
         escape(&record.scenario_toml),
         escape(&record.binary),
         escape(if record.is_real() { "none" } else { &record.trace_hash }),

@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::{figures, words};
+use super::{data, figures, words};
+use crate::record::data::{FullRecord, SUMMARY_ITEMS_MAX};
 use crate::record::{RunRecord, Verdict};
 
 /// Maximum number of runs to show in full. Beyond it, only those that did not hold are shown in full.
@@ -35,8 +36,13 @@ pub fn harmless(text: &str) -> String {
 
 /// Formats the summary of several runs. `kept` lists the files written for each.
 pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
+    full_summary(&Vec::from_iter(records.iter().cloned().map(FullRecord::from)), kept, colour)
+}
+
+/// Like [`summary`], with what happened to the data.
+pub(crate) fn full_summary(records: &[FullRecord], kept: &[Kept], colour: Colour) -> String {
     let mut out = String::new();
-    let verdict = super::verdict(records);
+    let verdict = FullRecord::verdict_of(records);
     let number = |verdict| records.iter().filter(|record| record.verdict == verdict).count() as u64;
     let (held, all) = (number(Verdict::Held), records.len() as u64);
     let _ = writeln!(
@@ -102,7 +108,7 @@ fn badge(verdict: Verdict, colour: Colour) -> String {
     }
 }
 
-fn run(record: &RunRecord, colour: Colour, out: &mut String) {
+fn run(record: &FullRecord, colour: Colour, out: &mut String) {
     let _ = writeln!(
         out,
         "{}  {}  seed {}  {}",
@@ -111,7 +117,17 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         record.seed,
         words::verdict(record),
     );
-    line(out, "", &words::cause(record));
+    // Releases before 0.4.0 print the cause first, and could not run a scenario with its own data.
+    let is_own = record.data.as_ref().is_some_and(|data| data.is_own);
+    if !is_own {
+        line(out, "", &words::cause(record));
+    }
+    for (label, text) in record.data.iter().flat_map(|data| data::lines(record, data, SUMMARY_ITEMS_MAX)) {
+        line(out, label, &text.replace('\n', " "));
+    }
+    if is_own {
+        line(out, "outcome", &words::cause(record));
+    }
     if let Some(planted) = &record.planted {
         line(out, "planted", &format!("this build has an injected defect: {planted}"));
     }
@@ -134,7 +150,10 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
     }
     let unchecked = record.properties.iter().filter(|property| !property.was_checked());
     let unchecked: Vec<&str> = unchecked.map(|property| property.name.as_str()).collect();
-    if !unchecked.is_empty() {
+    if colour == Colour::On || is_own {
+        let invariants = figures::several(unchecked.len() as u64, "invariant");
+        line(out, "skipped", &format!("not checked: {invariants} about other features"));
+    } else if !unchecked.is_empty() {
         line(out, "skipped", &format!("not checked: {}", unchecked.join(", ")));
     }
     measurements(record, out);
@@ -187,7 +206,7 @@ fn line(out: &mut String, name: &str, text: &str) {
 }
 
 /// One line per scenario when there are many runs.
-fn table(records: &[RunRecord], out: &mut String) {
+fn table(records: &[FullRecord], out: &mut String) {
     let mut names: Vec<&str> = records.iter().map(|record| record.scenario.as_str()).collect();
     names.sort_unstable();
     names.dedup();
@@ -208,7 +227,12 @@ fn table(records: &[RunRecord], out: &mut String) {
             }
             _ => "never converged".into(),
         };
-        let _ = writeln!(out, "  {:<width$}  {held} of {} held, {spread}", harmless(name), runs.len());
+        let conflicts = runs.iter().filter_map(|record| Some(record.data.as_ref()?.conflicts_total)).max();
+        let conflicts = conflicts
+            .map(|most| format!(", at most {}", figures::several(most, "conflict")))
+            .unwrap_or_default();
+        let _ =
+            writeln!(out, "  {:<width$}  {held} of {} held, {spread}{conflicts}", harmless(name), runs.len());
     }
 }
 

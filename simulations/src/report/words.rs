@@ -6,6 +6,16 @@ use super::figures::{count, several, time};
 use crate::record::{FaultRecord, Judged, Missed, RunRecord, Verdict, Violation, Waited};
 use crate::scenario::Span;
 
+/// The end of the description of a violation that the links' own packet loss has caused.
+pub(crate) const WITHOUT_LOSS: &str = "; the same seed holds without packet loss";
+
+/// The fault, or the packet loss, without which a violation disappears.
+pub(crate) fn likely_cause(record: &RunRecord, violation: &Violation) -> Option<String> {
+    let loss =
+        violation.words.ends_with(WITHOUT_LOSS).then(|| "the packet loss that [network] sets".to_owned());
+    loss.or_else(|| blamed(record, violation).map(|blamed| fault(record, blamed)))
+}
+
 /// The verdict in a sentence.
 pub fn verdict(record: &RunRecord) -> String {
     match record.verdict {
@@ -34,6 +44,7 @@ pub fn measured(judged: &Judged) -> String {
 pub fn title(violation: &Violation) -> String {
     match violation.property {
         Some(number) => format!("invariant {number}, {}", violation.name),
+        None if violation.name.starts_with(crate::journal::ASSERTION) => violation.name.clone(),
         None => format!("expectation {}", violation.name),
     }
 }
@@ -87,8 +98,8 @@ fn filled(record: &RunRecord) -> String {
 fn violated(record: &RunRecord, violation: &Violation) -> String {
     let missed = record.expectations.iter().find(|judged| judged.name == violation.name && !judged.held);
     if let (None, Some(judged)) = (violation.property, missed) {
-        let fault = blamed(record, violation)
-            .map_or(String::new(), |fault| format!(" Likely cause: {}.", self::fault(record, fault)));
+        let fault =
+            likely_cause(record, violation).map_or(String::new(), |cause| format!(" Likely cause: {cause}."));
         let uncharged = if judged.name == "offences_min" { uncharged(record) } else { String::new() };
         let measured = measured(judged);
         return format!("Expected {} {}, measured {measured}.{uncharged}{fault}", judged.name, judged.bound);
@@ -100,8 +111,7 @@ fn violated(record: &RunRecord, violation: &Violation) -> String {
         (None, None) => String::new(),
     };
     let culprits = culprits(record, violation).map(|culprits| format!(" Responsible: {culprits}."));
-    let blamed =
-        blamed(record, violation).map(|fault| format!(" Likely cause: {}.", self::fault(record, fault)));
+    let blamed = likely_cause(record, violation).map(|cause| format!(" Likely cause: {cause}."));
     let blamed = match (culprits, blamed) {
         (None, None) => " No fault was identified as the cause.".into(),
         (culprits, blamed) => culprits.unwrap_or_default() + &blamed.unwrap_or_default(),

@@ -113,6 +113,7 @@ impl Run<'_> {
             | Agenda::Sample
             | Agenda::Healed
             | Agenda::Idle
+            | Agenda::OwnWrite(_)
             | Agenda::Over => {}
         }
     }

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::properties;
 use crate::record::{RunRecord, Waited};
+use crate::report::words;
+use crate::scenario::Scenario;
 
 /// Extra runs for one failing run. Suspects beyond these are not blamed.
 const RERUNS_MAX: usize = 3;
@@ -33,6 +35,26 @@ pub(super) fn verify<E>(
     }
     blame_lost_writes(record, causes.get(properties::name(2)).copied());
     Ok(())
+}
+
+/// The scenario with links that lose nothing, if its `[network]` sets any loss.
+pub(super) fn without_loss(scenario: &Scenario) -> Option<Scenario> {
+    let mut lossless = scenario.clone();
+    let network = &mut lossless.network;
+    for shape in network.links.iter_mut().map(|link| &mut link.shape).chain([&mut network.all]) {
+        (shape.loss, shape.burst) = (shape.loss.map(|_| 0.0), None);
+    }
+    (lossless != *scenario).then_some(lossless)
+}
+
+/// Blames the links' loss, and no fault, for each violation that a run without it lacks.
+pub(super) fn verify_loss(record: &mut RunRecord, lossless: &RunRecord) {
+    for violation in &mut record.violations {
+        if lossless.violations.iter().all(|other| other.name != violation.name) {
+            violation.fault = None;
+            violation.words.push_str(words::WITHOUT_LOSS);
+        }
+    }
 }
 
 /// The faults to test by rerunning: first those active near a violation, then the most recent.

@@ -88,7 +88,7 @@ fn planned(scenario: &Scenario, chance: &Chance, number: usize, fault: &Fault, d
 }
 
 /// Reduces `nodes` to a random subset of the size that the selector specifies, in fleet order.
-pub(super) fn some_of(nodes: &mut Vec<usize>, selector: &Selector, draws: &mut Draws) {
+pub(crate) fn some_of(nodes: &mut Vec<usize>, selector: &Selector, draws: &mut Draws) {
     let take = selector.take(nodes.len());
     if take < nodes.len() {
         draws.shuffle(nodes);

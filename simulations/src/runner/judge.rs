@@ -190,6 +190,7 @@ impl Run<'_> {
 
     fn answers(&mut self) {
         let now = self.world.now();
+        self.clients.counts.unanswered += self.application.unanswered();
         let open: Vec<(usize, u64, u64, bool)> = self
             .clients
             .asked
@@ -253,7 +254,8 @@ impl Run<'_> {
     /// Records the data that nodes lack at the final heal, as a baseline for the traffic storm check.
     pub(super) fn note_heal(&mut self) {
         let lacking = self.sound().into_iter().flat_map(|node| self.oracle.ledger.lacking(node));
-        let lacking = lacking.map(|entry| entry.bytes).sum();
+        let initial = self.application.initial_bytes * self.harm.bare.len() as u64;
+        let lacking = lacking.map(|entry| entry.bytes).sum::<u64>() + initial;
         self.heal_noted =
             Some(HealNoted { at: self.world.now(), bytes: self.world.traffic().total(), lacking });
     }
@@ -300,7 +302,7 @@ impl Run<'_> {
         let further = self.oracle.ledger.spaces_of(node).skip(1).map(|space| &self.layout.spaces[space]);
         let initial =
             further.map(|space| bounds::space_bytes_max(space.members.len(), space.documents().len()));
-        let stored = stored.saturating_sub(initial.sum());
+        let stored = stored.saturating_sub(initial.sum::<u64>() + self.application.initial_bytes);
         let mut disk = bounds::Disk { stored, ..bounds::Disk::default() };
         let Some(holding) = self.oracle.ledger.holdings().get(node) else { return };
         for (key, (held, _)) in &holding.tips {

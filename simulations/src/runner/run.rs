@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::act::StagedFault;
+use super::application::Application;
 use super::entries::Entries;
 use super::faults::PlannedFault;
 use super::findings::Findings;
@@ -23,9 +24,9 @@ use super::writes::Clients;
 use super::{Stage, fleet, judge};
 use crate::oracle::Oracle;
 use crate::properties::{self, quiescence};
-use crate::record::{Band, RunRecord, SAMPLES_MAX, Waited};
+use crate::record::{Band, SAMPLES_MAX, Waited, data::FullRecord};
 use crate::scenario::extensions::Extensions;
-use crate::scenario::layout::Layout;
+use crate::scenario::layout::{Layout, SHARED};
 use crate::scenario::{NodePlan, Scenario};
 use crate::world::disk::Disk;
 use crate::world::event::Seen;
@@ -55,6 +56,8 @@ pub(super) enum Agenda {
     /// Put and check expiring entries.
     Entries,
     Race(RaceWrite),
+    /// Make the scenario's own write with this index.
+    OwnWrite(usize),
     Retention(retention::Due),
     /// Start or end a fault.
     Begin {
@@ -163,6 +166,7 @@ pub(super) struct Run<'a> {
     pub(super) findings: Findings,
     pub(super) clients: Clients,
     pub(super) races: Races,
+    pub(super) application: Application,
     /// Gossiped changes that their receivers did not hold afterwards.
     pub(super) receipts: Receipts,
     /// Late and lost writes, by node and suspected fault.
@@ -235,6 +239,7 @@ impl<'a> Run<'a> {
             findings: Findings::default(),
             clients: Clients::default(),
             races: Races::default(),
+            application: Application::new(scenario, extensions, &layout.spaces[SHARED].data, seed),
             receipts: Receipts::new(),
             waited: BTreeMap::new(),
             healed: None,
@@ -259,6 +264,7 @@ impl<'a> Run<'a> {
         run.oracle.set_layout(Arc::clone(layout), spaces.iter().map(|space| space.id).collect());
         run.begin(nodes);
         run.plan_races(extensions.workload.races);
+        run.plan_own_writes();
         Ok(run)
     }
 
@@ -299,7 +305,7 @@ impl<'a> Run<'a> {
     }
 
     /// Runs to completion and returns the record.
-    pub(super) fn finish(mut self, scenario_toml: &str) -> RunRecord {
+    pub(super) fn finish(mut self, scenario_toml: &str) -> FullRecord {
         let mut pace = Pace::default();
         loop {
             let goes_on = match self.world.go_on() {
@@ -351,6 +357,7 @@ impl<'a> Run<'a> {
     fn due(&mut self, due: Agenda) {
         match due {
             Agenda::Write(write) => self.write(write),
+            Agenda::OwnWrite(index) => self.write_own(index),
             Agenda::Race(write) => self.write_race(write),
             Agenda::Retention(due) => self.retention_due(due),
             Agenda::Entries => self.entries_due(),

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use starling_crdt::id::ChangeHash;
+
 use super::faults;
 use super::missed::MissedSummary;
 use super::naming;
 use super::planted;
 use super::run::Run;
+use crate::record::data::FullRecord;
 use crate::record::{
     FaultRecord, Judged, NodeRecord, Propagation, Quantile, RECORD_VERSION, RunRecord, Timings, Violation,
     Writes,
@@ -41,7 +44,8 @@ pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
 
 impl Run<'_> {
     /// Builds the record of the finished run.
-    pub(super) fn summarise(mut self, scenario_toml: String) -> RunRecord {
+    pub(super) fn summarise(mut self, scenario_toml: String) -> FullRecord {
+        self.note_final_values();
         self.oracle.delays.sort_unstable();
         self.put_twins_on_sides();
         let now = self.world.now();
@@ -54,7 +58,7 @@ impl Run<'_> {
         let expectations = self.expectations(caught_up, &propagation);
         let not_met = expectations.iter().filter(|judged| !judged.held);
         self.findings.violations.extend(not_met.map(|judged| not_as_expected(judged, now)));
-        RunRecord {
+        let record = RunRecord {
             version: RECORD_VERSION,
             scenario: self.scenario.name.clone(),
             summary: self.scenario.summary.clone(),
@@ -92,7 +96,13 @@ impl Run<'_> {
             missed,
             missed_total,
             waits,
-        }
+        };
+        let ledger = &self.oracle.ledger;
+        self.application.journal.finish(record, |document, hash| {
+            let change = hash.parse().ok().and_then(|ChangeHash(hash)| ledger.change(document, &hash));
+            let dependencies = change.into_iter().flat_map(|(.., entry)| &entry.dependencies);
+            dependencies.map(|hash| ChangeHash(*hash).to_string()).collect()
+        })
     }
 
     /// Adds each clone to its original's side in the recorded partitions.

@@ -45,6 +45,7 @@ impl Run<'_> {
                 let before = self.oracle.ledger.holding(*node).heads.get(name).cloned();
                 self.check_monotonic_heads(*node, name, &before.unwrap_or_default(), &heads);
                 self.oracle.ledger.show(*node, name, heads);
+                self.note_value(*node, &change.document);
                 self.count_check(4);
                 self.count_check(7);
                 self.count_check(8);
@@ -129,10 +130,14 @@ impl Run<'_> {
 
     fn show_all(&mut self, node: usize) {
         let spaces: Vec<usize> = self.oracle.ledger.spaces_of(node).collect();
-        for document in spaces.into_iter().flat_map(|space| self.layout.spaces[space].documents()) {
-            let name = self.layout.name(document);
+        let (layout, own) = (self.layout, Vec::from_iter(self.application.names.iter().cloned()));
+        let numbers = spaces.into_iter().flat_map(|space| layout.spaces[space].documents());
+        for name in numbers.map(|number| layout.name(number)).chain(&own) {
+            self.note_value(node, name);
             let Some(reader) = self.world.node(node).reader() else { return };
-            if let Ok(known) = reader.document(self.space_id(name.as_str()), name) {
+            if let Ok(known) = reader.document(self.space_id(name.as_str()), name)
+                && !(known.heads.is_empty() && self.application.names.contains(name))
+            {
                 let heads = known.heads.iter().map(|head| head.0).collect();
                 self.oracle.ledger.show(node, name.as_str(), heads);
             }

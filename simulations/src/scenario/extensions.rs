@@ -11,6 +11,7 @@ use starling_api::client::Confirm;
 use starling_api::member::Nodes;
 use toml::Value;
 
+use super::application::Application;
 use super::drill::Action;
 use super::shape::{Field, Shape};
 use super::{Preset, Role, Scenario, Selector, Span};
@@ -41,6 +42,16 @@ pub(crate) struct Extensions {
     #[serde(rename = "action")]
     pub(crate) actions: Vec<Action>,
     pub(crate) random: Random,
+    pub(crate) expect: Expect,
+    #[serde(flatten)]
+    pub(crate) application: Application,
+}
+
+/// Added keys of `[expect]`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Expect {
+    pub(crate) conflicts_max: Option<u64>,
 }
 
 /// Added keys of `[random]`.

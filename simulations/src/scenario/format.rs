@@ -1,6 +1,7 @@
 //! The description of the scenario format: every key, with its type, range and meaning.
 
 mod actions;
+mod application;
 mod faults;
 mod network;
 mod spaces;
@@ -9,6 +10,7 @@ use super::drill::{ACTIONS_MAX, ROUNDS_MAX};
 use super::shape::{Shape, added, may, must};
 use super::{NODES_MAX, SCENARIO_VERSION};
 use actions::ACTION;
+use application::{ASSERT, DATA, WRITE};
 use faults::FAULT;
 pub(crate) use faults::FAULT_KINDS;
 use network::{NETWORK, TOPOLOGY};
@@ -69,6 +71,9 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     may("network", NETWORK, "Link properties."),
     may("topology", TOPOLOGY, "Which addresses each node knows at the start."),
     may("workload", WORKLOAD, "What is written."),
+    added("data", Shape::List(&DATA), "Your own initial documents."),
+    added("write", Shape::List(&WRITE), "Your own writes."),
+    added("assert", Shape::List(&ASSERT), "What must hold of your documents."),
     added("space", Shape::List(&SPACE), "Further spaces, each with its own members and workload."),
     may("fault", Shape::List(&FAULT), "What goes wrong, and when."),
     added("revoke", Shape::List(&REVOKE), "Revocations of members."),
@@ -217,6 +222,7 @@ const EXPECT: Shape = Shape::Table(&[
         Shape::Flag,
         "Every acknowledged write reaches every honest node, unless its only copy was on a lost disk.",
     ),
+    added("conflicts_max", Shape::Whole(0, 1_000_000), "Maximum open conflicts at the end."),
     may("writes_accepted_min", SHARE, "Minimum fraction of writes that healthy nodes acknowledge."),
     may("propagation_p99_max", Shape::Span, "Maximum 99th percentile of delivery latency."),
     may("bytes_max", Shape::Size, "Maximum bytes sent by the whole fleet."),

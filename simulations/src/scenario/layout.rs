@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use starling_crdt::document::Json;
 use starling_crdt::id::{DocumentName, IdError};
 
 use super::extensions::{Extensions, Space};
@@ -49,13 +50,21 @@ pub(crate) struct SpacePlan {
     pub(crate) members: BTreeMap<usize, Rights>,
     /// The numbers of the documents under each write prefix.
     documents: BTreeMap<Option<String>, Range<u32>>,
+    /// The user's own initial documents.
+    pub(crate) data: Vec<(DocumentName, Json)>,
 }
 
 impl SpacePlan {
     /// A shared space without prefixes.
     pub(crate) fn shared(roles: &[Role], documents: u32) -> Self {
         let members = roles.iter().map(|role| Rights { role: *role, prefix: None }).enumerate().collect();
-        Self { name: "fleet".into(), table: None, members, documents: BTreeMap::from([(None, 0..documents)]) }
+        Self {
+            name: "fleet".into(),
+            table: None,
+            members,
+            documents: BTreeMap::from([(None, 0..documents)]),
+            data: Vec::new(),
+        }
     }
 
     /// The member that creates the space: the first that may write every document.
@@ -121,7 +130,8 @@ pub(crate) fn spaces(scenario: &Scenario, extensions: &Extensions) -> Vec<SpaceP
     for (table, space) in extensions.spaces.iter().enumerate() {
         let writers = writers(&space.workload);
         for (name, members) in copies(scenario, space) {
-            let mut plan = SpacePlan { name, table: Some(table), members, documents: BTreeMap::new() };
+            let mut plan =
+                SpacePlan { name, table: Some(table), members, documents: BTreeMap::new(), data: Vec::new() };
             plan.add_documents(&writers, space.workload.documents, &mut next);
             all.push(plan);
         }

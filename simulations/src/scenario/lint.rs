@@ -1,5 +1,6 @@
 //! Semantic checks of a whole scenario, such as unknown names, faults that can never fire and missing expectations.
 
+mod application;
 mod spaces;
 mod workload;
 
@@ -37,6 +38,7 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     }
     lint.authority();
     lint.retention();
+    lint.application();
     lint.random();
     lint.expect();
     lint.found.extend(super::drill::lint(scenario, extensions, tree));
@@ -385,7 +387,9 @@ impl Lint<'_> {
         let expect = &self.scenario.expect;
         // `no_lost_writes = false` does not count as an expectation.
         let no_lost_writes = expect.no_lost_writes.filter(|wanted| *wanted);
-        if (Expect { no_lost_writes, ..expect.clone() }) == Expect::default() {
+        let has_own =
+            self.extensions.expect.conflicts_max.is_some() || !self.extensions.application.is_empty();
+        if !has_own && (Expect { no_lost_writes, ..expect.clone() }) == Expect::default() {
             self.complain(
                 &["expect"],
                 "no expectations: set at least one, such as converges_within = \"30s\"",

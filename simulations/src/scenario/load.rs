@@ -15,7 +15,7 @@ use super::extensions::{self, Extensions};
 use super::network::Topology;
 use super::shape::{check, suggestion};
 use super::tree::{self, Complaint, Node, Place};
-use super::{Scenario, format, lint, shipped};
+use super::{Scenario, application, format, lint, shipped};
 
 /// Maximum number of files in one chain of `extends`.
 const EXTENDS_MAX: usize = 8;
@@ -71,9 +71,13 @@ pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
 /// # Errors
 /// Every error found.
 pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded, Vec<Complaint>> {
-    let merged = extended(label, text, path).map_err(|complaint| vec![complaint])?;
+    let mut merged = extended(label, text, path).map_err(|complaint| vec![complaint])?;
     let mut found = Vec::new();
+    application::add_defaults(&mut merged);
     check(&merged, &format::SCENARIO, &mut found);
+    if found.is_empty() {
+        application::embed_data(&mut merged, &mut found);
+    }
     if found.is_empty() {
         let mut value = merged.plain();
         let added = extensions::split_off(&mut value, &format::SCENARIO);
@@ -112,7 +116,7 @@ pub(crate) fn digest(toml: &str) -> String {
     Sha256::digest(toml).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
+pub(super) fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
     let cannot = |error: &dyn std::fmt::Display| {
         Place::start(label).complain(format!("the file cannot be read: {error}"))
     };

@@ -13,10 +13,9 @@ pub fn schema() -> Value {
         members.insert("title".into(), json!("A Starling scenario, version 1"));
         // A file that extends another may inherit the required keys.
         members.remove("required");
-        members.insert(
-            "anyOf".into(),
-            json!([{ "required": ["extends"] }, { "required": required(&SCENARIO) }]),
-        );
+        let own = ["data", "write", "assert"].map(|key| vec!["version", "name", "duration", "group", key]);
+        let all = [vec!["extends"], required(&SCENARIO)].into_iter().chain(own);
+        members.insert("anyOf".into(), all.map(|keys| json!({ "required": keys })).collect());
     }
     schema
 }
@@ -33,6 +32,7 @@ fn of(shape: &Shape) -> Value {
         Shape::Text => json!({ "type": "string", "minLength": 1 }),
         Shape::Whole(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
         Shape::Number(min, max) => json!({ "type": "number", "minimum": min, "maximum": max }),
+        Shape::Json => json!({ "type": ["object", "string"] }),
         Shape::Flag => json!({ "type": "boolean" }),
         Shape::Span | Shape::Offset => quantity("us|ms|s|m|h|d|w"),
         Shape::Size => quantity("B|KiB|MiB|GiB"),

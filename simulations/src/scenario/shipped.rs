@@ -62,9 +62,23 @@ const DRILLS: &[Shipped] = &[
     Shipped { name: "sites-drill", text: include_str!("../../drills/sites-drill.toml") },
 ];
 
+/// The worked examples. They are not in [`SHIPPED`], whose users may expect each entry to hold.
+pub(crate) const EXAMPLES: &[Shipped] = &[
+    Shipped {
+        name: "flag-in-two-datacentres",
+        text: include_str!("../../scenarios/examples/flag-in-two-datacentres.toml"),
+    },
+    Shipped { name: "stock-oversells", text: include_str!("../../scenarios/examples/stock-oversells.toml") },
+    Shipped { name: "stock-per-site", text: include_str!("../../scenarios/examples/stock-per-site.toml") },
+    Shipped {
+        name: "registry-during-a-split",
+        text: include_str!("../../scenarios/examples/registry-during-a-split.toml"),
+    },
+];
+
 /// Every built-in scenario, with the drills last.
 pub(crate) fn all() -> impl Iterator<Item = &'static Shipped> {
-    SHIPPED.iter().chain(DRILLS)
+    SHIPPED.iter().chain(EXAMPLES).chain(DRILLS)
 }
 
 /// The built-in scenario with this name.
@@ -101,7 +115,7 @@ mod tests {
         let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
         let entries = std::fs::read_dir(directory).expect("the directory of scenarios");
         let files = entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned());
-        let files: BTreeSet<String> = files.collect();
+        let files: BTreeSet<String> = files.filter(|name| name != "examples").collect();
         let shipped: BTreeSet<String> =
             SHIPPED.iter().map(|shipped| format!("{}.toml", shipped.name)).collect();
         assert_eq!(files, shipped);

@@ -145,7 +145,7 @@ fn after((line, column): (usize, usize), letter: char) -> (usize, usize) {
 }
 
 /// Lists of tables in a scenario.
-const LISTS: [&str; 3] = ["fault", "group", "network.link"];
+const LISTS: [&str; 6] = ["assert", "data", "fault", "group", "network.link", "write"];
 
 /// Tag keys. The other members of a table depend on its tag, so tables with different tags are not merged.
 const TAGS: [&str; 2] = ["distribution", "kind"];

@@ -75,12 +75,15 @@ fn collect(value: &Value, parent: &[String], edits: &mut Vec<Edit>) {
     for (key, child) in children {
         let path = [parent, std::slice::from_ref(&key)].concat();
         let remove = if KEPT.contains(&key.as_str()) { Edit::RemoveDefault } else { Edit::Remove };
-        edits.push(remove(path.clone()));
+        // Without its data, its `if` or a part of its `op`, an assertion would fail for another reason.
+        let is_meaning = path[0] == "data"
+            || ["write", "assert"].contains(&path[0].as_str()) && path.len() > 2 && key != "every";
+        edits.extend((!is_meaning).then(|| remove(path.clone())));
         if HALVED.contains(&key.as_str()) {
             edits.push(Edit::Halve(path.clone()));
         }
         // Without its pairs, a topology would be read from a file that is not part of the run.
-        if key != "topology" {
+        if key != "topology" && key != "op" {
             collect(child, &path, edits);
         }
     }
@@ -154,7 +157,9 @@ fn renumber(value: &mut Value, prefix: &str, removed: &Range<i64>) -> bool {
         }
         Value::Table(table) => {
             for (key, value) in table.iter_mut() {
-                if (!value.is_str() || SELECTORS.contains(&key.as_str())) && !renumber(value, prefix, removed)
+                if key != "op"
+                    && (!value.is_str() || SELECTORS.contains(&key.as_str()))
+                    && !renumber(value, prefix, removed)
                 {
                     // Lint rejects an empty selector.
                     *value = Value::Array(Vec::new());

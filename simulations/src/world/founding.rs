@@ -151,8 +151,12 @@ impl Founder {
         self.step(Input::Asked { peer: node.key(), id: index as u64, request }).map(drop)
     }
 
-    fn write_first(&mut self, space: SpaceId, document: DocumentName) -> Result<(), FoundingError> {
-        let value = Json::parse(DOCUMENT_FIRST).map_err(failed)?;
+    fn write_first(
+        &mut self,
+        space: SpaceId,
+        document: DocumentName,
+        value: Json,
+    ) -> Result<(), FoundingError> {
         let write = Write {
             space,
             document,
@@ -237,7 +241,10 @@ impl FoundedSpace {
             };
             founder.witness(node, &identities[node], own)?;
         }
-        plan.document_names().try_for_each(|name| founder.write_first(id, name.map_err(failed)?))?;
+        let empty = Json::parse(DOCUMENT_FIRST).map_err(failed)?;
+        plan.document_names()
+            .try_for_each(|name| founder.write_first(id, name.map_err(failed)?, empty.clone()))?;
+        plan.data.iter().cloned().try_for_each(|(name, value)| founder.write_first(id, name, value))?;
         let joined = founder.members(id)?;
         if joined != plan.members.len() {
             return Err(failed(format!("{joined} of {} nodes joined", plan.members.len())));

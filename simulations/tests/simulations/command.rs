@@ -30,27 +30,27 @@ converges_within = "20s"
 no_lost_writes = true
 "#;
 
-struct Ran {
+pub(crate) struct Ran {
     code: Option<i32>,
-    out: String,
-    err: String,
+    pub(crate) out: String,
+    pub(crate) err: String,
 }
 
 /// A temporary directory in which the binary runs.
-struct Place(PathBuf);
+pub(crate) struct Place(PathBuf);
 
 impl Place {
-    fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("starling-sim-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&path).expect("a directory for this test");
         Self(path)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         std::fs::write(self.0.join(name), text).expect("a file for this test");
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.0.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 
@@ -63,7 +63,7 @@ impl Place {
     }
 
     #[track_caller]
-    fn expect(&self, code: i32, args: &[&str]) -> Ran {
+    pub(crate) fn expect(&self, code: i32, args: &[&str]) -> Ran {
         let ran = self.sim(args);
         assert_eq!(ran.code, Some(code), "{args:?}\n{}\n{}", ran.out, ran.err);
         ran

@@ -1,11 +1,11 @@
-//! Tests that `docs/simulation.md` covers the whole scenario format, and that its example loads.
+//! Tests that the manual covers the whole scenario format, and that its examples load.
 
 use serde_json::Value;
 use starling_simulations::scenario::{load_text, schema::schema};
 
 fn guide() -> String {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/simulation.md");
-    std::fs::read_to_string(path).expect("the guide is there")
+    let read = |page| std::fs::read_to_string(format!("{}/../docs/{page}.md", env!("CARGO_MANIFEST_DIR")));
+    ["scenarios", "drills"].map(|page| read(page).expect("the page is there")).concat()
 }
 
 /// The keys and enum values that the guide must mention.
@@ -35,6 +35,9 @@ fn words() -> Vec<String> {
         "/properties/space/items/properties/members/items",
         "/properties/network",
         "/properties/workload",
+        "/properties/data/items",
+        "/properties/write/items",
+        "/properties/assert/items",
         "/properties/random",
         "/properties/expect",
     ] {

@@ -118,6 +118,7 @@ fn simulations(out: &Path) {
     fs::copy(sources.join("scenarios/one-way-firewall.toml"), out.join("scenario.toml")).unwrap();
     fs::copy(sources.join("drills/runbook-drill.toml"), out.join("drill.toml")).unwrap();
     fs::copy(sources.join("drills/sites-drill.toml"), out.join("rounds.toml")).unwrap();
+    fs::copy(sources.join("scenarios/examples/stock-per-site.toml"), out.join("own-data.toml")).unwrap();
     fs::copy(sources.join("scenarios/prune-long-absence.toml"), out.join("retention.toml")).unwrap();
     fs::write(out.join("revocation.toml"), include_str!("revocation.toml")).unwrap();
     fs::write(out.join("fork.toml"), include_str!("fork.toml")).unwrap();
@@ -142,6 +143,7 @@ fn assert_scenario_keys(out: &Path) {
         "fork.toml",
         "drill.toml",
         "rounds.toml",
+        "own-data.toml",
         "retention.toml",
         "spaces.toml",
     ]

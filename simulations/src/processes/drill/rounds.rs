@@ -216,7 +216,7 @@ mod tests {
         for name in ["fleet-drill", "sites-drill"] {
             let loaded = load_text("t", &format!("extends = '{name}'"), None).expect("it loads");
             let (extensions, mut found) = (loaded.extensions().expect("they parse"), BTreeSet::new());
-            for seed in 1..=300 {
+            for seed in 1..=2_000 {
                 let (mut steps, mut isolation) = (Vec::new(), None);
                 add(&mut steps, &loaded.scenario, &extensions, seed, None);
                 for step in steps {

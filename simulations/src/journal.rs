@@ -1,0 +1,301 @@
+//! Follows the user's documents through a run, in virtual time or on real processes: plans the scenario's own writes,
+//! checks its assertions, and records what happened to the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use serde_json::Value;
+use starling_api::filter::Filter;
+
+use crate::record::data::{
+    Checked, Conflict, Data, Failure, Final, FullRecord, Stale, Step, Timeline, cut, display,
+};
+use crate::record::{RunRecord, Verdict, Violation};
+use crate::runner::expected::at_most;
+use crate::runner::faults::some_of;
+use crate::runner::summarise::not_as_expected;
+use crate::scenario::Scenario;
+use crate::scenario::application::{Assertion, Operation, When};
+use crate::scenario::extensions::Extensions;
+use crate::world::chance::{Chance, Purpose};
+use crate::world::founding::document_name;
+use crate::world::queue::Time;
+
+/// The start of the name of an assertion's violation.
+pub(crate) const ASSERTION: &str = "assertion ";
+/// The key of the random stream that samples the nodes of a write.
+const STREAM: u64 = 1 << 43;
+/// Most final documents, and most conflicts, that a record lists.
+const LISTED_MAX: usize = 100;
+/// Most writes that a failed assertion lists.
+const WRITES_LISTED_MAX: usize = 30;
+/// Most nodes in a timeline.
+const TIMELINE_NODES_MAX: usize = 24;
+/// Most values that are kept of one document, and of all.
+const TIMELINE_VALUES_MAX: usize = 2_000;
+const VALUES_MAX: usize = 200_000;
+
+/// One of the scenario's own writes.
+#[derive(Clone)]
+pub(crate) struct OwnWrite {
+    pub(crate) at: Time,
+    pub(crate) node: usize,
+    pub(crate) operation: Rc<Operation>,
+}
+
+/// The scenario's own writes, in time order.
+pub(crate) fn plan(scenario: &Scenario, extensions: &Extensions, seed: u64) -> Vec<OwnWrite> {
+    let (nodes, mut all) = (scenario.nodes(), Vec::new());
+    for (index, write) in (0..).zip(&extensions.application.writes) {
+        let (candidates, mut draws) =
+            (write.on.candidates(scenario), Chance::new(seed).stream(Purpose::Workload, STREAM, index));
+        // Lint has refused the operations that do not parse.
+        let on_node = |node: &usize| Some((*node, Rc::new(write.on_node(&nodes[*node]).ok()?)));
+        let operations = BTreeMap::from_iter(candidates.iter().filter_map(on_node));
+        for at in write.times(scenario.duration) {
+            let mut chosen = Vec::from_iter(operations.keys().copied());
+            some_of(&mut chosen, &write.on, &mut draws);
+            all.extend(chosen.into_iter().map(|node| OwnWrite {
+                at,
+                node,
+                operation: Rc::clone(&operations[&node]),
+            }));
+        }
+    }
+    all.sort_by_key(|write| write.at);
+    all
+}
+
+/// A document as one node shows it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Version {
+    pub(crate) name: String,
+    /// In hex.
+    pub(crate) heads: Vec<String>,
+    /// `None` if it is absent or deleted.
+    pub(crate) value: Option<Value>,
+}
+
+struct Check {
+    assertion: Assertion,
+    filter: Filter,
+    checks: u64,
+    /// The first failure: its time and node, and what that showed.
+    failure: Option<(Time, usize, Version)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Journal {
+    checks: Vec<Check>,
+    conflicts_max: Option<u64>,
+    /// The document that the fleet has although the workload never writes it.
+    unused: Option<String>,
+    /// A timeline has every node whose index is a multiple of this.
+    stride: usize,
+    timelines: BTreeMap<String, Timeline>,
+    values: usize,
+    /// The acknowledged writes of each document, with their heads.
+    written: BTreeMap<String, Vec<(Step, Vec<String>)>>,
+    /// Reasons that make the run undecided.
+    errors: BTreeSet<String>,
+    data: Data,
+}
+
+impl Journal {
+    pub(crate) fn new(scenario: &Scenario, extensions: &Extensions) -> Self {
+        let check = |assertion: &Assertion| {
+            let filter = Filter::parse(&assertion.holds).ok()?;
+            Some(Check { assertion: assertion.clone(), filter, checks: 0, failure: None })
+        };
+        let is_own = !extensions.application.is_empty();
+        Self {
+            checks: extensions.application.assertions.iter().filter_map(check).collect(),
+            conflicts_max: extensions.expect.conflicts_max,
+            unused: (is_own && scenario.workload.rate == 0.0).then(|| document_name(0).as_str().to_owned()),
+            stride: scenario.nodes().len().div_ceil(TIMELINE_NODES_MAX).max(1),
+            data: Data { is_own, ..Data::default() },
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_own(&self) -> bool {
+        self.data.is_own
+    }
+
+    /// Returns true if an assertion is about this document.
+    pub(crate) fn asserts(&self, name: &str) -> bool {
+        self.checks.iter().any(|check| name.starts_with(&check.assertion.prefix))
+    }
+
+    /// Returns true if a write's `if` allows it on a node that shows `value`.
+    pub(crate) fn allows(&mut self, operation: &Operation, value: Option<&Value>) -> bool {
+        let Some(condition) = &operation.condition else { return true };
+        let (name, value) = (operation.document.as_str(), value.unwrap_or(&Value::Null));
+        let result = Filter::parse(condition).and_then(|filter| filter.matches(name, value));
+        let is_allowed = result.map_err(|problem| self.errors.insert(problem.detail)).unwrap_or(false);
+        self.data.skipped_writes += u64::from(!is_allowed);
+        is_allowed
+    }
+
+    pub(crate) fn acknowledged(&mut self, at: Time, write: &OwnWrite, heads: Vec<String>) {
+        let step = Step { at_us: at, node: write.node as u32, text: describe(&write.operation.line) };
+        self.written.entry(write.operation.document.as_str().to_owned()).or_default().push((step, heads));
+    }
+
+    pub(crate) fn refused(&mut self, write: &OwnWrite, why: &str) {
+        let (name, what) = (write.operation.document.as_str(), describe(&write.operation.line));
+        self.data.first_refusal.get_or_insert_with(|| format!("{what} in {name}: {why}"));
+    }
+
+    /// Records what a node shows from now on.
+    pub(crate) fn shown(&mut self, at: Time, node: usize, version: &Version) {
+        if self.unused.as_ref() == Some(&version.name) {
+            return;
+        }
+        self.check(When::Always, at, node, version);
+        if !node.is_multiple_of(self.stride) {
+            return;
+        }
+        let timeline = self.timelines.entry(version.name.clone()).or_default();
+        let (node, text) = (node as u32, display(version.value.as_ref()));
+        if timeline.values.iter().rfind(|step| step.node == node).is_some_and(|last| last.text == text) {
+            return;
+        }
+        if timeline.values.len() < TIMELINE_VALUES_MAX && self.values < VALUES_MAX {
+            timeline.values.push(Step { at_us: at, node, text });
+            self.values += 1;
+        } else {
+            timeline.cut_us.get_or_insert(at);
+        }
+    }
+
+    /// Checks what a node shows at the end.
+    pub(crate) fn shown_last(&mut self, at: Time, node: usize, version: &Version) {
+        if self.unused.as_ref() != Some(&version.name) {
+            self.shown(at, node, version);
+            self.check(When::End, at, node, version);
+        }
+    }
+
+    fn check(&mut self, when: When, at: Time, node: usize, version: &Version) {
+        let Some(value) = &version.value else { return };
+        for check in &mut self.checks {
+            if check.assertion.when != when || !version.name.starts_with(&check.assertion.prefix) {
+                continue;
+            }
+            check.checks += 1;
+            match check.filter.matches(&version.name, value) {
+                Ok(false) if check.failure.is_none() => check.failure = Some((at, node, version.clone())),
+                Ok(_) => {}
+                Err(problem) => drop(self.errors.insert(problem.detail)),
+            }
+        }
+    }
+
+    /// Records a document of the final state. `omitted` is the number of hidden values that `conflicts` leaves out.
+    pub(crate) fn remains(&mut self, name: &str, value: &Value, conflicts: Vec<Conflict>, omitted: u64) {
+        if self.unused.as_deref() == Some(name) {
+            return;
+        }
+        let data = &mut self.data;
+        data.documents_total += 1;
+        if data.documents.len() < LISTED_MAX {
+            data.documents.push(Final { name: name.to_owned(), value: display(Some(value)) });
+        }
+        data.conflicts_total += conflicts.len() as u64;
+        let hidden = conflicts.iter().map(|conflict| conflict.values.len().saturating_sub(1) as u64);
+        data.hidden_total += omitted + hidden.sum::<u64>();
+        let room = LISTED_MAX - data.conflicts.len();
+        data.conflicts.extend(conflicts.into_iter().take(room));
+    }
+
+    /// Adds the data and its verdict to a run. `dependencies` gives those of a document's change.
+    pub(crate) fn finish(
+        mut self,
+        mut record: RunRecord,
+        dependencies: impl Fn(&str, &str) -> Vec<String>,
+    ) -> FullRecord {
+        let mut violations = Vec::new();
+        for Check { assertion, checks, failure, .. } in std::mem::take(&mut self.checks) {
+            let Assertion { name, holds, .. } = assertion;
+            let failure = failure.map(|(at, node, version)| self.failure(at, node, &version, &dependencies));
+            violations.extend(failure.iter().map(|failure| Violation {
+                name: format!("{ASSERTION}{name:?}"),
+                at_us: failure.at_us,
+                node: Some(failure.node),
+                document: Some(failure.document.clone()),
+                words: format!("the value {} does not match {holds}", failure.value),
+                ..Violation::default()
+            }));
+            self.errors
+                .extend((checks == 0).then(|| format!("the assertion {name:?} found no document to check")));
+            self.data.assertions.push(Checked { name, holds, checks, failure });
+        }
+        violations.sort_by_key(|violation| violation.at_us);
+        record.violations.splice(0..0, violations);
+        if let Some(bound) = self.conflicts_max {
+            let judged = at_most("conflicts_max", bound, Some(self.data.conflicts_total));
+            record
+                .violations
+                .extend((!judged.held).then(|| not_as_expected(&judged, record.timings.virtual_us)));
+            record.expectations.push(judged);
+        }
+        if let Some(refusal) = self.data.first_refusal.as_ref().filter(|_| self.written.is_empty()) {
+            self.errors.insert(format!("every [[write]] was refused, first {refusal}"));
+        }
+        (self.data.timeline, self.data.stale) = (self.timeline(), Stale::of(&record));
+        record.undecided.extend(self.errors);
+        if !record.violations.is_empty() {
+            record.verdict = Verdict::Violated;
+        } else if !record.undecided.is_empty() {
+            record.verdict = Verdict::Undecided;
+        }
+        FullRecord { record, data: Some(self.data) }
+    }
+
+    fn failure(
+        &self,
+        at: Time,
+        node: usize,
+        Version { name, heads, value }: &Version,
+        dependencies: impl Fn(&str, &str) -> Vec<String>,
+    ) -> Failure {
+        let (mut past, mut next) = (BTreeSet::new(), heads.clone());
+        while let Some(hash) = next.pop() {
+            if !past.contains(&hash) {
+                next.extend(dependencies(name, &hash));
+                past.insert(hash);
+            }
+        }
+        let had = self.written.get(name).into_iter().flatten();
+        let had = had.filter(|(_, heads)| heads.iter().all(|head| past.contains(head)));
+        let mut writes = Vec::from_iter(had.map(|(step, _)| step.clone()));
+        let writes_total = writes.len() as u64;
+        writes.drain(..writes.len().saturating_sub(WRITES_LISTED_MAX));
+        let (node, document, value) = (node as u32, name.clone(), display(value.as_ref()));
+        Failure { at_us: at, node, document, value, writes_total, writes }
+    }
+
+    /// The timeline that tells most: of a document that failed an assertion, has a conflict, or changed most often.
+    fn timeline(&mut self) -> Option<Timeline> {
+        let failed =
+            self.data.assertions.iter().filter_map(|checked| Some(&checked.failure.as_ref()?.document));
+        let busiest = self.timelines.iter().rev().max_by_key(|(_, timeline)| timeline.values.len());
+        let mut names = failed.chain(self.data.conflicts.iter().map(|conflict| &conflict.document));
+        let name =
+            names.find(|name| self.timelines.contains_key(*name)).or(busiest.map(|(name, _)| name))?.clone();
+        self.timelines.remove(&name).map(|timeline| Timeline { document: name, ..timeline })
+    }
+}
+
+/// A line of a batch in a few words, such as `increment /n by -1`.
+fn describe(line: &str) -> String {
+    let Ok(Value::Object(mut members)) = serde_json::from_str(line) else { return String::new() };
+    members.remove("doc");
+    let named = ["op", "pointer"].map(|key| Some(members.remove(key)?.as_str()?.to_owned()));
+    let others = members.iter().map(|(key, value)| match key.as_str() {
+        "value" => display(Some(value)),
+        _ => format!("{key} {}", display(Some(value))),
+    });
+    cut(&Vec::from_iter(named.into_iter().flatten().chain(others)).join(" "), 120)
+}

@@ -1,0 +1,243 @@
+//! Loads the scenario's own data into real nodes, makes its writes, and reads the documents for the journal.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use starling_api::client::WriteOptions;
+use starling_api::document::BatchLine;
+use starling_api::feed::{FeedQuery, Update};
+use starling_api::listing::ListingQuery;
+use starling_api::past::HistoryQuery;
+use starling_api::{Client, ClientError};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::arrivals::Graph;
+use super::fleet::Fleet;
+use super::judge::Acknowledged;
+use super::{Clock, POLL, ProcessError, SPACE};
+use crate::journal::{self, Journal, OwnWrite, Version};
+use crate::record::Writes;
+use crate::record::data::{Authored, Conflict, display};
+use crate::scenario::extensions::Extensions;
+use crate::scenario::{Role, Scenario};
+
+/// The time for the initial documents to reach every node.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What the tasks have recorded.
+#[derive(Default)]
+pub(super) struct Recorded {
+    pub(super) journal: Journal,
+    pub(super) counts: Writes,
+    pub(super) acknowledged: Vec<Acknowledged>,
+}
+
+/// The tasks that write and follow. They end when it is dropped.
+pub(super) struct Application {
+    recorded: Rc<RefCell<Recorded>>,
+    clock: Clock,
+    writers: JoinSet<()>,
+    followers: JoinSet<()>,
+}
+
+/// Writes the initial documents, and waits until every node has them.
+pub(super) async fn load(
+    fleet: &Fleet<'_>,
+    scenario: &Scenario,
+    extensions: &Extensions,
+) -> Result<(), ProcessError> {
+    let documents = extensions.application.documents();
+    let writer = scenario.nodes().iter().position(|node| node.group.role != Role::Reader);
+    let Some(client) = writer.filter(|_| !documents.is_empty()).map(|node| fleet.client(node)) else {
+        return Ok(());
+    };
+    for (name, value) in &documents {
+        client.put(SPACE, name.as_str(), value.to_text(), &WriteOptions::default()).await?;
+    }
+    let total = client.space(SPACE).await?.documents;
+    let arrival = async {
+        for node in 0..fleet.size() {
+            while fleet.client(node).space(SPACE).await?.documents < total {
+                sleep(POLL).await;
+            }
+        }
+        Ok(())
+    };
+    timeout(LOAD_TIMEOUT, arrival)
+        .await
+        .map_err(|_| ProcessError::Setup("the data does not reach every node".into()))?
+}
+
+impl Application {
+    /// Starts the writes on `clock`.
+    pub(super) fn start(
+        fleet: &Fleet<'_>,
+        scenario: &Scenario,
+        extensions: &Extensions,
+        seed: u64,
+        clock: Clock,
+    ) -> Self {
+        let recorded = Recorded { journal: Journal::new(scenario, extensions), ..Recorded::default() };
+        let recorded = Rc::new(RefCell::new(recorded));
+        let (mut writers, mut followers, mut writes) =
+            (JoinSet::new(), JoinSet::new(), BTreeMap::<_, Vec<_>>::new());
+        for write in journal::plan(scenario, extensions, seed) {
+            writes.entry(write.node).or_default().push(write);
+        }
+        for (node, writes) in writes {
+            writers.spawn_local(write_all(Rc::clone(&recorded), fleet.client(node), writes, clock));
+        }
+        for node in (0..fleet.size()).filter(|_| !extensions.application.is_empty()) {
+            followers.spawn_local(follow(Rc::clone(&recorded), fleet.client(node), node, clock));
+        }
+        Self { recorded, clock, writers, followers }
+    }
+
+    /// Ends the writes, and gives the journal the final documents of `versions`, which lists those of each node.
+    pub(super) async fn finish(
+        mut self,
+        fleet: &Fleet<'_>,
+        versions: &BTreeMap<usize, Vec<Version>>,
+    ) -> Result<Recorded, ClientError> {
+        tokio::join!(self.writers.shutdown(), self.followers.shutdown());
+        let (mut recorded, now) = (self.recorded.take(), self.clock.now());
+        for (node, versions) in versions.iter().filter(|_| recorded.journal.is_own()).collect::<Vec<_>>() {
+            versions.iter().for_each(|version| recorded.journal.shown_last(now, *node, version));
+        }
+        let Some((node, versions)) = versions.first_key_value() else { return Ok(recorded) };
+        for Version { name, value, .. } in versions {
+            let Some(value) = value else { continue };
+            let conflicts = fleet.client(*node).conflicts(SPACE, name).await?.items;
+            let omitted = conflicts.iter().map(|conflict| conflict.more).sum();
+            let listed = conflicts.into_iter().map(|conflict| {
+                let values = conflict.values.into_iter().map(|one| Authored {
+                    value: display(one.value.as_ref()),
+                    author: one.author_name.unwrap_or(one.author),
+                });
+                Conflict { document: name.clone(), pointer: conflict.pointer, values: values.collect() }
+            });
+            recorded.journal.remains(name, value, listed.collect(), omitted);
+        }
+        Ok(recorded)
+    }
+}
+
+/// Makes one node's writes, one after the other.
+async fn write_all(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, writes: Vec<OwnWrite>, clock: Clock) {
+    for write in writes {
+        clock.sleep_until(write.at).await;
+        let name = write.operation.document.as_str();
+        if write.operation.condition.is_some() {
+            let value = match client.document(SPACE, name).await {
+                Ok(document) => Some(document.value),
+                Err(ClientError::Refused(_)) => None,
+                Err(_) => {
+                    recorded.borrow_mut().counts.asked += 1;
+                    continue;
+                }
+            };
+            if !recorded.borrow_mut().journal.allows(&write.operation, value.as_ref()) {
+                continue;
+            }
+        }
+        recorded.borrow_mut().counts.asked += 1;
+        let Ok(line) = serde_json::from_str::<BatchLine>(&write.operation.line) else { continue };
+        let mut outcome = None;
+        // A node that is down gives no result, and the write counts as unanswered.
+        client.batch_all(SPACE, [line], |result| outcome = Some(result.outcome)).await.ok();
+        let (recorded, at) = (&mut *recorded.borrow_mut(), clock.now());
+        match outcome {
+            Some(Ok(heads)) => {
+                recorded.counts.acknowledged += 1;
+                recorded.journal.acknowledged(at, &write, heads.hashes().to_vec());
+                let (node, document, heads) = (write.node, name.to_owned(), heads.into());
+                recorded.acknowledged.push(Acknowledged { node, at, document, heads });
+            }
+            Some(Err(problem)) => {
+                recorded.counts.refused += 1;
+                recorded.journal.refused(&write, &problem.detail);
+            }
+            None => {}
+        }
+    }
+}
+
+/// Tells the journal every value that a node shows, across restarts.
+async fn follow(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, node: usize, clock: Clock) {
+    let mut query = FeedQuery::default();
+    query.initial = true;
+    loop {
+        if let Ok(mut watch) = client.follow(SPACE, query.clone()).await {
+            watch.set_patience(Duration::ZERO);
+            while let Ok(update) = watch.next_update().await {
+                if let Update::Change(change) = update {
+                    let (name, heads) = (change.name.clone(), change.heads.hashes().to_vec());
+                    let version =
+                        Version { name, heads, value: change.value.clone().filter(|_| !change.deleted) };
+                    recorded.borrow_mut().journal.shown(clock.now(), node, &version);
+                }
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// The fleet's documents at the end of a run.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// Every document, for each node that serves.
+    pub(super) nodes: BTreeMap<usize, Vec<Version>>,
+    pub(super) graph: Graph,
+}
+
+impl Contents {
+    /// Reads every document at every node, and the history behind each distinct version.
+    pub(super) async fn read(fleet: &Fleet<'_>) -> Result<Self, ClientError> {
+        let mut contents = Self::default();
+        for node in (0..fleet.size()).filter(|node| fleet.is_serving(*node)) {
+            let client = fleet.client(node);
+            let versions = versions(&client).await?;
+            for Version { name, heads, .. } in &versions {
+                let changes = contents.graph.entry(name.clone()).or_default();
+                let (mut more, mut query) =
+                    (!heads.iter().all(|head| changes.contains_key(head)), HistoryQuery::default());
+                while more {
+                    let page = client.history(SPACE, Some(name), &query).await?;
+                    changes
+                        .extend(page.items.into_iter().map(|change| (change.writer.change, change.rests_on)));
+                    (more, query.after) = (page.next.is_some(), page.next);
+                }
+            }
+            contents.nodes.insert(node, versions);
+        }
+        Ok(contents)
+    }
+
+    pub(super) fn dependencies(&self, document: &str, change: &str) -> Vec<String> {
+        self.graph.get(document).and_then(|changes| changes.get(change)).cloned().unwrap_or_default()
+    }
+}
+
+async fn versions(client: &Client) -> Result<Vec<Version>, ClientError> {
+    let (mut versions, mut query) = (Vec::new(), ListingQuery::default());
+    query.deleted = true;
+    loop {
+        let page = client.list(SPACE, &query).await?;
+        for item in page.items.into_iter().map(|item| item.document) {
+            versions.push(match item.deleted {
+                true => Version { name: item.name, heads: item.heads.into(), value: None },
+                false => {
+                    let document = client.document(SPACE, &item.name).await?;
+                    Version { name: item.name, heads: document.heads.into(), value: Some(document.value) }
+                }
+            });
+        }
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(versions);
+        }
+    }
+}

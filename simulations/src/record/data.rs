@@ -1,0 +1,203 @@
+//! What a run did to the documents. It is saved as the member `data` of a run.
+//!
+//! Values are JSON text for people: counters and texts are plain, and long values are cut.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{RunRecord, Verdict};
+
+/// Longest value, in characters.
+const VALUE_CHARS_MAX: usize = 300;
+
+/// Most items of each kind in the summary of a run.
+pub(crate) const SUMMARY_ITEMS_MAX: usize = 5;
+
+/// A run with the members that [`RunRecord`] has no field for.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct FullRecord {
+    #[serde(flatten)]
+    pub(crate) record: RunRecord,
+    /// Absent for a drill, and in runs that were saved before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data: Option<Data>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Data {
+    /// True if the scenario has its own data, writes or assertions.
+    pub(crate) is_own: bool,
+    /// The number of documents at the end.
+    pub(crate) documents_total: u64,
+    /// The first of them by name.
+    pub(crate) documents: Vec<Final>,
+    /// The number of open conflicts at the end, and of the values that they hide.
+    pub(crate) conflicts_total: u64,
+    pub(crate) hidden_total: u64,
+    /// The first of them.
+    pub(crate) conflicts: Vec<Conflict>,
+    /// The groups in which a write took a second or more to arrive.
+    pub(crate) stale: Vec<Stale>,
+    pub(crate) assertions: Vec<Checked>,
+    /// The number of writes that were not made because of their `if`.
+    pub(crate) skipped_writes: u64,
+    /// The first of the scenario's own writes that a node refused, with the reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first_refusal: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) timeline: Option<Timeline>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Final {
+    pub(crate) name: String,
+    pub(crate) value: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Conflict {
+    pub(crate) document: String,
+    pub(crate) pointer: String,
+    /// The shown value comes first.
+    pub(crate) values: Vec<Authored>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Authored {
+    pub(crate) value: String,
+    pub(crate) author: String,
+}
+
+/// The longest time for which a node of a group lacked an acknowledged write.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Stale {
+    pub(crate) group: String,
+    pub(crate) longest_us: u64,
+    /// True if one still lacked a write at the end.
+    pub(crate) is_behind: bool,
+}
+
+/// The result of an assertion.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Checked {
+    pub(crate) name: String,
+    pub(crate) holds: String,
+    pub(crate) checks: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<Failure>,
+}
+
+/// The first value that failed an assertion.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Failure {
+    pub(crate) at_us: u64,
+    pub(crate) node: u32,
+    pub(crate) document: String,
+    pub(crate) value: String,
+    /// The number of the scenario's writes to the document that the node had, and the latest of them.
+    pub(crate) writes_total: u64,
+    pub(crate) writes: Vec<Step>,
+}
+
+/// One document's values on each node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Timeline {
+    pub(crate) document: String,
+    pub(crate) values: Vec<Step>,
+    /// The time after which no further value was recorded, if there were too many.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cut_us: Option<u64>,
+}
+
+/// A value that a node began to show, or a write that it made.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Step {
+    pub(crate) at_us: u64,
+    pub(crate) node: u32,
+    pub(crate) text: String,
+}
+
+impl FullRecord {
+    /// As [`crate::report::verdict`].
+    pub(crate) fn verdict_of(records: &[Self]) -> Verdict {
+        records.iter().map(|record| record.verdict).max().unwrap_or_default()
+    }
+
+    /// Drops what only the report of this one run would show, so that thousands of runs fit in memory.
+    pub(crate) fn forget_details(&mut self) {
+        self.record.forget_curves();
+        if let Some(data) = &mut self.data {
+            data.timeline = None;
+            data.documents.truncate(SUMMARY_ITEMS_MAX);
+            data.conflicts.truncate(SUMMARY_ITEMS_MAX);
+        }
+    }
+}
+
+impl Data {
+    pub(crate) fn failed_assertions(&self) -> usize {
+        self.assertions.iter().filter(|checked| checked.failure.is_some()).count()
+    }
+}
+
+impl Stale {
+    /// Summarises the late writes of a run by group.
+    pub(crate) fn of(record: &RunRecord) -> Vec<Self> {
+        let mut groups = BTreeMap::<&str, Self>::new();
+        for waited in &record.waits {
+            let Some(node) = record.nodes.get(waited.node as usize) else { continue };
+            let stale = groups.entry(&node.group).or_default();
+            stale.group.clone_from(&node.group);
+            stale.longest_us = stale.longest_us.max(waited.longest_us);
+            stale.is_behind |= waited.never > 0;
+        }
+        groups.into_values().collect()
+    }
+}
+
+/// A value as people read it. `None` is an absent or deleted document.
+pub(crate) fn display(value: Option<&Value>) -> String {
+    value.map_or_else(|| "(none)".to_owned(), |value| cut(&plain(value).to_string(), VALUE_CHARS_MAX))
+}
+
+/// Cuts text to at most this many characters, and marks the cut.
+pub(crate) fn cut(text: &str, chars_max: usize) -> String {
+    if text.chars().nth(chars_max).is_none() {
+        return text.to_owned();
+    }
+    text.chars().take(chars_max.saturating_sub(1)).chain(['…']).collect()
+}
+
+fn plain(value: &Value) -> Value {
+    match value {
+        Value::Object(members) => match members.get("$counter").or(members.get("$text")) {
+            Some(inner) if members.len() == 1 => inner.clone(),
+            _ => members.iter().map(|(key, value)| (key.clone(), plain(value))).collect(),
+        },
+        Value::Array(items) => items.iter().map(plain).collect(),
+        other => other.clone(),
+    }
+}
+
+impl From<RunRecord> for FullRecord {
+    fn from(record: RunRecord) -> Self {
+        Self { record, data: None }
+    }
+}
+
+impl Deref for FullRecord {
+    type Target = RunRecord;
+
+    fn deref(&self) -> &RunRecord {
+        &self.record
+    }
+}
+
+impl DerefMut for FullRecord {
+    fn deref_mut(&mut self) -> &mut RunRecord {
+        &mut self.record
+    }
+}

@@ -1,0 +1,135 @@
+//! The table of a sweep: one row for each combination of settings.
+
+use serde::{Serialize, Serializer};
+
+use super::figures;
+use crate::record::Verdict;
+use crate::record::data::FullRecord;
+
+/// The runs of one combination. A measurement is the median of them unless its name says otherwise.
+#[derive(Debug, Serialize)]
+pub(crate) struct Row {
+    #[serde(serialize_with = "as_map")]
+    pub(super) set: Vec<(String, String)>,
+    pub(super) runs: u64,
+    pub(super) held: u64,
+    /// `None` if the fleet never converged.
+    pub(super) convergence_us: Option<u64>,
+    pub(super) convergence_max_us: Option<u64>,
+    pub(super) conflicts: u64,
+    pub(super) bytes: u64,
+    /// The number of runs in which an assertion failed.
+    pub(super) failed_assertions: u64,
+}
+
+fn as_map<S: Serializer>(pairs: &[(String, String)], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(pairs.iter().map(|(key, value)| (key, value)))
+}
+
+impl Row {
+    pub(crate) fn of(keys: &[&str], values: &[String], runs: &[FullRecord]) -> Self {
+        let sorted = |measure: &dyn Fn(&FullRecord) -> u64| {
+            let mut all = Vec::from_iter(runs.iter().map(measure));
+            all.sort_unstable();
+            all
+        };
+        let median = |all: &[u64]| all.get(all.len() / 2).copied().unwrap_or_default();
+        let convergence = sorted(&|run| run.timings.convergence_us.unwrap_or(u64::MAX));
+        let failed = runs.iter().flat_map(|run| &run.data).filter(|data| data.failed_assertions() > 0);
+        Self {
+            set: keys.iter().map(|key| (*key).to_owned()).zip(values.iter().cloned()).collect(),
+            runs: runs.len() as u64,
+            held: runs.iter().filter(|run| run.verdict == Verdict::Held).count() as u64,
+            convergence_us: Some(median(&convergence)).filter(|us| *us < u64::MAX),
+            convergence_max_us: convergence.last().copied().filter(|us| *us < u64::MAX),
+            conflicts: median(&sorted(&|run| run.data.as_ref().map_or(0, |data| data.conflicts_total))),
+            bytes: median(&sorted(&|run| {
+                run.bytes.last().map_or(0, |sent| sent.useful + sent.redundant + sent.control)
+            })),
+            failed_assertions: failed.count() as u64,
+        }
+    }
+}
+
+pub(super) fn time_or_never(us: Option<u64>) -> String {
+    us.map_or_else(|| "never".to_owned(), figures::time)
+}
+
+/// The head and the rows: the settings, and then these columns.
+fn cells<const N: usize>(
+    rows: &[Row],
+    head: [&str; N],
+    columns: impl Fn(&Row) -> [String; N],
+) -> Vec<Vec<String>> {
+    let keys = rows.iter().take(1).flat_map(|row| &row.set).map(|(key, _)| key.as_str());
+    let body =
+        rows.iter().map(|row| row.set.iter().map(|(_, value)| value.clone()).chain(columns(row)).collect());
+    [keys.chain(head).map(str::to_owned).collect()].into_iter().chain(body).collect()
+}
+
+pub(crate) fn table(rows: &[Row]) -> String {
+    let cells =
+        cells(rows, ["held", "converged", "slowest", "conflicts", "traffic", "failed assertions"], |row| {
+            [
+                format!("{} of {}", row.held, row.runs),
+                time_or_never(row.convergence_us),
+                time_or_never(row.convergence_max_us),
+                figures::count(row.conflicts),
+                figures::bytes(row.bytes),
+                figures::several(row.failed_assertions, "run"),
+            ]
+        });
+    let width = |column: usize| cells.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
+    let widths = Vec::from_iter((0..cells[0].len()).map(width));
+    let line = |row: &Vec<String>| {
+        let padded = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}  "));
+        format!("{}\n", padded.collect::<String>().trim_end())
+    };
+    cells.iter().map(line).collect()
+}
+
+pub(crate) fn csv(rows: &[Row]) -> String {
+    let head =
+        ["runs", "held", "convergence_us", "convergence_max_us", "conflicts", "bytes", "failed_assertions"];
+    let cells = cells(rows, head, |row| {
+        let Row {
+            runs, held, convergence_us, convergence_max_us, conflicts, bytes, failed_assertions, ..
+        } = *row;
+        [
+            Some(runs),
+            Some(held),
+            convergence_us,
+            convergence_max_us,
+            Some(conflicts),
+            Some(bytes),
+            Some(failed_assertions),
+        ]
+        .map(|number| number.map(|number| number.to_string()).unwrap_or_default())
+    });
+    cells.iter().map(|row| Vec::from_iter(row.iter().map(|cell| field(cell))).join(",") + "\n").collect()
+}
+
+/// Quotes a field, and keeps a spreadsheet from reading it as a formula.
+fn field(text: &str) -> String {
+    let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r']) && text.parse::<f64>().is_err();
+    let text = if is_formula { format!("'{text}") } else { text.to_owned() };
+    if text.contains([',', '"', '\n', '\r']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::sample::held;
+    use super::*;
+
+    #[test]
+    fn a_run_that_never_converged_is_the_slowest_and_text_stays_text() {
+        let runs = [Some(1), None, Some(5)].map(|us| {
+            let mut run = FullRecord::from(held());
+            (run.timings.convergence_us, run.bytes) = (us, Vec::new());
+            run
+        });
+        let rows = [Row::of(&["a", "b"], &["=1,2".into(), "-1".into()], &runs)];
+        assert_eq!(csv(&rows).lines().nth(1), Some("\"'=1,2\",-1,3,3,5,,0,0,0"));
+        assert!(table(&rows).contains("never"));
+    }
+}

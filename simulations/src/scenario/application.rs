@@ -1,0 +1,184 @@
+//! The user's own part of a scenario: `[[data]]`, `[[write]]` and `[[assert]]`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde::Deserialize;
+use serde_json::Value;
+use starling_crdt::document::{Edit, Json, body};
+use starling_crdt::id::DocumentName;
+
+use super::layout::NODE;
+use super::tree::{self, Complaint, Node};
+use super::{NodePlan, Selector, Span};
+
+/// The placeholder for the name of a node's group.
+const GROUP: &str = "{group}";
+
+/// The keys that a scenario with its own data or writes may leave out.
+const DEFAULTS: [(&str, &str); 4] = [
+    ("summary", "summary = 'A scenario with its own data.'"),
+    ("learn", "learn = 'What the faults do to that data.'"),
+    ("workload", "workload = { rate = 0.0, documents = 1 }"),
+    ("expect", "expect = { no_lost_writes = true }"),
+];
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Application {
+    pub(crate) data: Vec<Data>,
+    #[serde(rename = "write")]
+    pub(crate) writes: Vec<Write>,
+    #[serde(rename = "assert")]
+    pub(crate) assertions: Vec<Assertion>,
+}
+
+/// A `[[data]]`, after its file has been embedded.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Data {
+    json: String,
+}
+
+/// A `[[write]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Write {
+    #[serde(default)]
+    pub(crate) on: Selector,
+    #[serde(default)]
+    pub(crate) at: Span,
+    pub(crate) every: Option<Span>,
+    pub(crate) until: Option<Span>,
+    /// A line of a batch, as a table or as JSON text.
+    op: Value,
+    #[serde(rename = "if")]
+    condition: Option<String>,
+}
+
+/// An `[[assert]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Assertion {
+    pub(crate) name: String,
+    #[serde(default)]
+    pub(crate) prefix: String,
+    pub(crate) holds: String,
+    #[serde(default)]
+    pub(crate) when: When,
+}
+
+/// The states that an assertion checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum When {
+    #[default]
+    Always,
+    End,
+}
+
+/// A write as one node makes it.
+#[derive(Clone, Debug)]
+pub(crate) struct Operation {
+    pub(crate) line: String,
+    pub(crate) document: DocumentName,
+    pub(crate) edit: Edit,
+    pub(crate) condition: Option<String>,
+}
+
+impl Application {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.data.is_empty() && self.writes.is_empty() && self.assertions.is_empty()
+    }
+
+    /// The initial documents. A later `[[data]]` replaces a document of an earlier one.
+    pub(crate) fn documents(&self) -> BTreeMap<DocumentName, Json> {
+        // Lint has refused the data that does not parse.
+        self.data.iter().filter_map(|data| data.documents().ok()).flatten().collect()
+    }
+}
+
+impl Data {
+    /// Parses an object of names and values, or the lines of `export --format ndjson`.
+    pub(super) fn documents(&self) -> Result<Vec<(DocumentName, Json)>, String> {
+        let mut lines = self.json.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()).peekable();
+        if lines.peek().is_some_and(|(line, _)| body::batch_line(line.as_bytes()).0.is_some()) {
+            let put = |(line, number): (&str, usize)| match body::batch_line(line.as_bytes()).1 {
+                Ok((name, Edit::Put { value, base: None })) => Ok((name, value)),
+                Ok(_) => Err(format!("line {number}: only a put can be data; make this a [[write]]")),
+                Err(error) => Err(format!("line {number}: {error}")),
+            };
+            return lines.map(put).collect();
+        }
+        let expected = "expected an object of names and documents, or the output of `starling export`";
+        let Json::Map(members) = Json::parse(&self.json).map_err(|error| format!("{error}: {expected}"))?
+        else {
+            return Err(expected.to_owned());
+        };
+        let document = |(name, value): (String, Json)| match (DocumentName::new(name.as_str()), value) {
+            (Ok(name), value @ Json::Map(_)) => Ok((name, value)),
+            (Ok(_), _) => Err(format!("the value of {name:?} is not an object: {expected}")),
+            (Err(error), _) => Err(format!("{name:?}: {error}")),
+        };
+        members.into_iter().map(document).collect()
+    }
+}
+
+impl Write {
+    /// The times at which it is made, in a scenario of this duration.
+    pub(crate) fn times(&self, duration: Span) -> impl Iterator<Item = u64> + use<> {
+        let (every, until) =
+            (self.every.filter(|every| every.0 > 0), self.until.unwrap_or(duration).min(duration));
+        std::iter::successors(Some(self.at.0), move |at| at.checked_add(every?.0))
+            .take_while(move |at| *at < until.0)
+    }
+
+    /// Fills in the node's name and group.
+    pub(crate) fn on_node(&self, node: &NodePlan<'_>) -> Result<Operation, String> {
+        let fill = |text: &str| {
+            // Both JSON and filters have the placeholders inside of strings.
+            let escaped = |name: &str| {
+                let quoted = Value::from(name).to_string();
+                quoted[1..quoted.len() - 1].to_owned()
+            };
+            text.replace(NODE, &escaped(&node.name)).replace(GROUP, &escaped(&node.group.name))
+        };
+        let line = fill(&self.op.as_str().map_or_else(|| self.op.to_string(), str::to_owned));
+        let (document, edit) = body::batch_line(line.as_bytes()).1.map_err(|error| error.to_string())?;
+        Ok(Operation { line, document, edit, condition: self.condition.as_deref().map(fill) })
+    }
+}
+
+/// Adds the keys that a scenario with its own data or writes has left out.
+pub(super) fn add_defaults(file: &mut Node) {
+    let is_own = ["data", "write", "assert"].iter().any(|key| file.member(key).is_some());
+    let (tree::Value::Table(members), true) = (&mut file.value, is_own) else { return };
+    let absent = BTreeSet::from_iter(DEFAULTS.iter().filter(|(key, _)| !members.contains_key(*key)));
+    for (_, text) in absent {
+        if let Ok(Node { value: tree::Value::Table(default), .. }) = tree::read(&file.place.file, text) {
+            members.extend(default);
+        }
+    }
+}
+
+/// Replaces the `file` of each `[[data]]` with its contents, so that a saved run needs no other file.
+pub(super) fn embed_data(file: &mut Node, found: &mut Vec<Complaint>) {
+    let tree::Value::Table(members) = &mut file.value else { return };
+    let Some((_, Node { value: tree::Value::List(tables), .. })) = members.get_mut("data") else { return };
+    for Node { place, value } in tables {
+        let tree::Value::Table(keys) = value else { continue };
+        match (keys.remove("file"), keys.contains_key("json")) {
+            (None, true) => {}
+            (Some((key, mut name)), false) => {
+                // The path is relative to the file that names it, which may be one that is extended.
+                let beside = Path::new(&*name.place.file).parent().unwrap_or(Path::new(""));
+                let path = beside.join(name.text().unwrap_or_default());
+                match super::load::read_file(&path, "") {
+                    Ok(text) => name.value = tree::Value::Text(text),
+                    Err(error) => {
+                        found.push(name.place.complain(format!("{}: {}", path.display(), error.words)))
+                    }
+                }
+                keys.insert("json".to_owned(), (key, name));
+            }
+            _ => found.push(place.complain("set either \"file\" or \"json\"")),
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The keys of the user's own data, writes and assertions.
+
+use crate::scenario::shape::{Shape, may, must};
+
+pub(super) const DATA: Shape = Shape::Table(&[
+    may("file", Shape::Text, "A JSON object of names and documents, or NDJSON from `export`. At most 1 MiB."),
+    may("json", Shape::Text, "The contents of such a file, in place of its name."),
+]);
+
+pub(super) const WRITE: Shape = Shape::Table(&[
+    may("on", Shape::Selector, "The nodes that each make this write. Default all."),
+    may("at", Shape::Span, "When, or when first. Default 0s."),
+    may("every", Shape::Span, "Repeat at this interval."),
+    may("until", Shape::Span, "When repeating stops. Default: the end of the duration."),
+    must("op", Shape::Json, "A line of `starling batch`. {node} and {group} are the node's name and group."),
+    may("if", Shape::Text, "A --where filter. A node writes only if its copy of the document matches."),
+]);
+
+pub(super) const ASSERT: Shape = Shape::Table(&[
+    must("name", Shape::Text, "What it states, in a few words."),
+    may("prefix", Shape::Text, "The documents that it is about. Default all."),
+    must("holds", Shape::Text, "A --where filter that each of them must match."),
+    may(
+        "when",
+        Shape::Choice(&["always", "end"]),
+        "Check every value that any node shows, or only the final ones. Default always.",
+    ),
+]);

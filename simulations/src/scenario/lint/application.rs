@@ -1,0 +1,89 @@
+//! Checks of the user's own data, writes and assertions.
+
+use std::collections::BTreeSet;
+
+use starling_api::filter::Filter;
+
+use super::Lint;
+use crate::scenario::application::Write;
+
+/// Maximum writes of all `[[write]]` tables in one run.
+const WRITES_MAX: usize = 100_000;
+
+impl Lint<'_> {
+    pub(super) fn application(&mut self) {
+        let (extensions, application) = (self.extensions, &self.extensions.application);
+        let taken = crate::scenario::layout::spaces(self.scenario, extensions);
+        let taken = || taken.iter().flat_map(|space| space.document_names()).flatten();
+        let mut names = BTreeSet::new();
+        for (index, data) in application.data.iter().enumerate() {
+            match data.documents() {
+                Ok(documents) => names.extend(documents.into_iter().map(|(name, _)| name)),
+                Err(words) => self.complain(&["data", &index.to_string(), "json"], words),
+            }
+        }
+        let mut writes = 0;
+        for (index, write) in application.writes.iter().enumerate() {
+            let index = index.to_string();
+            self.write(write, &index);
+            let (nodes, on) = (self.scenario.nodes(), write.on.candidates(self.scenario));
+            for node in &on {
+                match write.on_node(&nodes[*node]) {
+                    Ok(operation) => {
+                        operation
+                            .condition
+                            .iter()
+                            .for_each(|text| self.filter(text, &["write", &index, "if"]));
+                        names.insert(operation.document);
+                    }
+                    Err(words) => self.complain(&["write", &index, "op"], words),
+                }
+            }
+            writes +=
+                write.times(self.scenario.duration).take(WRITES_MAX + 1).count() * write.on.take(on.len());
+        }
+        if writes > WRITES_MAX {
+            self.complain(
+                &["write"],
+                format!("these make more than {WRITES_MAX} writes: use longer intervals"),
+            );
+        }
+        if let Some(name) = (!names.is_empty()).then(|| taken().find(|name| names.contains(name))).flatten() {
+            self.complain(
+                &["data"],
+                format!("{:?} is a document of the workload: use another name", name.as_str()),
+            );
+        }
+        let mut seen = BTreeSet::new();
+        for (index, assertion) in application.assertions.iter().enumerate() {
+            let index = index.to_string();
+            self.filter(&assertion.holds, &["assert", &index, "holds"]);
+            if !seen.insert(&assertion.name) {
+                self.complain(&["assert", &index, "name"], "another assertion has this name");
+            }
+        }
+        if !application.is_empty() && (extensions.forgets() || extensions.bootstrap) {
+            let words =
+                "a drill, or a scenario that prunes or erases, cannot have \"data\", \"write\" or \"assert\"";
+            self.complain(&[], words);
+        }
+    }
+
+    fn write(&mut self, write: &Write, index: &str) {
+        let path = |key| ["write", index, key];
+        self.selector(&write.on, &path("on"));
+        if write.at >= self.scenario.duration {
+            self.complain(&path("at"), "this must happen before the end of the duration");
+        } else if write.until.is_some_and(|until| until <= write.at || write.every.is_none()) {
+            self.complain(&path("until"), "this needs \"every\", and must be later than \"at\"");
+        } else if write.every.is_some_and(|every| every.0 == 0) {
+            self.complain(&path("every"), "the interval must be greater than zero");
+        }
+    }
+
+    fn filter(&mut self, text: &str, path: &[&str]) {
+        if let Err(problem) = Filter::parse(text) {
+            self.complain(path, format!("{}: write a filter such as \"@.n >= 0\"", problem.detail));
+        }
+    }
+}
