@@ -93,7 +93,8 @@ fn conflicts_can_be_limited_and_a_check_of_nothing_proves_nothing() {
     let limited = run(&place, 8, &[FLEET, write, "expect.conflicts_max = 0"].concat());
     let values = limited["data"]["conflicts"][0]["values"].as_array().expect("a list");
     assert!(
-        values.len() == 2 && values.iter().all(|one| one["value"] == one["author"].to_string()),
+        values.len() == 2
+            && values.iter().all(|one| one["value"].as_str() == Some(&one["author"].to_string())),
         "{values:?}"
     );
     assert_eq!(limited["violations"][0]["name"], "conflicts_max");
