@@ -55,7 +55,8 @@ fn a_fault_is_not_blamed_for_what_fails_without_it() {
     let record =
         run(&format!("{STAR}network.link = [{{ from = 'shop-0', to = 'all', loss = 1.0 }}]\n{HUB_RESTART}"));
     assert_eq!(record.verdict, Verdict::Violated);
-    assert!(!explain(&record).contains("cause: "), "{}", explain(&record));
+    assert!(explain(&record).contains("Likely cause: the packet loss"), "{}", explain(&record));
+    assert!(record.violations.iter().all(|violation| violation.fault.is_none()));
     assert!(record.missed.iter().all(|missed| missed.until_us.is_some() || missed.fault.is_none()));
     assert_eq!(
         record.expectations[0].measured,
