@@ -162,13 +162,15 @@ impl Forgetting {
         space: usize,
     ) -> Result<(), Halt> {
         let Some(renewed) = self.leases.get(&space) else { return Ok(()) };
-        for host in agreement.hosts(site, space, 0) {
-            let listing = reading::list(site, host, space, EXPIRING).await?;
-            let is_deleted = listing.value(&lease()).is_none() && agreement.now() < renewed + EXPIRY_AGE;
-            let finding =
-                Finding::at(EXPIRY, host, "has expired a document that another member had just written");
-            agreement.check(EXPIRY, is_deleted.then(|| finding.in_document(&lease())));
-        }
+        // A host that has just returned may not have the renewal yet.
+        let hosts = agreement.hosts(site, space, 0);
+        let listing = reading::agreed(site, agreement, (&hosts, space), EXPIRING).await?;
+        let is_deleted = listing.value(&lease()).is_none() && agreement.now() < renewed + EXPIRY_AGE;
+        let finding = |host: &usize| {
+            Finding::at(EXPIRY, *host, "has expired a document that a member had just written")
+        };
+        let finding = hosts.first().filter(|_| is_deleted).map(finding);
+        agreement.check(EXPIRY, finding.map(|finding| finding.in_document(&lease())));
         Ok(())
     }
 

@@ -123,8 +123,8 @@ impl Clashes {
     /// The fate of each side's edits of a document. After rival prunes, hosts of either side list the loser.
     pub(super) fn doubts(&self, name: &str, isolated: &[usize]) -> [Delivery; 2] {
         let clashes = self.0.get(name).map_or(&[][..], Vec::as_slice);
-        let mut hosts = clashes.iter().flat_map(|clash| [Some(clash.holder), clash.author]).flatten();
-        [hosts.any(|host| !isolated.contains(&host)), !clashes.is_empty()]
+        let mut hosts = clashes.iter().flat_map(|clash| [Some(clash.holder), clash.author]);
+        [hosts.any(|host| host.is_none_or(|host| !isolated.contains(&host))), !clashes.is_empty()]
             .map(|is_listed| if is_listed { Delivery::Doubtful } else { Delivery::Certain })
     }
 
