@@ -27,7 +27,7 @@ use crate::scenario::{Role, Scenario};
 /// The time for the initial documents to reach every node.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What the tasks have recorded.
+/// The results of the tasks.
 #[derive(Default)]
 pub(super) struct Recorded {
     pub(super) journal: Journal,

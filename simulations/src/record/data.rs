@@ -1,4 +1,4 @@
-//! What a run did to the documents. It is saved as the member `data` of a run.
+//! The effect of a run on the documents. It is saved as the member `data` of a run.
 //!
 //! Values are JSON text for people: counters and texts are plain, and long values are cut.
 

@@ -126,6 +126,13 @@ fn mistakes_are_refused_with_their_line() {
 }
 
 #[test]
+fn a_drill_refuses_a_limit_on_conflicts() {
+    let place = Place::new("drill-conflicts");
+    place.write("own.toml", "extends = 'fleet-drill'\nexpect.conflicts_max = 0");
+    assert!(place.expect(8, &["lint", "own.toml"]).out.contains("a drill resolves its conflicts"));
+}
+
+#[test]
 fn a_sweep_runs_every_combination_and_each_can_be_repeated() {
     let place = Place::new("sweep");
     place.write("stock.json", r#"{"tea": {"n": {"$counter": 1}}}"#);

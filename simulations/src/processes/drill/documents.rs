@@ -24,7 +24,7 @@ const RECENT: usize = 3;
 /// A space and a document's name.
 type Key = (usize, String);
 
-/// What a host's copy had, for a backup.
+/// The version of each document in a host's copy, for a backup.
 pub(super) type Versions = BTreeMap<Key, Version>;
 
 #[derive(Default)]

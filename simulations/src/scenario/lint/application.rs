@@ -62,6 +62,12 @@ impl Lint<'_> {
                 self.complain(&["assert", &index, "name"], "another assertion has this name");
             }
         }
+        if extensions.bootstrap && extensions.expect.conflicts_max.is_some() {
+            self.complain(
+                &["expect", "conflicts_max"],
+                "a drill resolves its conflicts, so it cannot limit them",
+            );
+        }
         if !application.is_empty() && (extensions.forgets() || extensions.bootstrap) {
             let words =
                 "a drill, or a scenario that prunes or erases, cannot have \"data\", \"write\" or \"assert\"";
