@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|proxies|clients|recipes|console|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -124,6 +124,12 @@ check_console() {
     echo "screenshots: $cache/screenshots"
 }
 
+# The lab's page in a browser: faults, writes and conflicts.
+check_lab() {
+    run_web_script lab.mjs "$cache/screenshots"
+    echo "screenshots: $cache/screenshots"
+}
+
 # Fills dist/ once, so that every check sees the files that are released.
 build_packages() {
     [[ ! -e $scratch/packaged.done ]] || return 0
@@ -178,15 +184,15 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc install deploy systemd proxies clients recipes console drill torture
+(($#)) || set -- upgrade semver rustdoc install deploy systemd proxies clients recipes console lab drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, proxies, clients, recipes, console, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, proxies, clients, recipes, console, lab, drill or torture" >&2
         exit 2
     fi
     # Playwright refuses an older one. Say so before the other checks have run for an hour.
-    if [[ $check == console ]] && ! node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'; then
-        echo "the console check needs Node.js 20 or newer; Debian 12 has 18" >&2
+    if [[ $check == console || $check == lab ]] && ! node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'; then
+        echo "the $check check needs Node.js 20 or newer; Debian 12 has 18" >&2
         exit 2
     fi
 done

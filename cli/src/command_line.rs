@@ -92,7 +92,7 @@ fn given(matches: &ArgMatches, found: &mut BTreeSet<String>) {
 /// flags are configuration keys.
 fn with_variables(command: ClapCommand, above: Option<&str>) -> ClapCommand {
     let path = match command.get_name() {
-        "up" | "config" => None,
+        "up" | "config" if above == Some("") => None,
         name => above.map(|above| format!("{above}{}_", upper(name))),
     };
     let prefix = format!("STARLING_{}", path.as_deref().unwrap_or_default());

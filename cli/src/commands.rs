@@ -27,6 +27,7 @@ mod input;
 pub(crate) mod insert;
 pub(crate) mod invite;
 pub(crate) mod join;
+pub(crate) mod lab;
 pub(crate) mod log_level;
 pub(crate) mod ls;
 pub(crate) mod man;

@@ -76,6 +76,7 @@ pub(crate) enum Command {
     Compact(commands::offline::compact::CompactArgs),
     Restore(commands::offline::restore::RestoreArgs),
     Sim(commands::sim::SimArgs),
+    Lab(commands::lab::LabArgs),
 }
 
 /// Runs one command to its end.
@@ -174,6 +175,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Compact(args) => interruptible(commands::offline::compact::run(global, args, out)),
         Command::Restore(args) => commands::offline::restore::run(global, &args, out),
         Command::Sim(args) => commands::sim::run(&args, out),
+        Command::Lab(args) => commands::lab::run(global, args, out),
     }
 }
 
@@ -190,7 +192,7 @@ fn interruptible(command: impl Future<Output = Outcome>) -> Outcome {
     runtime()?.block_on(command)
 }
 
-fn runtime() -> Result<Runtime, Failure> {
+pub(crate) fn runtime() -> Result<Runtime, Failure> {
     Builder::new_current_thread()
         .enable_all()
         .build()

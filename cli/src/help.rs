@@ -20,7 +20,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Membership", &["grant", "revoke", "readmit", "dismiss", "charter"]),
     ("Troubleshooting", &["doctor", "compare", "quarantine", "forks", "log-level"]),
     ("Maintenance", &["backup", "restore", "verify", "compact"]),
-    ("Testing", &["sim", "bench"]),
+    ("Testing", &["lab", "sim", "bench"]),
 ];
 
 /// Command lines without the program name. Each appears in the help of the command that it starts with.
@@ -64,6 +64,11 @@ const EXAMPLES: &[&str] = &[
     r#"insert config/web /hosts/- '"web-3"'"#,
     "invite --role writer --uses 1 --expires 24h",
     r#"join "$TICKET""#,
+    "lab up",
+    "lab cut east west",
+    "lab on east-0 inc stock/tea /n -1",
+    "lab slow east west 200ms",
+    "lab run two-datacentres-split -- pytest",
     "log-level debug",
     "ls config/ --long",
     "ls svc/ --where '@.port == 80' --values",

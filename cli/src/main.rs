@@ -18,6 +18,7 @@ mod help;
 mod import;
 mod output;
 mod signals;
+mod web;
 mod wrap;
 
 use std::io;

@@ -6,6 +6,8 @@
 
 pub mod charter_model;
 pub mod command;
+#[doc(hidden)]
+pub mod internal;
 mod journal;
 pub mod oracle;
 mod processes;

@@ -11,6 +11,7 @@ pub(crate) mod drill;
 mod driver;
 mod fleet;
 mod judge;
+pub(crate) mod lab;
 mod proxy;
 mod sandbox;
 mod sockets;
@@ -110,12 +111,17 @@ pub(crate) fn run(
 fn in_real_time(
     run: impl Future<Output = Result<FullRecord, ProcessError>>,
 ) -> Result<FullRecord, ProcessError> {
+    let began = Clock::start();
+    let mut record = block_on(run)?;
+    record.timings.real_us = began.now();
+    Ok(record)
+}
+
+/// Runs a fleet's tasks on this thread until `run` ends.
+fn block_on<T>(run: impl Future<Output = Result<T, ProcessError>>) -> Result<T, ProcessError> {
     // The proxies hold two sockets for every connection in the fleet.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).map_err(io::Error::from)?;
-    let (began, runtime) =
-        (Clock::start(), tokio::runtime::Builder::new_current_thread().enable_all().build()?);
-    let mut record = tokio::task::LocalSet::new().block_on(&runtime, run)?;
-    record.timings.real_us = began.now();
-    Ok(record)
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, run)
 }

@@ -4,7 +4,7 @@
 export const parameters = (values) => String(new URLSearchParams(Object.entries(values).filter(([, value]) => value)));
 
 /** Keeps a number that JavaScript would alter, such as a 64-bit integer or 1.0, as it was written. */
-const exact = (_, value, context) =>
+export const exact = (_, value, context) =>
   typeof value === "number" && context && String(value) !== context.source ? JSON.rawJSON(context.source) : value;
 
 /** GETs /v1/SEGMENTS. An error has `status`, and `lost` if the node gave no answer. */

@@ -43,6 +43,23 @@ interface Change {
   token?: string;
 }
 
+interface LabStatus {
+  space: string;
+  nodes: { name: string; group: string; state: string }[];
+  links: { a: string; b: string; state: string; delay_ms?: number }[];
+  agreement: string[][];
+  agreed: boolean;
+}
+
+/** One node's copy of a document in a lab. */
+interface LabCopy {
+  node: string;
+  value?: object;
+  conflicts?: { pointer: string; values: { value?: unknown; author_name?: string; shown?: boolean }[] }[];
+  error?: string;
+}
+
 interface JSON {
+  isRawJSON?(value: unknown): boolean;
   rawJSON(text: string): object;
 }

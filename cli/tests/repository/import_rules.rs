@@ -180,7 +180,11 @@ const CONFINED: [Confined; 9] = [
     Confined { name: "starling_node", within: "cli/src/", places: CLI_ON_THE_CORE },
     Confined { name: "starling_crdt", within: "cli/src/", places: CLI_ON_DOCUMENT_RULES },
     Confined { name: "starling_store", within: "cli/src/", places: CLI_ON_THE_CORE },
-    Confined { name: "starling_simulations", within: "cli/src/", places: &["cli/src/commands/sim.rs"] },
+    Confined {
+        name: "starling_simulations",
+        within: "cli/src/",
+        places: &["cli/src/commands/sim.rs", "cli/src/commands/lab"],
+    },
     Confined { name: "starling_crdt", within: "simulations/src/properties", places: &[] },
 ];
 

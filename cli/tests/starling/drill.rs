@@ -17,7 +17,7 @@ const EXCEPTIONS: [(&str, &str); 6] = [
          quarantine, forks, config show, config check, space list, space show, invite list, peers list, token list",
     ),
     ("needs no node", "version, completions, man, help"),
-    ("runs its own nodes or spaces", "demo, sim, bench"),
+    ("runs its own nodes or spaces", "demo, sim, lab, bench"),
     ("is how the drill starts every host", "up"),
     (
         "changes only this node's connections, which the drill's proxies control",

@@ -38,6 +38,7 @@ mod hosts;
 mod import;
 mod inspecting;
 mod keep;
+mod lab;
 mod listing;
 mod monitoring;
 mod names;

@@ -12,7 +12,8 @@ use crate::support::{Node, run, run_with_input, until};
 use crate::top::Terminal;
 
 /// Commands that never talk to a running node over its API, except to one they started themselves.
-const LOCAL: &[&str] = &["up", "demo", "version", "completions", "man", "config", "restore", "sim", "help"];
+const LOCAL: &[&str] =
+    &["up", "demo", "version", "completions", "man", "config", "restore", "sim", "lab", "help"];
 
 /// A log filter that makes the node log each request.
 const FILTER: &str = "starling_node=debug";

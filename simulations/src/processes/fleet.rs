@@ -276,6 +276,10 @@ impl<'a> Fleet<'a> {
         self.nodes[node].starts
     }
 
+    pub(super) fn outages(&self, node: usize) -> &[Outage] {
+        &self.nodes[node].outages
+    }
+
     /// Returns true if a node has started and is not exiting. It may be paused.
     pub(super) fn is_running(&self, node: usize) -> bool {
         self.nodes[node]
@@ -335,7 +339,8 @@ impl<'a> Fleet<'a> {
         Ok(None)
     }
 
-    fn spawn(&mut self, node: usize) -> Result<(), ProcessError> {
+    /// Starts the process of a node that has none.
+    pub(super) fn spawn(&mut self, node: usize) -> Result<(), ProcessError> {
         let Node { name, binary, arguments, .. } = &self.nodes[node];
         let child = self.sandbox.spawn(binary, node, name, arguments)?;
         let host = Host { pid: Some(child.id()), ..Host::default() };

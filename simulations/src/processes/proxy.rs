@@ -99,6 +99,11 @@ impl Network {
         change(&mut self.state.borrow_mut().reach)
     }
 
+    /// Reads links or partitions.
+    pub(super) fn inspect<T>(&self, read: impl FnOnce(&Reach) -> T) -> T {
+        read(&self.state.borrow().reach)
+    }
+
     /// Adds a host at the same place in the network as `node`.
     pub(super) fn add_twin_of(&self, node: usize) {
         let mut state = self.state.borrow_mut();

@@ -22,8 +22,25 @@ pub(crate) struct Reach {
 struct Overlay {
     handle: u64,
     fault: usize,
-    nodes: Vec<usize>,
+    scope: Scope,
     added: Added,
+}
+
+/// The links that an impairment applies to.
+enum Scope {
+    /// Every link of these nodes, which are sorted.
+    Nodes(Vec<usize>),
+    /// The link between two nodes, in both directions.
+    Pair(usize, usize),
+}
+
+impl Scope {
+    fn covers(&self, from: usize, to: usize) -> bool {
+        match self {
+            Self::Nodes(nodes) => nodes.binary_search(&from).is_ok() || nodes.binary_search(&to).is_ok(),
+            Self::Pair(one, other) => [(from, to), (to, from)].contains(&(*one, *other)),
+        }
+    }
 }
 
 impl Reach {
@@ -62,9 +79,7 @@ impl Reach {
         let (from, to) = (self.place(from), self.place(to));
         let class = self.link_of.get(from * self.fleet + to)?;
         let mut link = self.links.get(usize::from(*class))?.clone();
-        let touching = self.overlays.iter().filter(|overlay| {
-            overlay.nodes.binary_search(&from).is_ok() || overlay.nodes.binary_search(&to).is_ok()
-        });
+        let touching = self.overlays.iter().filter(|overlay| overlay.scope.covers(from, to));
         link.added.extend(touching.map(|overlay| (overlay.fault, overlay.added)));
         Some(link)
     }
@@ -119,7 +134,14 @@ impl Reach {
     pub(crate) fn add(&mut self, fault: usize, mut nodes: Vec<usize>, added: Added) -> u64 {
         self.handles += 1;
         nodes.sort_unstable();
-        self.overlays.push(Overlay { handle: self.handles, fault, nodes, added });
+        self.overlays.push(Overlay { handle: self.handles, fault, scope: Scope::Nodes(nodes), added });
+        self.handles
+    }
+
+    /// Applies an impairment to the link between two nodes, and returns its handle.
+    pub(crate) fn add_between(&mut self, fault: usize, (one, other): (usize, usize), added: Added) -> u64 {
+        self.handles += 1;
+        self.overlays.push(Overlay { handle: self.handles, fault, scope: Scope::Pair(one, other), added });
         self.handles
     }
 

@@ -121,7 +121,7 @@ impl Hook {
 
 /// Adds a process to the command's group that ends the group if the watch dies, even by SIGKILL: its standard
 /// input is a pipe from the watch, which then closes. As a member, it keeps the group's ID from being reused.
-fn spawn_reaper(group: Pid) -> io::Result<Child> {
+pub(crate) fn spawn_reaper(group: Pid) -> io::Result<Child> {
     let script =
         format!("trap '' TERM HUP; read -r _; kill -TERM 0; sleep {}; kill -KILL 0", GRACE.as_secs());
     Command::new("/bin/sh")
@@ -168,7 +168,7 @@ pub(crate) async fn stopped(mut stop: Receiver<bool>) {
 }
 
 /// Stops the process group with SIGTERM, then with SIGKILL after the grace period.
-async fn end(child: &mut Child, group: Option<Pid>) {
+pub(crate) async fn end(child: &mut Child, group: Option<Pid>) {
     let Some(group) = group else { return };
     // The group may have exited already.
     let _ = kill_process_group(group, Signal::TERM);

@@ -1,0 +1,158 @@
+//! `starling lab run`: hosts a lab for the duration of one command.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use clap::Args;
+use rustix::process::Pid;
+use starling_api::ExitCode as Exit;
+use starling_simulations::internal::{Lab, Plan};
+use tokio::process::{Child, Command};
+
+use super::api::Api;
+use super::directory::{Claim, Directory};
+use super::{environment, program};
+use crate::args::duration;
+use crate::commands::counted;
+use crate::commands::watch::hook;
+use crate::failure::{Failure, Outcome};
+use crate::output::{hint, note};
+use crate::signals::Signals;
+
+/// Run a command against a new lab, under the scenario's faults.
+///
+/// The command gets the variables of `lab env`, and the scenario's clock starts with it. When it ends, the lab ends
+/// every fault, waits until the nodes agree, and stops. The exit code is the command's, or 8 if that is 0 and the nodes
+/// do not agree.
+#[derive(Debug, Args)]
+pub(super) struct RunArgs {
+    /// A scenario file, or a name from `starling sim list`. Default: five nodes and no faults.
+    scenario: Option<PathBuf>,
+    /// How long the nodes may take to agree after the command, up to an hour.
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
+    timeout: Duration,
+    /// The program and its arguments.
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+pub(super) fn run(dir: Option<&Path>, args: &RunArgs) -> Outcome {
+    let plan = Plan::with_faults(args.scenario.as_deref())?;
+    let mut claimed = dir.map(claim).transpose()?;
+    let code = Lab::open(plan, &program()?, async |lab| {
+        let (directory, claim) = match &mut claimed {
+            Some(given) => given,
+            none => none.insert(claim(&lab.scratch_path())?),
+        };
+        session(lab, directory, claim, args).await
+    })??;
+    // `Exit` has only this program's own codes. The lab is gone, and this process has buffered no output.
+    std::process::exit(code)
+}
+
+fn claim(path: &Path) -> Result<(Directory, Claim), Failure> {
+    let directory = Directory::choose(Some(path))?;
+    let claim = directory.claim()?;
+    Ok((directory, claim))
+}
+
+/// Runs the command and the final check. Returns the exit code.
+async fn session(
+    lab: &Lab<'_>,
+    directory: &Directory,
+    claim: &Claim,
+    args: &RunArgs,
+) -> Result<i32, Failure> {
+    let mut signals = Signals::listen()?;
+    let api = Api::bind(lab, 0).await?;
+    let report = api.report().await;
+    claim.publish(&report.url)?;
+    hint(&format!("the lab is ready: {}", report.url));
+    let mut command = command(&args.command);
+    command.envs(environment::variables(&report, None)?).env("STARLING_LAB_DIR", directory.path());
+    let mut job = Job::spawn(&mut command)?;
+    let mut serving = std::pin::pin!(api.serve(&mut signals));
+    let code = tokio::select! {
+        code = job.wait() => Some(code),
+        never = lab.play() => match never {},
+        () = &mut serving => None,
+    };
+    job.end().await;
+    let interrupted = Exit::Interrupted.number().into();
+    let Some(code) = code.transpose()? else { return Ok(interrupted) };
+    tokio::select! {
+        code = finish(lab, code, args.timeout) => code,
+        () = serving => Ok(interrupted),
+    }
+}
+
+/// Heals the lab and checks it. A failed command's code takes precedence over a failed check.
+async fn finish(lab: &Lab<'_>, code: i32, timeout: Duration) -> Result<i32, Failure> {
+    if let faults @ 1.. = lab.faults_not_played() {
+        note(&format!("the command ended before {} began", counted(faults as u64, "scheduled fault")));
+    }
+    lab.nodes()
+        .iter()
+        .for_each(|node| node.error.iter().for_each(|error| note(&format!("{} {error}", node.name))));
+    match lab.finish(timeout).await {
+        Ok(()) => hint("the lab is healed, and its nodes agree"),
+        Err(error) if code == 0 => return Err(error.into()),
+        Err(error) => note(&error.to_string()),
+    }
+    Ok(code)
+}
+
+fn command(words: &[OsString]) -> Command {
+    let mut command = Command::new(words.first().cloned().unwrap_or_default());
+    command.args(words.iter().skip(1));
+    // The system stops a process that reads the terminal from outside the foreground process group.
+    if io::stdin().is_terminal() {
+        command.stdin(Stdio::null());
+    }
+    command
+}
+
+/// A command in its own process group, which ends with this process.
+struct Job {
+    child: Child,
+    group: Option<Pid>,
+    reaper: Option<Child>,
+}
+
+impl Job {
+    fn spawn(command: &mut Command) -> Result<Self, Failure> {
+        let child = command.process_group(0).spawn().map_err(|error| {
+            let exit = if error.kind() == io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Failed };
+            Failure::new(
+                exit,
+                "not-started",
+                format!("cannot run {}", command.as_std().get_program().display()),
+            )
+            .caused_by(&error)
+            .next("give an executable program after `--`; for a shell command, use `sh -c '...'`")
+        })?;
+        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        Ok(Self { child, group, reaper: group.and_then(|group| hook::spawn_reaper(group).ok()) })
+    }
+
+    /// Waits for the exit code. Like a shell, it reports a signal as 128 plus its number.
+    async fn wait(&mut self) -> Result<i32, Failure> {
+        let status = self.child.wait().await;
+        let status =
+            status.map_err(|error| Failure::failed("cannot wait for the command").caused_by(&error))?;
+        Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
+    }
+
+    /// Stops the command and whatever it has left running.
+    async fn end(mut self) {
+        if let Some(reaper) = &mut self.reaper {
+            // It fails only if the command has killed its own group.
+            let _ = reaper.kill().await;
+        }
+        hook::end(&mut self.child, self.group).await;
+    }
+}

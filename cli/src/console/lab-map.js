@@ -1,0 +1,73 @@
+// Draws the lab's nodes on a circle, group by group, with the links between them.
+
+import { svg } from "./dom.js";
+
+const [WIDTH, HEIGHT, RADIUS] = [490, 400, 150];
+/** The number of `version-N` classes in the style sheet. */
+const COLOURS = 5;
+/** Larger fleets get smaller marks. */
+const ROOMY_NODES_MAX = 12;
+
+/**
+ * The letter and colour that a node shares with those that have the same changes. Undefined if it does not answer.
+ * @param {LabStatus} status
+ * @param {string} name
+ */
+export function version(status, name) {
+  const index = status.agreement.findIndex((set) => set.includes(name));
+  if (index < 0) return undefined;
+  return { letter: index < 26 ? String.fromCharCode(65 + index) : String(index + 1), colour: `version-${index % COLOURS}` };
+}
+
+/**
+ * The angle of each node. The first group is centred on the right, and half a place stays free between groups.
+ * @param {LabStatus["nodes"]} nodes
+ */
+function angles(nodes) {
+  const groups = [...new Set(nodes.map((node) => node.group))];
+  const step = (2 * Math.PI) / (nodes.length + (groups.length > 1 ? groups.length / 2 : 0));
+  const middle = (nodes.filter((node) => node.group === groups[0]).length - 1) / 2;
+  return new Map(nodes.map((node, index) => [node.name, (index + groups.indexOf(node.group) / 2 - middle) * step]));
+}
+
+/**
+ * The attributes of a control that posts `body`, or each of several, to a route of the API.
+ * @param {string} route
+ * @param {object} body
+ */
+export const posts = (route, body) => ({ "data-route": route, "data-body": JSON.stringify(body) });
+
+const control = (label, kind, request, ...shapes) =>
+  svg("g", { class: kind, role: "button", tabindex: 0, "aria-label": label, ...request }, svg("title", {}, label), shapes);
+
+/** @param {LabStatus} status */
+export function map(status) {
+  const angle = angles(status.nodes);
+  const isCrowded = status.nodes.length > ROOMY_NODES_MAX;
+  const size = Math.min(24, 330 / status.nodes.length);
+  const at = (name, radius = RADIUS) => [WIDTH / 2 + radius * Math.cos(angle.get(name)), HEIGHT / 2 + radius * Math.sin(angle.get(name))];
+  const running = new Set(status.nodes.filter((node) => node.state === "running").map((node) => node.name));
+
+  const links = status.links.map(({ a, b, state, delay_ms }) => {
+    const [[x1, y1], [x2, y2]] = [at(a), at(b)];
+    const [verb, route] = state === "cut" || state === "slow" ? ["Heal", "heal"] : ["Cut", "cut"];
+    return control(`${verb} ${a} to ${b}`, running.has(a) && running.has(b) ? state : `${state} idle`, posts(route, { a, b }),
+      ["target", "wire"].map((kind) => svg("line", { class: kind, x1, y1, x2, y2 })),
+      state === "slow" && svg("text", { x: (x1 + x2) / 2, y: (y1 + y2) / 2 - 10 }, `${delay_ms} ms`));
+  });
+
+  const nodes = status.nodes.map(({ name, state }) => {
+    const [[x, y], [outerX, outerY], own] = [at(name), at(name, RADIUS + size + (isCrowded ? 18 : 28)), version(status, name)];
+    // Names lie outside the circle: above or below the node, or beside it at the far left and right.
+    const sine = Math.sin(angle.get(name));
+    const label = isCrowded || Math.abs(sine) < 0.3 ? { x: outerX, y: outerY } : { x, y: y + Math.sign(sine) * (size + 13) };
+    const [verb, route] = state === "running" || state === "starting" ? ["Stop", "kill"] : ["Start", "start"];
+    return control(`${verb} ${name}`, own?.colour ?? "down", posts(route, { nodes: name }),
+      svg("circle", { cx: x, cy: y, r: size }),
+      svg("text", { class: "letter", x, y }, own?.letter ?? (state === "running" ? "?" : state)),
+      svg("text", { class: "name", ...label }, name));
+  });
+
+  const attributes = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, class: isCrowded && "crowded", role: "group", "aria-label": "Nodes and links" };
+  return svg("svg", attributes, links, nodes);
+}

@@ -1,0 +1,96 @@
+// Drives the lab's page in headless Chromium through faults, writes and a conflict.
+//
+// Usage: node lab.mjs BINARY SCREENSHOT_DIRECTORY. CHROMIUM names a browser that is not on PATH.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { chromium } from "playwright-core";
+import { Node } from "./nodes.mjs";
+
+const screenshots = process.argv[3];
+const MARKUP = "<img src=x onerror=alert(1)>";
+const LARGE = "18446744073709551615";
+
+const host = new Node("lab");
+host.env.STARLING_LAB_DIR = host.directory;
+const lab = (...args) => host.run("lab", ...args);
+const { url } = await host.spawn("lab", "up", "--foreground");
+const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
+const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
+const page = await browser.newPage({ viewport: { width: 1280, height: 590 } });
+page.setDefaultTimeout(90_000);
+
+const faults = [];
+page.on("pageerror", (error) => faults.push(error.message));
+page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
+page.on("request", (request) => request.url().startsWith(url) || faults.push(request.url()));
+
+async function see(text, screenshot) {
+  await page.getByText(text).filter({ visible: true }).first().waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+  assert.deepEqual(faults, []);
+  if (screenshot) await page.screenshot({ path: `${screenshots}/${screenshot}.png` });
+  console.log(`saw ${text}`);
+}
+
+const button = (name) => page.getByRole("button", { name, exact: true });
+const marked = (kind, count) => page.waitForFunction(([kind, count]) => document.querySelectorAll(`td.${kind}`).length === count, [kind, count]);
+
+async function write(node, op, pointer, value) {
+  await page.getByLabel("On node").selectOption(node);
+  await page.getByLabel("Operation").selectOption(op);
+  await page.getByRole("textbox", { name: "Field" }).fill(pointer);
+  await page.getByLabel("JSON value").fill(value);
+  await Promise.all([page.waitForResponse(/api\/write/), button("Write").click()]);
+}
+
+await page.goto(url);
+await see("No running node has this document", "lab-empty");
+lab("on", "east-0", "put", "stock/tea", '{"name": "Sencha", "origin": "Uji", "price": 4}');
+await write("east-0", "increment", "/n", "12");
+lab("wait");
+
+await button("Cut east-0 to east-1").click();
+await button("Heal east-0 to east-1").waitFor();
+assert.match(lab("status"), /9 up, 1 cut\n {2}east-0 - east-1: cut/);
+await button("Heal east-0 to east-1").press("Enter");
+await button("Cut east-0 to east-1").waitFor();
+
+await button("Cut east from west").click();
+await button("Heal east-0 to west-0").waitFor();
+await write("east-0", "increment", "/n", "-1");
+await write("east-0", "set", "/price", "5");
+await write("west-0", "set", "/price", "6");
+await marked("differs", 4);
+await see("2 versions of the data", "lab");
+
+await button("Heal all").click();
+await marked("conflict", 5);
+await marked("differs", 0);
+await see("5 nodes in agreement");
+lab("slow", "east-0", "west-1", "200ms");
+await button("Stop east-2").locator("circle").click();
+await see("200 ms");
+await see("4 nodes in agreement", "lab-conflict");
+await write("east-2", "set", "/price", "7");
+await see("east-2 is stopped");
+await button("Start east-2").locator("circle").click();
+await see("5 nodes in agreement");
+
+await page.getByLabel("Document", { exact: true }).fill(MARKUP);
+lab("on", "west-1", "put", MARKUP, JSON.stringify({ [MARKUP]: MARKUP }));
+await write("west-1", "set", "/large", LARGE);
+await see(`"${MARKUP}"`);
+await see(LARGE);
+await page.getByLabel("JSON value").fill("green");
+await button("Write").click();
+await page.emulateMedia({ colorScheme: "dark" });
+await see("The value is not JSON", "lab-dark");
+await page.setViewportSize({ width: 375, height: 740 });
+await page.screenshot({ path: `${screenshots}/lab-phone.png`, fullPage: true });
+assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+
+lab("down");
+await see("The lab has stopped");
+await browser.close();
+process.exit();
