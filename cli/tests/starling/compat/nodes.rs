@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::contents;
-use crate::support::Node;
+use crate::support::{Node, until};
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -38,10 +38,12 @@ pub fn key(node: &Node) -> String {
     text(&ask(node, "id")["key"]).to_owned()
 }
 
-/// A node that opens the recording dials the addresses in it.
+/// A node that opens the recording dials the addresses in it. They arrive with a member's first heartbeat.
 pub fn assert_only_loopback(node: &Node) {
-    let lists = ["members", "peers"].map(|command| column(&ask(node, command), "addresses")).concat();
-    let addresses: Vec<&str> = lists.iter().filter_map(Value::as_array).flatten().map(text).collect();
-    let is_loopback = |address: &&str| address.starts_with("/ip4/127.0.0.1/");
-    assert!(!addresses.is_empty() && addresses.iter().all(is_loopback), "{addresses:?}");
+    until("a member has announced its addresses", TIMEOUT, || {
+        let lists = ["members", "peers"].map(|command| column(&ask(node, command), "addresses")).concat();
+        let addresses: Vec<&str> = lists.iter().filter_map(Value::as_array).flatten().map(text).collect();
+        assert!(addresses.iter().all(|address| address.starts_with("/ip4/127.0.0.1/")), "{addresses:?}");
+        !addresses.is_empty()
+    });
 }
