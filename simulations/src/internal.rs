@@ -2,7 +2,7 @@
 //! in any release.
 
 pub use crate::processes::lab::{
-    Lab, LabError, LinkState, LinkStatus, NodeChange, NodeState, NodeStatus, Plan, Status,
+    Judgement, Lab, LabError, LinkState, LinkStatus, NodeChange, NodeState, NodeStatus, Plan, Status,
 };
 
 /// Quotes a word for a POSIX shell, if it needs it.

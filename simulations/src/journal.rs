@@ -96,6 +96,8 @@ pub(crate) struct Journal {
     values: usize,
     /// The acknowledged writes of each document, with their heads.
     written: BTreeMap<String, Vec<(Step, Vec<String>)>>,
+    /// The heads of all of the scenario's writes.
+    own_heads: BTreeSet<String>,
     /// Reasons that make the run undecided.
     errors: BTreeSet<String>,
     data: Data,
@@ -139,7 +141,22 @@ impl Journal {
 
     pub(crate) fn acknowledged(&mut self, at: Time, write: &OwnWrite, heads: Vec<String>) {
         let step = Step { at_us: at, node: write.node as u32, text: describe(&write.operation.line) };
+        self.own_heads.extend(heads.iter().cloned());
         self.written.entry(write.operation.document.as_str().to_owned()).or_default().push((step, heads));
+    }
+
+    /// The documents that have failed an assertion.
+    pub(crate) fn failed_documents(&self) -> BTreeSet<String> {
+        self.checks.iter().filter_map(|check| Some(check.failure.as_ref()?.2.name.clone())).collect()
+    }
+
+    /// Adds a change to the document's writes, unless it is one of the scenario's.
+    pub(crate) fn found_in_history(&mut self, document: &str, step: Step, hash: String) {
+        let written = self.written.entry(document.to_owned()).or_default();
+        if !self.own_heads.contains(&hash) {
+            let index = written.partition_point(|(other, _)| other.at_us <= step.at_us);
+            written.insert(index, (step, vec![hash]));
+        }
     }
 
     pub(crate) fn refused(&mut self, write: &OwnWrite, why: &str) {

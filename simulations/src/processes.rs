@@ -99,8 +99,8 @@ pub(crate) fn run(
         application::load(&fleet, scenario, &extensions).await?;
         let (mut observed, application) =
             Driver::new(&mut fleet, scenario, &extensions, simulated).run().await?;
-        let contents = Contents::read(&fleet).await?;
-        let Recorded { journal, counts, acknowledged } = application.finish(&fleet, &contents.nodes).await?;
+        let contents = Contents::read(fleet.serving()).await?;
+        let Recorded { journal, counts, acknowledged } = application.finish(&contents).await?;
         observed.add_writes(counts, acknowledged);
         let record = judge::record(scenario, simulated, observed, &contents);
         Ok(journal.finish(record, |document, change| contents.dependencies(document, change)))

@@ -19,7 +19,21 @@ const PAIR: &str = "version = 1\nname = 'pair'\nsummary = 's'\nlearn = 'l'\ndura
     group = [{ name = 'n', count = 2 }]\nworkload = { documents = 1, rate = 0.1 }\nexpect.no_lost_writes = true
     fault = [{ kind = 'partition', shape = 'halves', at = '1s', until = 'healed' }]";
 
-/// A user's directories, with the scenario `pair.toml`. Dropping it stops the lab.
+/// Each node sells the last item while they are apart.
+const SHOP: &str = r#"version = 1
+    name = 'shop'
+    duration = '1m'
+    group = [{ name = 'n', count = 2 }]
+    fault = [{ kind = 'partition', shape = 'halves', at = '0s', until = 'healed' }]
+    data = [{ json = '{"stock": {"n": {"$counter": 1}}}' }]
+    assert = [{ name = 'never negative', prefix = 'stock', holds = '@.n >= 0' }]
+    [[write]]
+    on = 'n-0'
+    at = '1s'
+    op = { op = 'increment', doc = 'stock', pointer = '/n', by = -1 }
+    if = '@.n > 0'"#;
+
+/// A user's directories, with the scenarios `pair.toml` and `shop.toml`. Dropping it stops the lab.
 struct Home(TempDir);
 
 impl Home {
@@ -27,6 +41,7 @@ impl Home {
         let home = tempfile::tempdir().expect("a directory");
         fs::create_dir(home.path().join("tmp")).expect("a directory");
         fs::write(home.path().join("pair.toml"), PAIR).expect("a file");
+        fs::write(home.path().join("shop.toml"), SHOP).expect("a file");
         Self(home)
     }
 
@@ -171,6 +186,37 @@ fn run_plays_the_faults_and_passes_on_the_exit_code() {
         run_with_input(home.script(options, script), "").expect(code);
         until("nothing is left", TIMEOUT, || home.is_clean());
     }
+}
+
+#[test]
+fn run_makes_the_scenarios_writes_and_checks_its_assertions_with_the_commands_writes() {
+    let home = Home::new();
+    let run = |script: &str, code| {
+        let mut command = home.command("run shop.toml -- sh -c");
+        command.arg(script);
+        run_with_input(command, "").expect(code).stderr
+    };
+    let held = run("true", 0);
+    assert!(held.contains("never negative (held)") && held.contains(r#"stock {"n":0}"#), "{held}");
+
+    let failed = run(r#""$BINARY" lab on n-1 inc stock /n -1"#, 8);
+    assert!(failed.contains(r#"showed stock as {"n":-1}, after 2 writes"#), "{failed}");
+    for node in ["n-0", "n-1"] {
+        assert!(failed.contains(&format!("on {node}: increment /n by -1")), "{failed}");
+    }
+}
+
+#[test]
+fn a_lab_has_the_scenarios_data_and_ends_with_its_parent() {
+    let home = Home::new();
+    let mut command = home.command("up shop.toml --foreground --until-stdin-closes");
+    let mut lab =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program was built");
+    lab.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the lab is ready");
+    assert_eq!(home.lab("on n-1 get stock /n", 0).json(), json!({ "$counter": 1 }));
+    drop(lab.stdin.take());
+    assert_eq!(wait_for(&mut lab, TIMEOUT).expect("it ends").code(), Some(0));
+    until("nothing is left", TIMEOUT, || home.is_clean());
 }
 
 #[test]

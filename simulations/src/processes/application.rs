@@ -9,7 +9,7 @@ use starling_api::client::WriteOptions;
 use starling_api::document::BatchLine;
 use starling_api::feed::{FeedQuery, Update};
 use starling_api::listing::ListingQuery;
-use starling_api::past::HistoryQuery;
+use starling_api::past::{ChangeItem, HistoryQuery};
 use starling_api::{Client, ClientError};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -43,19 +43,21 @@ pub(super) struct Application {
     followers: JoinSet<()>,
 }
 
-/// Writes the initial documents, and waits until every node has them.
+/// Writes the initial documents, and waits until every node has them. Returns their heads.
 pub(super) async fn load(
     fleet: &Fleet<'_>,
     scenario: &Scenario,
     extensions: &Extensions,
-) -> Result<(), ProcessError> {
+) -> Result<Vec<String>, ProcessError> {
     let documents = extensions.application.documents();
     let writer = scenario.nodes().iter().position(|node| node.group.role != Role::Reader);
     let Some(client) = writer.filter(|_| !documents.is_empty()).map(|node| fleet.client(node)) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
+    let mut heads = Vec::new();
     for (name, value) in &documents {
-        client.put(SPACE, name.as_str(), value.to_text(), &WriteOptions::default()).await?;
+        let written = client.put(SPACE, name.as_str(), value.to_text(), &WriteOptions::default()).await?;
+        heads.extend_from_slice(written.heads.hashes());
     }
     let total = client.space(SPACE).await?.documents;
     let arrival = async {
@@ -64,7 +66,7 @@ pub(super) async fn load(
                 sleep(POLL).await;
             }
         }
-        Ok(())
+        Ok(heads)
     };
     timeout(LOAD_TIMEOUT, arrival)
         .await
@@ -96,21 +98,30 @@ impl Application {
         Self { recorded, clock, writers, followers }
     }
 
-    /// Ends the writes, and gives the journal the final documents of `versions`, which lists those of each node.
-    pub(super) async fn finish(
-        mut self,
-        fleet: &Fleet<'_>,
-        versions: &BTreeMap<usize, Vec<Version>>,
-    ) -> Result<Recorded, ClientError> {
+    /// Returns true if a write is still to be made.
+    pub(super) fn is_writing(&mut self) -> bool {
+        while self.writers.try_join_next().is_some() {}
+        !self.writers.is_empty()
+    }
+
+    pub(super) fn stop_writing(&mut self) {
+        self.writers.abort_all();
+    }
+
+    /// Ends the writes, and gives the journal the final documents.
+    pub(super) async fn finish(mut self, contents: &Contents) -> Result<Recorded, ClientError> {
+        let versions = &contents.nodes;
         tokio::join!(self.writers.shutdown(), self.followers.shutdown());
         let (mut recorded, now) = (self.recorded.take(), self.clock.now());
         for (node, versions) in versions.iter().filter(|_| recorded.journal.is_own()).collect::<Vec<_>>() {
             versions.iter().for_each(|version| recorded.journal.shown_last(now, *node, version));
         }
-        let Some((node, versions)) = versions.first_key_value() else { return Ok(recorded) };
+        let Some((client, versions)) = contents.client().zip(versions.values().next()) else {
+            return Ok(recorded);
+        };
         for Version { name, value, .. } in versions {
             let Some(value) = value else { continue };
-            let conflicts = fleet.client(*node).conflicts(SPACE, name).await?.items;
+            let conflicts = client.conflicts(SPACE, name).await?.items;
             let omitted = conflicts.iter().map(|conflict| conflict.more).sum();
             let listed = conflicts.into_iter().map(|conflict| {
                 let values = conflict.values.into_iter().map(|one| Authored {
@@ -191,24 +202,21 @@ pub(super) struct Contents {
     /// Every document, for each node that serves.
     pub(super) nodes: BTreeMap<usize, Vec<Version>>,
     pub(super) graph: Graph,
+    /// The client of the first of `nodes`.
+    pub(super) first: Option<Rc<Client>>,
 }
 
 impl Contents {
-    /// Reads every document at every node, and the history behind each distinct version.
-    pub(super) async fn read(fleet: &Fleet<'_>) -> Result<Self, ClientError> {
-        let mut contents = Self::default();
-        for node in (0..fleet.size()).filter(|node| fleet.is_serving(*node)) {
-            let client = fleet.client(node);
+    /// Reads every document at each of the nodes, and the history behind each distinct version.
+    pub(super) async fn read(nodes: BTreeMap<usize, Rc<Client>>) -> Result<Self, ClientError> {
+        let mut contents = Self { first: nodes.values().next().cloned(), ..Self::default() };
+        for (node, client) in nodes {
             let versions = versions(&client).await?;
             for Version { name, heads, .. } in &versions {
                 let changes = contents.graph.entry(name.clone()).or_default();
-                let (mut more, mut query) =
-                    (!heads.iter().all(|head| changes.contains_key(head)), HistoryQuery::default());
-                while more {
-                    let page = client.history(SPACE, Some(name), &query).await?;
-                    changes
-                        .extend(page.items.into_iter().map(|change| (change.writer.change, change.rests_on)));
-                    (more, query.after) = (page.next.is_some(), page.next);
+                if !heads.iter().all(|head| changes.contains_key(head)) {
+                    let history = history(&client, name).await?.into_iter();
+                    changes.extend(history.map(|change| (change.writer.change, change.rests_on)));
                 }
             }
             contents.nodes.insert(node, versions);
@@ -216,8 +224,25 @@ impl Contents {
         Ok(contents)
     }
 
+    pub(super) fn client(&self) -> Option<&Client> {
+        self.first.as_deref()
+    }
+
     pub(super) fn dependencies(&self, document: &str, change: &str) -> Vec<String> {
         self.graph.get(document).and_then(|changes| changes.get(change)).cloned().unwrap_or_default()
+    }
+}
+
+/// Every change of a document, newest first.
+pub(super) async fn history(client: &Client, name: &str) -> Result<Vec<ChangeItem>, ClientError> {
+    let (mut changes, mut query) = (Vec::new(), HistoryQuery::default());
+    loop {
+        let page = client.history(SPACE, Some(name), &query).await?;
+        changes.extend(page.items);
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(changes);
+        }
     }
 }
 

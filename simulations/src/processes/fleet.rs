@@ -1,5 +1,6 @@
 //! The processes of a run: their setup as one space, and their stops and starts.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::rc::Rc;
@@ -291,6 +292,11 @@ impl<'a> Fleet<'a> {
     /// Returns true if a node should answer requests.
     pub(super) fn is_serving(&self, node: usize) -> bool {
         self.is_running(node) && self.nodes[node].outages.is_empty()
+    }
+
+    /// The clients of the nodes that should answer requests.
+    pub(super) fn serving(&self) -> BTreeMap<usize, Rc<Client>> {
+        (0..self.size()).filter(|node| self.is_serving(*node)).map(|node| (node, self.client(node))).collect()
     }
 
     /// Begins an outage. Returns whether there was a process to affect.

@@ -1,8 +1,9 @@
 //! A fleet of real processes that takes faults on request, for `starling lab`.
 //!
-//! A lab has a scenario's groups and links, and none of its random workload. Its stages are [`Lab::open`],
-//! [`Lab::play`] and [`Lab::finish`]. It has no user interface: the `starling` program serves the API and the page.
+//! A lab has a scenario's groups, links and data, and none of its random workload. Its stages are [`Lab::open`],
+//! [`Lab::play`], [`Lab::finish`] and [`Lab::judge`]. It has no user interface: the `starling` program serves the API and the page.
 
+mod judgement;
 mod links;
 mod nodes;
 mod plan;
@@ -15,17 +16,22 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use starling_api::Client;
 use tokio::time::{Instant, sleep};
 
+pub use self::judgement::Judgement;
+use self::judgement::Origin;
 use self::links::{Links, Pair};
 use self::nodes::Nodes;
 pub use self::plan::Plan;
 pub use self::status::{LinkState, LinkStatus, NodeState, NodeStatus, Status};
+use super::application::{self, Application, Contents};
 use super::fleet::Fleet;
 use super::sandbox::Sandbox;
 use super::timeline::Action;
 use super::{Clock, POLL, ProcessError, SPACE, block_on};
+use crate::scenario::extensions::Extensions;
 use crate::scenario::{Loaded, Selector};
 use crate::world::queue::Time;
 
@@ -102,11 +108,16 @@ pub enum NodeChange {
 /// A *selection* is the name of a node, the name of a group, or `all`.
 pub struct Lab<'a> {
     loaded: &'a Loaded,
+    extensions: Extensions,
     sandbox: &'a Sandbox,
     nodes: RefCell<Nodes<'a>>,
     links: RefCell<Links>,
     /// The actions that have not been played yet.
     schedule: RefCell<VecDeque<(Time, Action)>>,
+    /// The changes that loaded the scenario's data.
+    loads: Vec<String>,
+    /// The scenario's writes and assertions, once they have started.
+    application: RefCell<Option<(Application, Origin)>>,
 }
 
 impl<'a> Lab<'a> {
@@ -144,9 +155,12 @@ impl<'a> Lab<'a> {
         let mut scenario = loaded.scenario.clone();
         scenario.workload.documents = 0;
         let fleet = Fleet::start(sandbox, &scenario, &extensions, scenario.seed, binary).await?;
-        // The fleet is ready, and its space is empty.
+        let loads = application::load(&fleet, &scenario, &extensions).await?;
         let lab = Self {
             loaded,
+            extensions,
+            loads,
+            application: RefCell::default(),
             sandbox,
             links: RefCell::new(Links::new(Rc::clone(fleet.network()))),
             nodes: RefCell::new(Nodes::new(fleet)),
@@ -163,9 +177,18 @@ impl<'a> Lab<'a> {
         }
     }
 
-    /// Plays the plan's schedule, timed from this call. It never returns: drop the future to stop it.
-    pub async fn play(&self) -> Infallible {
-        let clock = Clock::start();
+    /// Starts the scenario's writes and assertions, and returns a future that plays its faults until it is dropped. Times
+    /// count from this call.
+    pub fn play(&self) -> impl Future<Output = Infallible> {
+        let (clock, scenario) = (Clock::start(), &self.loaded.scenario);
+        let origin = Origin { time: Timestamp::now(), changes: self.loads.clone() };
+        let application =
+            Application::start(&self.nodes.borrow().fleet, scenario, &self.extensions, scenario.seed, clock);
+        self.application.replace(Some((application, origin)));
+        self.play_faults(clock)
+    }
+
+    async fn play_faults(&self, clock: Clock) -> Infallible {
         while let Some(at) = self.next_action_time() {
             clock.sleep_until(at).await;
             let due = self.schedule.borrow_mut().pop_front();
@@ -195,16 +218,40 @@ impl<'a> Lab<'a> {
         self.schedule.borrow().iter().filter(|(_, action)| begins(action)).count()
     }
 
-    /// Ends every fault and waits until all nodes agree.
+    /// Returns true if one of the scenario's writes is still to be made.
+    pub fn is_writing(&self) -> bool {
+        self.application.borrow_mut().as_mut().is_some_and(|(application, _)| application.is_writing())
+    }
+
+    /// Waits until the scenario's writes have been made.
+    pub async fn wait_for_writes(&self) {
+        while self.is_writing() {
+            sleep(TICK).await;
+        }
+    }
+
+    /// Ends the scenario's writes and every fault, and waits until all nodes agree.
     ///
     /// # Errors
     /// If they do not agree within `timeout`, or the proxies have failed.
     pub async fn finish(&self, timeout: Duration) -> Result<(), LabError> {
+        self.application.borrow_mut().iter_mut().for_each(|(application, _)| application.stop_writing());
         self.links.borrow_mut().heal_all();
         self.change("all", NodeChange::Start).await?;
         let status = self.wait_until_agreed(timeout.min(WAIT_MAX)).await?;
-        // The fleet is healed, and its nodes agree.
         status.error.map_or(Ok(()), |error| Err(LabError::Failed(error)))
+    }
+
+    /// Reads the final documents, and checks the assertions. The result is empty unless [`Lab::play`] was called.
+    ///
+    /// # Errors
+    /// If a running node does not answer.
+    pub async fn judge(&self) -> Result<Judgement, LabError> {
+        let Some((application, origin)) = self.application.take() else { return Ok(Judgement::default()) };
+        let serving = self.nodes.borrow().fleet.serving();
+        let contents = Contents::read(serving).await.map_err(ProcessError::from)?;
+        let judgement = judgement::judge(&self.loaded.scenario, application, &contents, &origin).await;
+        Ok(judgement.map_err(ProcessError::from)?)
     }
 
     /// Waits until all nodes that are not stopped or paused have the same changes.

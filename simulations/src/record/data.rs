@@ -97,7 +97,7 @@ pub(crate) struct Failure {
     pub(crate) node: u32,
     pub(crate) document: String,
     pub(crate) value: String,
-    /// The number of the scenario's writes to the document that the node had, and the latest of them.
+    /// The number of writes to the document that the node had, and the latest of them.
     pub(crate) writes_total: u64,
     pub(crate) writes: Vec<Step>,
 }

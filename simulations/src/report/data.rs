@@ -6,6 +6,8 @@ use crate::record::data::{Checked, Conflict, Data, Failure, Stale, cut};
 
 /// Longest value on a line of text.
 const VALUE_CHARS_MAX: usize = 60;
+/// The label of the line about old values.
+pub(crate) const STALE: &str = "stale";
 
 /// The data's fate in one sentence.
 pub(super) fn headline(data: &Data) -> String {
@@ -34,7 +36,7 @@ pub(super) fn failure(record: &RunRecord, failure: &Failure) -> String {
 }
 
 /// The lines of a summary, as (label, text), with at most `listed_max` items of each kind.
-pub(super) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(&'static str, String)> {
+pub(crate) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(&'static str, String)> {
     let mut lines = vec![("data", headline(data))];
     let more = |all: u64, listed: usize| {
         let left = all.saturating_sub(listed.min(listed_max) as u64);
@@ -45,7 +47,7 @@ pub(super) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(
     }
     lines.extend(data.conflicts.iter().take(listed_max).map(|one| ("conflict", conflict(one))));
     lines.extend(more(data.conflicts_total, data.conflicts.len()));
-    lines.push(("stale", stale(&data.stale)));
+    lines.push((STALE, stale(&data.stale)));
     if data.is_own {
         let documents = data.documents.iter().take(listed_max);
         lines.extend(

@@ -21,8 +21,8 @@ use crate::signals::Signals;
 
 /// Start a lab, and return once its nodes are ready.
 ///
-/// Without a scenario, it has east-0, east-1, east-2, west-0 and west-1. A scenario gives the groups and links; its
-/// faults are only played by `lab run`.
+/// Without a scenario, it has east-0, east-1, east-2, west-0 and west-1. A scenario gives the groups, links and
+/// data. Only `lab run` plays its faults and writes.
 #[derive(Debug, Args)]
 pub(super) struct UpArgs {
     /// A scenario file, or a name from `starling sim list`.
@@ -33,6 +33,9 @@ pub(super) struct UpArgs {
     /// Keep running until Ctrl-C, which stops the lab.
     #[arg(long)]
     foreground: bool,
+    /// Stop when standard input closes, so that the lab does not outlive its parent process.
+    #[arg(long, hide = true, requires = "foreground")]
+    until_stdin_closes: bool,
     /// Host the lab in a new session, and report to the parent on standard output.
     #[arg(long, hide = true)]
     detached: bool,
@@ -68,9 +71,20 @@ fn host(directory: &Directory, args: &UpArgs, ready: impl FnOnce(&Report) -> Res
         let report = api.report().await;
         claim.publish(&report.url)?;
         ready(&report)?;
-        api.serve(&mut signals).await;
+        tokio::select! {
+            () = api.serve(&mut signals) => {}
+            () = end_of_input(), if args.until_stdin_closes => {}
+        }
         Ok(Exit::Done)
     })?
+}
+
+/// Reads on a detached thread, because the runtime would wait for a blocked read of its own when it stops.
+async fn end_of_input() {
+    let (sender, ended) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || sender.send(io::copy(&mut io::stdin().lock(), &mut io::sink())));
+    // A read error counts as the end.
+    let _ = ended.await;
 }
 
 /// Starts the lab's own process, and waits for its report or its failure.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use rustix::process::Pid;
 use starling_api::ExitCode as Exit;
-use starling_simulations::internal::{Lab, Plan};
+use starling_simulations::internal::{Judgement, Lab, Plan};
 use tokio::process::{Child, Command};
 
 use super::api::Api;
@@ -25,9 +25,9 @@ use crate::signals::Signals;
 
 /// Run a command against a new lab, under the scenario's faults.
 ///
-/// The command gets the variables of `lab env`, and the scenario's clock starts with it. When it ends, the lab ends
-/// every fault, waits until the nodes agree, and stops. The exit code is the command's, or 8 if that is 0 and the nodes
-/// do not agree.
+/// The command gets the variables of `lab env`, and the scenario's clock starts with it. When it and the scenario's own
+/// writes have ended, the lab ends every fault, waits until the nodes agree, checks the assertions and stops. The exit
+/// code is the command's, or 8 if that is 0 and a check fails.
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
     /// A scenario file, or a name from `starling sim list`. Default: five nodes and no faults.
@@ -74,16 +74,25 @@ async fn session(
     hint(&format!("the lab is ready: {}", report.url));
     let mut command = command(&args.command);
     command.envs(environment::variables(&report, None)?).env("STARLING_LAB_DIR", directory.path());
+    let mut faults = std::pin::pin!(lab.play());
     let mut job = Job::spawn(&mut command)?;
     let mut serving = std::pin::pin!(api.serve(&mut signals));
     let code = tokio::select! {
         code = job.wait() => Some(code),
-        never = lab.play() => match never {},
+        never = &mut faults => match never {},
         () = &mut serving => None,
     };
     job.end().await;
     let interrupted = Exit::Interrupted.number().into();
     let Some(code) = code.transpose()? else { return Ok(interrupted) };
+    if code == 0 && lab.is_writing() {
+        note("the command has ended; waiting for the scenario's remaining writes");
+        tokio::select! {
+            () = lab.wait_for_writes() => {}
+            never = faults => match never {},
+            () = &mut serving => return Ok(interrupted),
+        }
+    }
     tokio::select! {
         code = finish(lab, code, args.timeout) => code,
         () = serving => Ok(interrupted),
@@ -93,17 +102,40 @@ async fn session(
 /// Heals the lab and checks it. A failed command's code takes precedence over a failed check.
 async fn finish(lab: &Lab<'_>, code: i32, timeout: Duration) -> Result<i32, Failure> {
     if let faults @ 1.. = lab.faults_not_played() {
-        note(&format!("the command ended before {} began", counted(faults as u64, "scheduled fault")));
+        note(&format!("the run ended before {} began", counted(faults as u64, "scheduled fault")));
     }
     lab.nodes()
         .iter()
         .for_each(|node| node.error.iter().for_each(|error| note(&format!("{} {error}", node.name))));
-    match lab.finish(timeout).await {
-        Ok(()) => hint("the lab is healed, and its nodes agree"),
-        Err(error) if code == 0 => return Err(error.into()),
-        Err(error) => note(&error.to_string()),
+    match check(lab, timeout).await {
+        Err(failure) if code == 0 => return Err(failure),
+        Err(failure) => note(&failure.summary()),
+        Ok(()) => {}
     }
     Ok(code)
+}
+
+/// The summary goes to standard error, because standard output is the command's.
+async fn check(lab: &Lab<'_>, timeout: Duration) -> Result<(), Failure> {
+    let healed = lab.finish(timeout).await;
+    let judged = lab.judge().await;
+    for (label, text) in judged.iter().flat_map(|judgement| &judgement.lines) {
+        note(&format!("  {label:<9} {text}"));
+    }
+    healed?;
+    let Judgement { failed, undecided, .. } = judged?;
+    if !failed.is_empty() {
+        return Err(Failure::new(
+            Exit::CheckFailed,
+            "check-failed",
+            format!("failed: {}", failed.join("; ")),
+        ));
+    }
+    if !undecided.is_empty() {
+        return Err(Failure::failed("the run proves nothing").because(undecided.join("; ")));
+    }
+    hint("the lab is healed, and its nodes agree");
+    Ok(())
 }
 
 fn command(words: &[OsString]) -> Command {

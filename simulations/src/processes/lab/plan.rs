@@ -19,7 +19,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Loads the groups and links of a scenario file, a built-in scenario or the default one.
+    /// Loads the groups, links and data of a scenario file, a built-in scenario or the default one.
     ///
     /// # Errors
     /// If the scenario is missing or invalid, or real processes cannot run it.

@@ -1,0 +1,89 @@
+//! The result of a scenario's assertions in a lab.
+
+use jiff::Timestamp;
+use starling_api::ClientError;
+use starling_api::past::{ChangeItem, Deed, DeedKind};
+
+use crate::journal::ASSERTION;
+use crate::processes::application::{Application, Contents, history};
+use crate::record::data::{SUMMARY_ITEMS_MAX, Step, cut, display};
+use crate::record::{NodeRecord, RunRecord};
+use crate::report;
+use crate::scenario::Scenario;
+
+/// Longest description of a write, in characters.
+const WRITE_CHARS_MAX: usize = 120;
+
+/// What happened to the data in a lab.
+#[derive(Debug, Default)]
+pub struct Judgement {
+    /// The summary, as (label, text).
+    pub lines: Vec<(&'static str, String)>,
+    /// The assertions and expectations that failed.
+    pub failed: Vec<String>,
+    /// The reasons that the run proves nothing.
+    pub undecided: Vec<String>,
+}
+
+/// The point from which a lab's times count.
+pub(super) struct Origin {
+    pub(super) time: Timestamp,
+    /// The changes that loaded the scenario's data.
+    pub(super) changes: Vec<String>,
+}
+
+pub(super) async fn judge(
+    scenario: &Scenario,
+    application: Application,
+    contents: &Contents,
+    origin: &Origin,
+) -> Result<Judgement, ClientError> {
+    let mut journal = application.finish(contents).await?.journal;
+    let names = Vec::from_iter(scenario.nodes().into_iter().map(|node| node.name));
+    // The command writes too, and only the history shows those writes.
+    if let Some(client) = contents.client() {
+        for document in journal.failed_documents() {
+            let changes = history(client, &document).await?.into_iter().rev();
+            for change in changes.filter(|change| !origin.changes.contains(&change.writer.change)) {
+                journal.found_in_history(&document, step(&change, &names, origin), change.writer.change);
+            }
+        }
+    }
+    let nodes = names.into_iter().map(|name| NodeRecord { name, ..NodeRecord::default() }).collect();
+    let record = RunRecord { nodes, ..RunRecord::default() };
+    let full = journal.finish(record, |document, change| contents.dependencies(document, change));
+    let mut lines =
+        full.data.as_ref().map_or_else(Vec::new, |data| report::data::lines(&full, data, SUMMARY_ITEMS_MAX));
+    // A lab does not measure when writes arrive.
+    lines.retain(|(label, _)| *label != report::data::STALE);
+    let RunRecord { violations, undecided, .. } = full.record;
+    let failed =
+        violations.into_iter().map(|it| if it.name.starts_with(ASSERTION) { it.name } else { it.words });
+    Ok(Judgement { lines, failed: failed.collect(), undecided })
+}
+
+/// A change has its time in whole seconds.
+fn step(change: &ChangeItem, names: &[String], origin: &Origin) -> Step {
+    let time = change.writer.claimed_time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
+    let at_us = time.map_or(0, |time| time.duration_since(origin.time).as_micros());
+    let node = names.iter().position(|name| Some(name) == change.writer.author_name.as_ref());
+    let text = match change.deletes {
+        true => "delete".to_owned(),
+        false => Vec::from_iter(change.did.iter().map(describe)).join(", "),
+    };
+    Step {
+        at_us: at_us.try_into().unwrap_or(0),
+        node: node.map_or(u32::MAX, |node| node as u32),
+        text: cut(&text, WRITE_CHARS_MAX),
+    }
+}
+
+fn describe(Deed { what, pointer, .. }: &Deed) -> String {
+    match what {
+        DeedKind::Set { value } => format!("set {pointer} {}", display(Some(value))),
+        DeedKind::Remove => format!("remove {pointer}"),
+        DeedKind::Increment { by } => format!("increment {pointer} by {by}"),
+        DeedKind::Insert { value } => format!("insert {pointer} {}", display(Some(value))),
+        DeedKind::InsertText { .. } | DeedKind::RemoveText { .. } => format!("splice {pointer}"),
+    }
+}
