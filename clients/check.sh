@@ -24,6 +24,7 @@ check_javascript() {
     cp --parents clients/javascript/test/* examples/javascript/* tools/release/web/nodes.mjs "$scratch"
     npm install --loglevel=error --no-audit --no-fund --prefix "$scratch" "$scratch"/starling-client-*.tgz
     node "$scratch/clients/javascript/test/client.mjs" "$TEST_BINARY"
+    node "$scratch/clients/javascript/test/lab.mjs"
 }
 
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=starling \

@@ -110,4 +110,4 @@ export class Transport {
 }
 
 /** A failure to connect to any of a host's addresses has a code, but no message. */
-const describe = (error: NodeJS.ErrnoException): string => error.message || String(error.code);
+export const describe = (error: Error & { code?: string }): string => error.message || String(error.code);

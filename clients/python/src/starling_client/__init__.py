@@ -2,12 +2,18 @@
 
 from .errors import Refused, StarlingError, Unavailable
 from .follower import Follower
+from .lab import Lab, LabCopy, LabLink, LabNode, LabStatus
 from .space import Document, Item, Space, WriteOptions, Written
 
 __all__ = [
     "Document",
     "Follower",
     "Item",
+    "Lab",
+    "LabCopy",
+    "LabLink",
+    "LabNode",
+    "LabStatus",
     "Refused",
     "Space",
     "StarlingError",
