@@ -11,6 +11,7 @@ use crate::commands::offline::read;
 use crate::commands::reader::Target;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Layout, Output, SpaceLabel, note};
+use crate::suggest;
 
 /// Most requests that a command has in flight for different spaces.
 pub(crate) const SPACES_AT_ONCE_MAX: usize = 16;
@@ -86,7 +87,10 @@ pub(crate) async fn each(
     let (mut failures, mut absent) = (Vec::new(), Vec::new());
     for space in spaces {
         out.enter_space(space, layout);
+        suggest::select_space(Some(if space.text == space.name { &space.name } else { &space.id }));
         let outcome = command(&Global { space: Some(space.id.clone()), ..global.clone() }, out).await;
+        let outcome = outcome.map_err(Failure::in_selected_space);
+        suggest::select_space(global.typed_space());
         out.leave_space()?;
         match outcome {
             Ok(_) => {}

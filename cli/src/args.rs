@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 
-use starling_api::Heads;
 pub(crate) use starling_api::duration::parse as duration;
 use starling_api::member::{Nodes, WAIT_TIME_MAX};
 
+use crate::heads::HeadsArg;
 use crate::output::Format;
 
 /// Flags that every command accepts.
@@ -44,13 +44,20 @@ pub(crate) struct Global {
     pub(crate) given: BTreeSet<String>,
 }
 
+impl Global {
+    /// The space on the command line. A command that the user runs next inherits one from the environment.
+    pub(crate) fn typed_space(&self) -> Option<&str> {
+        self.space.as_deref().filter(|_| self.given.contains("space"))
+    }
+}
+
 /// Flags of every single-document write. Preconditions are checked on this node only: two nodes can both succeed, so
 /// this is not a cross-node compare-and-swap.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct WriteArgs {
     /// Write only if the document has these heads on this node (see `get --heads`).
     #[arg(long, value_name = "HEADS", conflicts_with = "if_absent")]
-    pub(crate) if_heads: Option<Heads>,
+    pub(crate) if_heads: Option<HeadsArg>,
     /// Write only if the document does not exist on this node.
     #[arg(long)]
     pub(crate) if_absent: bool,
@@ -72,14 +79,18 @@ pub(crate) struct MessageArg {
 }
 
 /// Waiting for other nodes after a write.
-#[derive(Debug, Clone, Copy, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
+#[command(group = ArgGroup::new("confirmation").multiple(true))]
 pub(crate) struct ConfirmArgs {
     /// Wait until N other nodes have the write (this node is not counted), or `all` members that are not away
     /// and have not left. Exits with 6 on timeout; the write is still durable on this node.
-    #[arg(long, value_name = "N|all")]
+    #[arg(long, value_name = "N|all", group = "confirmation")]
     pub(crate) confirm: Option<Nodes>,
+    /// Wait until another member whose name matches has the write, such as 'west-*'. Repeat it to wait for one of each.
+    #[arg(long, value_name = "NAME", group = "confirmation")]
+    pub(crate) confirm_from: Vec<String>,
     /// Confirmation timeout (default 5s, maximum 10m).
-    #[arg(long, value_name = "TIME", requires = "confirm", value_parser = confirm_time)]
+    #[arg(long, value_name = "TIME", requires = "confirmation", value_parser = confirm_time)]
     pub(crate) timeout: Option<Duration>,
 }
 

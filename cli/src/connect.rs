@@ -245,7 +245,7 @@ mod tests {
         let failure = find_socket(&[absent.clone(), dead.clone()]).unwrap_err();
         assert_eq!(failure.exit(), Exit::Unreachable);
         let mut text = Vec::new();
-        failure.write(&mut text, Format::Table, false).unwrap();
+        failure.write(&mut text, Format::Table, crate::output::Stderr::PIPE).unwrap();
         let text = String::from_utf8(text).unwrap();
         assert!(text.contains(&format!("unix:{}: no such socket", absent.display())), "{text}");
         assert!(text.contains(&format!("unix:{}: connection refused", dead.display())), "{text}");

@@ -6,12 +6,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// True for characters that move the cursor, colour, ring, hide or reorder: C0, DEL, C1, and the
-/// bidirectional controls of UAX #9 as listed in CVE-2021-42574.
-fn is_terminal_control(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
+use starling_api::command::is_terminal_control;
 
 /// Escapes text to one line. Unsafe characters become `\n`, `\t`, `\r` or `\u{…}`.
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {

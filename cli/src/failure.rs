@@ -10,8 +10,9 @@ use serde::Serialize;
 use starling_api::client::ClientError;
 use starling_api::{Code, ExitCode as Exit, Problem};
 
-use crate::escape;
-use crate::output::Format;
+use crate::output::{Format, Stderr};
+use crate::suggest;
+use crate::wrap::hanging;
 
 /// A command's error.
 #[derive(Debug, Serialize)]
@@ -87,6 +88,11 @@ impl Failure {
         self
     }
 
+    /// Adds the selected space to the commands in the next step.
+    pub(crate) fn in_selected_space(self) -> Self {
+        Self { advice: self.advice.as_deref().map(suggest::message), ..self }
+    }
+
     /// Returns the message and its reasons on one line.
     pub(crate) fn summary(&self) -> String {
         [std::slice::from_ref(&self.what), &self.why].concat().join(": ")
@@ -98,7 +104,12 @@ impl Failure {
     }
 
     /// Writes the failure as `error`, `why` and `next` lines, or as one JSON object.
-    pub(crate) fn write(&self, to: &mut impl Write, format: Format, colour: bool) -> io::Result<()> {
+    pub(crate) fn write(
+        &self,
+        to: &mut impl Write,
+        format: Format,
+        Stderr { colour, columns }: Stderr,
+    ) -> io::Result<()> {
         if self.quiet {
             return Ok(());
         }
@@ -107,12 +118,13 @@ impl Failure {
             return writeln!(to, "{text}");
         }
         let (red, plain) = if colour { ("\u{1b}[1;31m", "\u{1b}[0m") } else { ("", "") };
-        writeln!(to, "{red}error:{plain} {}", escape::one_line(&self.what))?;
+        let what = hanging("error: ", &self.what, columns);
+        writeln!(to, "{}", what.replacen("error:", &format!("{red}error:{plain}"), 1))?;
         for why in &self.why {
-            writeln!(to, "  why: {}", escape::one_line(why))?;
+            writeln!(to, "{}", hanging("  why: ", why, columns))?;
         }
         match &self.advice {
-            Some(advice) => writeln!(to, "  next: {}", escape::one_line(advice)),
+            Some(advice) => writeln!(to, "{}", hanging("  next: ", advice, columns)),
             None => Ok(()),
         }
     }
@@ -191,12 +203,12 @@ impl From<Problem> for Failure {
 #[cfg(test)]
 mod tests {
     use super::Failure;
-    use crate::output::Format;
+    use crate::output::{Format, Stderr};
     use starling_api::ExitCode as Exit;
 
     fn rendered(failure: &Failure, format: Format) -> String {
         let mut text = Vec::new();
-        failure.write(&mut text, format, false).unwrap();
+        failure.write(&mut text, format, Stderr::PIPE).unwrap();
         String::from_utf8(text).unwrap()
     }
 

@@ -14,10 +14,12 @@ mod demo;
 mod dispatch;
 mod escape;
 mod failure;
+mod heads;
 mod help;
 mod import;
 mod output;
 mod signals;
+mod suggest;
 mod web;
 mod wrap;
 
@@ -63,11 +65,13 @@ fn run() -> ExitCode {
         }
     };
     let format = cli.global.output;
+    suggest::select_space(cli.global.typed_space());
     match dispatch::run(&cli.global, cli.command, command_line::command) {
         Ok(exit) => exit.into(),
         Err(failure) => {
+            let failure = failure.in_selected_space();
             // There is nowhere to report a closed stderr.
-            let _ = failure.write(&mut io::stderr().lock(), format, output::stderr_colour());
+            let _ = failure.write(&mut io::stderr().lock(), format, output::Stderr::detect());
             failure.exit().into()
         }
     }

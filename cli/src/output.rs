@@ -3,19 +3,24 @@
 //! On a terminal, all text from documents and peers is escaped. Piped tables have one tab-separated line per row and no
 //! header. JSON has the HTTP API's form and omits absent values. Failures go to stderr; see `failure`.
 
+mod colour;
 mod spaces;
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use serde::Serialize;
+use starling_api::Heads;
 
 use crate::escape;
-use crate::wrap::wrapped;
+use crate::suggest;
+use crate::wrap::{hanging, width, wrapped};
+pub(crate) use colour::{Colour, Health};
 pub(crate) use spaces::{Layout, SpaceLabel};
 use spaces::{Sink, Spaces};
 
@@ -32,30 +37,6 @@ pub(crate) enum Format {
     Json,
 }
 
-/// A text colour.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Colour {
-    /// Added or current content.
-    Green,
-    /// Removed or lost content.
-    Red,
-    /// Identifiers and warnings.
-    Yellow,
-    /// Secondary details.
-    Dim,
-}
-
-impl Colour {
-    const fn code(self) -> &'static str {
-        match self {
-            Self::Green => "\u{1b}[32m",
-            Self::Red => "\u{1b}[31m",
-            Self::Yellow => "\u{1b}[33m",
-            Self::Dim => "\u{1b}[2m",
-        }
-    }
-}
-
 /// Default width if the terminal reports none.
 const COLUMNS: usize = 80;
 
@@ -70,9 +51,29 @@ fn colour_refused() -> bool {
     std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
 }
 
-/// True when stderr is a terminal and colour is enabled.
-pub(crate) fn stderr_colour() -> bool {
-    io::stderr().is_terminal() && !colour_refused()
+/// The width of a terminal.
+fn columns_of(stream: impl AsFd) -> usize {
+    let columns = rustix::termios::tcgetwinsize(stream).map(|size| usize::from(size.ws_col));
+    columns.ok().filter(|columns| *columns > 0).unwrap_or(COLUMNS)
+}
+
+/// The layout of messages on standard error.
+#[derive(Clone, Copy)]
+pub(crate) struct Stderr {
+    pub(crate) colour: bool,
+    pub(crate) columns: usize,
+}
+
+impl Stderr {
+    /// A message in a pipe or a log is one line.
+    pub(crate) const PIPE: Self = Self { colour: false, columns: usize::MAX };
+
+    pub(crate) fn detect() -> Self {
+        match io::stderr().is_terminal() {
+            true => Self { colour: !colour_refused(), columns: columns_of(io::stderr()).max(COLUMNS_MIN) },
+            false => Self::PIPE,
+        }
+    }
 }
 
 /// The standard output of one command.
@@ -82,6 +83,8 @@ pub(crate) struct Output {
     colour: bool,
     out: Sink,
     spaces: Spaces,
+    /// The widest name that `fields` has printed, so that later calls line up.
+    label_width: usize,
 }
 
 impl Output {
@@ -94,6 +97,7 @@ impl Output {
             colour: terminal && !colour_refused(),
             out: Sink::new(),
             spaces: Spaces::default(),
+            label_width: 0,
         }
     }
 
@@ -121,6 +125,11 @@ impl Output {
     pub(crate) fn id(&self, id: &str) -> String {
         let digits = if self.terminal { ID_DIGITS } else { id.len() };
         id.chars().take(digits).collect()
+    }
+
+    /// Abbreviates each of the heads on a terminal.
+    pub(crate) fn heads(&self, heads: &Heads) -> String {
+        Vec::from_iter(heads.hashes().iter().map(|head| self.id(head))).join(",")
     }
 
     /// One JSON value: pretty on a terminal, one line in a pipe.
@@ -165,7 +174,15 @@ impl Output {
 
     /// Prints one line from coloured pieces. On a terminal it is truncated to the width.
     pub(crate) fn pieces(&mut self, pieces: &[(Option<Colour>, &str)]) -> io::Result<()> {
-        let mut left = if self.terminal { self.columns() } else { usize::MAX };
+        self.pieces_within(pieces, if self.terminal { self.columns() } else { usize::MAX })
+    }
+
+    /// Like `pieces`, for a line whose end must not be lost.
+    pub(crate) fn whole_line(&mut self, pieces: &[(Option<Colour>, &str)]) -> io::Result<()> {
+        self.pieces_within(pieces, usize::MAX)
+    }
+
+    fn pieces_within(&mut self, pieces: &[(Option<Colour>, &str)], mut left: usize) -> io::Result<()> {
         for (colour, text) in pieces {
             let text = self.one_line()(text);
             let length = text.chars().count();
@@ -175,7 +192,7 @@ impl Output {
                 text.chars().take(left.saturating_sub(1)).chain((left > 0).then_some('…')).collect()
             };
             left = left.saturating_sub(length);
-            match colour.filter(|_| self.colour) {
+            match colour.filter(|_| self.colour && !shown.is_empty()) {
                 Some(colour) => write!(self.out, "{}{shown}\u{1b}[0m", colour.code())?,
                 None => write!(self.out, "{shown}")?,
             }
@@ -192,24 +209,40 @@ impl Output {
         if !self.terminal {
             return self.line(&format!("{}{}", head.1, text.1));
         }
-        let indent = head.1.chars().count();
+        let indent = width(head.1);
         let below = " ".repeat(indent);
-        for (number, line) in wrapped(text.1, self.columns().saturating_sub(indent)).iter().enumerate() {
+        for (number, line) in
+            wrapped(&suggest::message(text.1), self.columns().saturating_sub(indent)).iter().enumerate()
+        {
             let head = if number == 0 { head } else { (None, below.as_str()) };
-            self.pieces(&[head, (text.0, line)])?;
+            self.whole_line(&[head, (text.0, line)])?;
         }
         Ok(())
     }
 
+    /// Prints wrapped text, with the same prefix on each line.
+    pub(crate) fn indented(
+        &mut self,
+        prefix: &str,
+        (colour, text): (Option<Colour>, &str),
+    ) -> io::Result<()> {
+        let lines = wrapped(text, self.columns().saturating_sub(width(prefix)));
+        lines.iter().try_for_each(|line| self.whole_line(&[(None, prefix), (colour, line)]))
+    }
+
+    /// Prints a sentence: wrapped on a terminal, one line in a pipe.
+    pub(crate) fn sentence(&mut self, text: &str) -> io::Result<()> {
+        self.prose((None, ""), (None, text))
+    }
+
+    /// Prints a command that the user may paste, on one line.
+    pub(crate) fn next(&mut self, label: &str, command: &str) -> io::Result<()> {
+        self.whole_line(&[(Some(Colour::Dim), label), (None, command)])
+    }
+
     /// Columns of the terminal.
     pub(crate) fn columns(&self) -> usize {
-        let columns = rustix::termios::tcgetwinsize(io::stdout()).map(|size| usize::from(size.ws_col));
-        columns
-            .ok()
-            .filter(|columns| *columns > 0)
-            .unwrap_or(COLUMNS)
-            .saturating_sub(self.out.indent())
-            .max(COLUMNS_MIN)
+        columns_of(io::stdout()).saturating_sub(self.out.indent()).max(COLUMNS_MIN)
     }
 
     /// Text of any number of lines: escaped on a terminal, untouched in a pipe.
@@ -262,11 +295,19 @@ impl Output {
                     let (bold, plain) = if self.colour { ("\u{1b}[1m", "\u{1b}[0m") } else { ("", "") };
                     writeln!(self.out, "{bold}{line}{plain}")?;
                 }
-                body.iter().try_for_each(|line| writeln!(self.out, "{line}"))?;
+                body.iter().try_for_each(|line| self.table_row(line))?;
                 return self.left_out(without);
             }
         }
         rows.iter().try_for_each(|row| self.block(header, row))
+    }
+
+    /// Colours the mark that a row may start with.
+    fn table_row(&mut self, line: &str) -> io::Result<()> {
+        match Health::ALL.into_iter().find_map(|health| Some((health, line.strip_prefix(health.mark())?))) {
+            Some((health, rest)) => self.whole_line(&[(Some(health.colour()), health.mark()), (None, rest)]),
+            None => writeln!(self.out, "{line}"),
+        }
     }
 
     fn left_out(&mut self, names: &[&str]) -> io::Result<()> {
@@ -274,7 +315,7 @@ impl Output {
             return Ok(());
         }
         let description = format!("hidden to fit the terminal: {} (see --output json)", names.join(", "));
-        self.pieces(&[(Some(Colour::Dim), &description)])
+        self.prose((None, ""), (Some(Colour::Dim), &description))
     }
 
     /// The lines of a table.
@@ -287,6 +328,7 @@ impl Output {
         for row in rows {
             table.add_row(shown.iter().filter_map(|column| row.get(*column)));
         }
+        table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
         table.lines().map(|line| line.trim_end().to_owned()).collect()
     }
 
@@ -309,13 +351,13 @@ impl Output {
         fields: impl IntoIterator<Item = (&'a str, Option<String>)>,
     ) -> io::Result<()> {
         let fields: Vec<_> = fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-        let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        self.label_width = fields.iter().map(|(name, _)| name.len()).fold(self.label_width, usize::max);
+        let width = self.label_width;
         for (name, value) in fields {
-            let value = self.one_line()(&value);
             if self.terminal {
-                writeln!(self.out, "{name:width$}  {value}")?;
+                self.prose((None, &format!("{name:width$}  ")), (None, &value))?;
             } else {
-                writeln!(self.out, "{name}\t{value}")?;
+                writeln!(self.out, "{name}\t{}", escape::controls(&value))?;
             }
         }
         Ok(())
@@ -347,10 +389,15 @@ impl Printed {
     }
 }
 
-/// Prints a message on stderr.
+/// Prints a message on stderr. Its commands get the selected space.
 pub(crate) fn note(text: &str) {
+    let label = ["next: ", "note: ", "warning: "]
+        .into_iter()
+        .find(|label| text.starts_with(label))
+        .unwrap_or_default();
+    let text = hanging(label, &suggest::message(&text[label.len()..]), Stderr::detect().columns);
     // There is nowhere to report a closed stderr.
-    let _ = writeln!(io::stderr(), "{}", escape::one_line(text));
+    let _ = writeln!(io::stderr(), "{text}");
 }
 
 /// Prints a message on stderr if that is a terminal.

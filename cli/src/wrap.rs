@@ -1,51 +1,68 @@
 //! Word wrapping for terminal output.
 
 use crate::escape;
+use crate::suggest::{self, Part};
 
-/// Escapes text and wraps it to `columns` characters, between words if possible. Returns at least one line.
+/// Escapes text and wraps it between words. A word or a command that is longer than a line stays whole, so that it can
+/// be copied. Returns at least one line.
 pub(crate) fn wrapped(text: &str, columns: usize) -> Vec<String> {
-    let text = escape::one_line(text);
-    let columns = columns.max(1);
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let mut word: Vec<char> = word.chars().collect();
-        loop {
-            let line = lines.last_mut().expect("there is always one");
-            let used = line.chars().count();
-            let between = usize::from(used > 0);
-            if used + between + word.len() <= columns {
-                line.extend(std::iter::repeat_n(' ', between).chain(word));
-                break;
+    let (mut lines, mut line) = (Vec::new(), None::<String>);
+    for word in words(&escape::one_line(text)) {
+        line = Some(match line {
+            None => word,
+            Some(line) if line.trim().is_empty() || width(&line) + 1 + width(&word) <= columns => {
+                format!("{line} {word}")
             }
-            if used > 0 {
-                lines.push(String::new());
-                continue;
+            Some(line) => {
+                lines.push(line);
+                word
             }
-            // Split a word that is longer than a line, such as a key.
-            let rest = word.split_off(columns);
-            line.extend(word);
-            lines.push(String::new());
-            word = rest;
+        });
+    }
+    lines.extend(line);
+    lines
+}
+
+/// Like `wrapped`, after a label and with a hanging indent.
+pub(crate) fn hanging(label: &str, text: &str, columns: usize) -> String {
+    let indent = width(label);
+    format!("{label}{}", wrapped(text, columns.saturating_sub(indent)).join(&format!("\n{:indent$}", "")))
+}
+
+pub(crate) fn width(text: &str) -> usize {
+    text.chars().count()
+}
+
+fn words(text: &str) -> Vec<String> {
+    let (mut words, mut word) = (Vec::new(), String::new());
+    for part in suggest::parts(text) {
+        match part {
+            Part::Command(line) => word += &format!("`{line}`"),
+            Part::Prose(text) => text.chars().for_each(|c| match c {
+                ' ' => words.push(std::mem::take(&mut word)),
+                _ => word.push(c),
+            }),
         }
     }
-    lines
+    words.push(word);
+    words
 }
 
 #[cfg(test)]
 mod tests {
-    use super::wrapped;
+    use super::{hanging, wrapped};
 
     #[test]
-    fn text_is_broken_between_words_and_nothing_is_lost() {
+    fn text_is_broken_between_words_and_never_in_a_command() {
         assert_eq!(wrapped("one two three", 7), ["one two", "three"]);
-        assert_eq!(wrapped("abcdefgh ij", 3), ["abc", "def", "gh", "ij"]);
+        assert_eq!(wrapped("abcdefgh ij", 3), ["abcdefgh", "ij"]);
+        assert_eq!(wrapped("  a  b", 80), ["  a  b"]);
         assert_eq!(wrapped("", 5), [""]);
         assert_eq!(wrapped("a\u{1b}[2J", 80), ["a\\u{1b}[2J"]);
-        let text = "/dns/harbour.example.org/tcp/4710: refused: the host is there, but no node listens";
-        for columns in 1..100 {
-            let lines = wrapped(text, columns);
-            assert!(lines.iter().all(|line| line.chars().count() <= columns), "{columns}: {lines:?}");
-            assert_eq!(lines.concat().replace(' ', ""), text.replace(' ', ""), "{columns}");
-        }
+        assert_eq!(
+            wrapped("run `starling get 'a b'`, or not", 9),
+            ["run", "`starling get 'a b'`,", "or not"]
+        );
+        assert_eq!(hanging("why: ", "one two", 9), "why: one\n     two");
     }
 }

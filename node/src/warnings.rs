@@ -11,6 +11,7 @@ pub(crate) mod recovery;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_api::command::suggest;
 use starling_api::{
     duration,
     status::{SyncProgress, Warning},
@@ -31,7 +32,7 @@ use starling_crdt::{
     view::{Built, KeptOutCounts},
 };
 
-use self::command::{Scope, operand};
+use self::command::Scope;
 pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};
 pub(crate) use self::recovery::{RecoverySnapshot, warning_for};
 use crate::certificate::ChainStatus;
@@ -270,7 +271,7 @@ impl NodeSnapshot {
             space.report.name,
             join_names(names)?
         ));
-        warning.command = format!("starling get {}", operand(first.as_str()));
+        warning.command = suggest("get").operand(first.as_str()).to_string();
         Some(warning)
     }
 }
@@ -409,8 +410,7 @@ fn behind(space: &SpaceSnapshot) -> Option<Warning> {
         missing_changes(heartbeat),
         space.report.name
     ));
-    // A name may belong to several members.
-    warning.command = format!("starling compare {:.12}", member.member.key.to_string());
+    warning.command = compare_with(member);
     Some(warning)
 }
 
@@ -422,7 +422,7 @@ fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
         join_names(filling.iter().map(|long| format!("{:?} ({}%)", long.name.as_str(), long.percent_used)))?;
     let mut warning =
         DOCUMENT_FILLING.warn(format!("nearing a size limit in {:?}: {names}", space.report.name));
-    warning.command = format!("starling get {}", operand(filling.first()?.name.as_str()));
+    warning.command = suggest("get").operand(filling.first()?.name.as_str()).to_string();
     Some(warning)
 }
 
@@ -443,8 +443,13 @@ fn large(space: &SpaceSnapshot) -> Option<Warning> {
         if found.len() == 1 { "a document" } else { "documents" },
         space.report.name
     ));
-    warning.command = format!("starling history {}", operand(largest.as_str()));
+    warning.command = suggest("history").operand(largest.as_str()).to_string();
     Some(warning)
+}
+
+/// Uses the key, because a name may belong to several members.
+fn compare_with(member: &MemberReport) -> String {
+    suggest("compare").operand(format!("{:.12}", member.member.key.to_string())).to_string()
 }
 
 fn is_alive(member: &MemberReport) -> bool {

@@ -12,7 +12,6 @@ mod shrink;
 mod stored;
 mod sweep;
 
-pub(crate) use self::run::quoted;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;

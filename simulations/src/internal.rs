@@ -4,8 +4,3 @@
 pub use crate::processes::lab::{
     Judgement, Lab, LabError, LinkState, LinkStatus, NodeChange, NodeState, NodeStatus, Plan, Status,
 };
-
-/// Quotes a word for a POSIX shell, if it needs it.
-pub fn shell_word(text: &str) -> String {
-    crate::command::quoted(text)
-}

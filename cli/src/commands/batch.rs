@@ -86,6 +86,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         session.client = session.client.with_always_set();
     }
     let space = session.space().await?;
+    args.confirm.check(&session, &space).await?;
     tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
     tally.unit.announce(out);
     let is_remote = matches!(session.address, NodeAddress::Http { .. });
@@ -105,7 +106,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     }
     let printed = std::mem::take(&mut tally.printed);
     tally.end()?;
-    write::confirm_all(&session, &space, args.confirm).await?;
+    write::confirm_all(&session, &space, &args.confirm).await?;
     printed.end()?;
     Ok(Exit::Done)
 }

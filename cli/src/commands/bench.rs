@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
+use starling_api::command::suggest;
 use starling_api::document::BatchLine;
 use starling_api::{Client, ClientError, ExitCode as Exit};
 
@@ -102,7 +103,8 @@ async fn bench(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
     let cleaned = clean_up(&session.client, &space, &prefix).await;
     if let Err(failure) = &cleaned {
         note(&format!(
-            "documents remain under {prefix}; remove them with `starling rm --prefix {prefix} --yes`"
+            "documents remain under {prefix}; remove them with `{}`",
+            suggest("rm").option("--prefix", &prefix).flag("--yes")
         ));
         if matches!(measured, Some(Ok(_))) {
             return Err(Failure::failed("benchmark cleanup failed").because(failure.to_string()));

@@ -11,6 +11,7 @@ use crate::args::Global;
 use crate::commands::history::name;
 use crate::commands::moment;
 use crate::commands::reader::Reader;
+use crate::commands::when;
 use crate::failure::Outcome;
 use crate::output::{Colour, Output};
 
@@ -123,13 +124,10 @@ impl Printer {
     }
 
     fn by(&self, start: &str, writer: &Writer, out: &mut Output) -> io::Result<()> {
-        let time = writer.claimed_time.as_deref().unwrap_or("invalid time");
+        let time = when(writer.claimed_time.as_deref().unwrap_or("invalid time"), out);
         let attested = if self.attested.contains(&writer.change) { " (attested by a keeper)" } else { "" };
-        let line = format!(
-            "{start}{}{attested}, change {}, dated {time}",
-            name(writer, out),
-            out.id(&writer.change)
-        );
+        let line =
+            format!("{start}{}{attested}, change {}, {time}", name(writer, out), out.id(&writer.change));
         out.pieces(&[(Some(Colour::Dim), &line)])
     }
 

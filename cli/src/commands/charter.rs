@@ -5,6 +5,7 @@ use starling_api::ExitCode as Exit;
 use starling_api::charter::{CharterEntry, CharterQuery};
 
 use crate::args::Global;
+use crate::commands::when;
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
@@ -44,7 +45,10 @@ pub(crate) async fn run(global: &Global, args: CharterArgs, out: &mut Output) ->
         let state = if entry.stands { "stands" } else { "struck" }.to_owned();
         vec![
             out.id(&entry.statement),
-            if args.by_arrival { entry.first_seen } else { entry.claimed_time }.unwrap_or_default(),
+            when(
+                &if args.by_arrival { entry.first_seen } else { entry.claimed_time }.unwrap_or_default(),
+                out,
+            ),
             entry.issuer_name,
             entry.kind,
             state,

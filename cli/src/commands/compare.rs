@@ -6,15 +6,22 @@ use std::time::Duration;
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::client::ClientError;
-use starling_api::compare::{Compare, Compared, DifferenceKind, DifferingRun, Outcome as Found, Told};
+use starling_api::command::{Suggestion, suggest};
+use starling_api::compare::{
+    Compare, Compared, ComparedList, DifferenceKind, DifferingRun, Outcome as Found, Told,
+};
 use starling_api::document::ListQuery;
-use starling_api::member::Member;
+use starling_api::member::{Holder, Member, MemberState};
 
 use crate::args::{Global, duration};
-use crate::commands::{age, counted};
+use crate::commands::members::health;
+use crate::commands::{age, counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Colour, Output};
+use crate::output::{Colour, Output, note};
+
+/// Most members that a node compares with in one request.
+const NODES_AT_ONCE_MAX: usize = 32;
 
 /// Show which changes differ between this node and others.
 ///
@@ -24,9 +31,9 @@ use crate::output::{Colour, Output};
 /// node was unreachable.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Members to compare with, by name, key or key prefix. If there are several arguments and the first is
+    /// Members to compare with, by name, key or key prefix (default: all that are alive). If the first argument is
     /// not a member, it names the document to compare.
-    #[arg(required = true, value_name = "[DOC] NODE")]
+    #[arg(value_name = "[DOC] NODE")]
     words: Vec<String>,
     /// Document to compare. Use this if a member has the same name.
     #[arg(long, value_name = "DOC")]
@@ -40,17 +47,46 @@ pub(crate) async fn run(global: &Global, args: CompareArgs, out: &mut Output) ->
     let session = Session::open(global)?;
     let space = session.space().await?;
     let timeout_ms = Some(u64::try_from(args.timeout.as_millis()).unwrap_or(u64::MAX));
-    let (doc, nodes) = match args.doc {
+    let (doc, mut nodes) = match args.doc {
         Some(doc) => (Some(doc), args.words),
         None => doc_and_nodes(&session, &space, args.words).await?,
     };
-    let compared = session.client.compare(&space, &Compare { nodes, doc, timeout_ms }).await?;
+    if nodes.is_empty() {
+        nodes = live_members(&session, &space).await?;
+    }
+    let mut parts = Vec::new();
+    for nodes in nodes.chunks(NODES_AT_ONCE_MAX) {
+        parts.push(
+            session
+                .client
+                .compare(&space, &Compare { nodes: nodes.to_vec(), doc: doc.clone(), timeout_ms })
+                .await?,
+        );
+    }
+    let compared = ComparedList { items: parts.into_iter().flat_map(|part| part.items).collect() };
     if out.is_json() {
         out.json(&compared)?;
     } else {
         compared.items.iter().try_for_each(|item| print(item, out))?;
     }
     Ok(exit(&compared.items))
+}
+
+/// The keys of the members that are alive. Those that are left out are named on stderr.
+async fn live_members(session: &Session, space: &str) -> Result<Vec<String>, Failure> {
+    let mut members = session.client.members(space).await?.items;
+    members.retain(|member| member.state != MemberState::Own && !health::is_written_off(member));
+    let (alive, absent): (Vec<_>, Vec<_>) =
+        members.into_iter().partition(|it| it.state == MemberState::Alive);
+    if alive.is_empty() {
+        return Err(Failure::new(Exit::Unreachable, "unreachable", "no other member is alive")
+            .next("`starling members` shows their states"));
+    }
+    if !absent.is_empty() {
+        let absent = Vec::from_iter(absent.into_iter().map(|Member { key, name, .. }| Holder { key, name }));
+        note(&format!("not alive, so not compared: {}", write::few_names(&absent)));
+    }
+    Ok(alive.into_iter().map(|member| member.key).collect())
 }
 
 fn exit(items: &[Compared]) -> Exit {
@@ -75,20 +111,23 @@ async fn doc_and_nodes(
     space: &str,
     mut words: Vec<String>,
 ) -> Result<(Option<String>, Vec<String>), Failure> {
-    if words.len() < 2 {
-        return Ok((None, words));
-    }
+    let Some(first) = words.first() else { return Ok((None, words)) };
     let members = session.client.members(space).await?.items;
-    if !members.iter().any(|member| answers_to(member, &words[0])) {
-        return Ok((Some(words.remove(0)), words));
+    if !members.iter().any(|member| answers_to(member, first)) {
+        // A single word that is no document either is reported as an unknown member.
+        let is_doc = words.len() > 1 || is_document(session, space, first).await?;
+        return Ok((is_doc.then(|| words.remove(0)), words));
     }
-    if is_document(session, space, &words[0]).await? {
+    if words.len() > 1 && is_document(session, space, first).await? {
         return Err(Failure::new(
             Exit::Usage,
             "ambiguous-name",
             format!("{:?} names both a document and a member", words[0]),
         )
-        .next(format!("use `starling compare --doc {} NODE…`, or name the member by its key", words[0])));
+        .next(format!(
+            "use `{}`, or name the member by its key",
+            words[1..].iter().fold(suggest("compare"), Suggestion::operand).option("--doc", &words[0])
+        )));
     }
     Ok((None, words))
 }
@@ -108,24 +147,29 @@ fn print(item: &Compared, out: &mut Output) -> io::Result<()> {
     match &item.outcome {
         Found::Unasked { code: _, why } => line(out, &item.name, "not compared", Some(Colour::Red), why),
         Found::Equal(comparison) => {
-            line(out, &item.name, "equal", Some(Colour::Green), &taken(comparison))?;
+            let taken = taken(comparison);
+            line(out, &item.name, "equal", Some(Colour::Green), out.wording("", &taken))?;
             charter(comparison, item, out)
         }
         Found::Differs(comparison) => {
             let what = if comparison.complete { "" } else { "more than " };
-            let count = counted(comparison.differing, out.wording("range", "run"));
-            let differs = format!(
-                "{what}{count} of changes {}; {}",
-                out.wording("out of sync", "differ"),
-                taken(comparison)
-            );
+            let differs = match out.is_terminal() {
+                true => format!("in {what}{} of changes", counted(comparison.differing, "range")),
+                false => format!(
+                    "{what}{} of changes differ; {}",
+                    counted(comparison.differing, "run"),
+                    taken(comparison)
+                ),
+            };
             line(out, &item.name, "differs", Some(Colour::Yellow), &differs)?;
             charter(comparison, item, out)?;
             for difference in &comparison.differences {
                 print_difference(difference, item, out)?;
             }
             if out.is_terminal() {
-                sync_notes(comparison).into_iter().try_for_each(|line| out.line(&format!("  {line}")))?;
+                sync_notes(comparison)
+                    .into_iter()
+                    .try_for_each(|line| out.prose((None, "  "), (Some(Colour::Dim), line)))?;
             }
             Ok(())
         }
@@ -150,7 +194,9 @@ fn line(out: &mut Output, name: &str, word: &str, colour: Option<Colour>, more: 
     if !out.is_terminal() {
         return out.rows(&[], [vec![name.to_owned(), word.to_owned(), more.to_owned()]]);
     }
-    out.pieces(&[(None, name), (None, ": "), (colour, word), (Some(Colour::Dim), &format!("  {more}"))])
+    let (name, mark) =
+        (format!("{name}: "), if more.is_empty() || more.starts_with("in ") { " " } else { ": " });
+    out.prose((None, &name), (colour, format!("{word}{mark}{more}").trim_end()))
 }
 
 fn charter(comparison: &Told, item: &Compared, out: &mut Output) -> io::Result<()> {
@@ -219,7 +265,7 @@ fn print_difference(found: &DifferingRun, item: &Compared, out: &mut Output) -> 
         (None, "  "),
         (Some(Colour::Yellow), &doc),
         (None, &format!("  {what}")),
-        (Some(Colour::Dim), &format!("  by {author}, actor {actor:.12}")),
+        (Some(Colour::Dim), &format!("  by {author}")),
     ])
 }
 

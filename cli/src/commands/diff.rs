@@ -3,16 +3,20 @@
 use std::io;
 
 use clap::Args;
-use starling_api::ExitCode as Exit;
-use starling_api::past::{Diff, DiffQuery, Difference};
+use serde_json::Value;
+use starling_api::changes::ChangesQuery;
+use starling_api::client::{Read, ReadOptions};
+use starling_api::document::ListQuery;
+use starling_api::past::{Diff, DiffQuery, Difference, PatchOp};
 use starling_api::undo::SpaceDiffQuery;
+use starling_api::{Client, Code, ExitCode as Exit};
 
 use crate::args::Global;
 use crate::commands::bulk::{Report, print_difference};
-use crate::commands::moment;
+use crate::commands::{history, moment, when};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Colour, Output};
 
 /// Show the differences between two versions of one or many documents.
 ///
@@ -22,13 +26,13 @@ use crate::output::Output;
 /// With --prefix, leave out the document and give times.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "starling diff [OPTIONS] <DOC> <FROM> [TO]\n       starling diff [OPTIONS] --prefix <PREFIX> <FROM> [TO]"
+    override_usage = "starling diff [OPTIONS] <DOC> [FROM] [TO]\n       starling diff [OPTIONS] --prefix <PREFIX> <FROM> [TO]"
 )]
 pub(crate) struct DiffArgs {
     /// The document's name.
     doc: String,
-    /// Version to compare from.
-    #[arg(value_name = "FROM", value_parser = moment::state, required_unless_present = "prefix")]
+    /// Version to compare from (default: the previous one on this node).
+    #[arg(value_name = "FROM", value_parser = moment::state)]
     from: Option<String>,
     /// Version to compare to (default: now).
     #[arg(value_name = "TO", value_parser = moment::state, conflicts_with = "prefix")]
@@ -57,8 +61,13 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
         report.end(out)?;
         (count, "documents")
     } else {
-        let query = DiffQuery { from: args.from.unwrap_or_default(), to: args.to };
-        let diff = session.client.diff(&space, &args.doc, &query).await?;
+        let diff = match args.from {
+            Some(from) => session.client.diff(&space, &args.doc, &DiffQuery { from, to: args.to }).await?,
+            None => latest(&session.client, &space, &args.doc, out).await?,
+        };
+        if diff.patch.is_empty() && out.is_terminal() && !out.is_json() {
+            out.line("no differences")?;
+        }
         print_all(&diff, out)?;
         (diff.patch.len() as u64, "values")
     };
@@ -68,6 +77,56 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
             .because(format!("{count} {things} differ")));
     }
     Ok(Exit::Done)
+}
+
+/// The effect of the change that this node applied last.
+async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Result<Diff, Failure> {
+    let query = ListQuery { prefix: Some(doc.to_owned()), limit: Some(1), deleted: true, after: None };
+    let Some(listed) = client.documents(space, &query).await?.items.pop().filter(|item| item.name == doc)
+    else {
+        return Err(Failure::new(
+            Exit::NotFound,
+            Code::UnknownDocument.name(),
+            format!("no document {doc:?}"),
+        )
+        .next("`starling ls` lists the documents"));
+    };
+    let (heads, mut query) = (listed.heads.to_string(), ChangesQuery::default());
+    query.changes = Some(heads.clone());
+    let changes = client.changes(space, Some(doc), &query).await?.items.into_iter().map(|change| change.item);
+    let Some(last) = changes
+        .max_by_key(|it| (Some(&it.writer.author) == listed.author.as_ref(), it.writer.claimed_time.clone()))
+    else {
+        return Err(Failure::new(
+            Exit::NotFound,
+            Code::UnknownHeads.name(),
+            "the document has no earlier version",
+        )
+        .because("its history was pruned or erased"));
+    };
+    if out.is_terminal() && !out.is_json() {
+        let time = when(last.writer.claimed_time.as_deref().unwrap_or("invalid time"), out);
+        let by = format!("  {}  {time}", history::name(&last.writer, out));
+        out.pieces(&[(Some(Colour::Yellow), &out.id(&last.writer.change)), (Some(Colour::Dim), &by)])?;
+    }
+    let others = listed.heads.hashes().iter().filter(|head| **head != last.writer.change);
+    let from = Vec::from_iter(others.chain(&last.rests_on).map(String::as_str)).join(",");
+    if !from.is_empty() {
+        return Ok(client.diff(space, doc, &DiffQuery { from, to: Some(heads) }).await?);
+    }
+    // The first change added every field.
+    let options = ReadOptions { at: Some(heads), ..ReadOptions::default() };
+    let Read::Found(document) = client.read(space, doc, &options).await? else { return Ok(Diff::default()) };
+    let added = |(key, value): (&String, &Value)| Difference {
+        op: PatchOp::Add,
+        path: format!("/{}", key.replace('~', "~0").replace('/', "~1")),
+        value: Some(value.clone()),
+        before: None,
+    };
+    Ok(Diff {
+        patch: document.value.as_object().into_iter().flatten().map(added).collect(),
+        ..Diff::default()
+    })
 }
 
 /// Prints the differences in order, as a JSON Patch if the output is JSON.

@@ -9,13 +9,14 @@ use std::path::Path;
 use clap::Args;
 use rustix::process::{Signal, getpid, kill_process};
 use starling_api::client::WriteOptions;
+use starling_api::command::suggest;
 use starling_api::document::{Document, Written};
 use starling_api::{Code, ExitCode as Exit};
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{ConfirmArgs, Global, MessageArg};
-use crate::commands::write;
+use crate::args::{ConfirmArgs, Global, MessageArg, WriteArgs};
+use crate::commands::write::{Kind, Write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
@@ -36,9 +37,10 @@ pub(crate) struct EditArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Outcome {
-    let session = Session::open_to_write(global, &args.message)?;
-    let space = session.space().await?;
-    let found = match session.client.document(&space, &args.doc).await {
+    let flags = WriteArgs { confirm: args.confirm, message: args.message, ..WriteArgs::default() };
+    let write = Write::open(global, &args.doc, flags).await?;
+    let (session, space) = (&write.session, &write.space);
+    let found = match session.client.document(space, &args.doc).await {
         Ok(found) => Some(found),
         Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => None,
         Err(error) => return Err(error.into()),
@@ -63,15 +65,11 @@ pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Ou
         if_etag,
         // Makes a manual retry from the saved file idempotent: see `kept`.
         request_id: file.path().file_stem().map(|stem| stem.to_string_lossy().into_owned()),
-        confirm: args.confirm.into(),
-        ..WriteOptions::default()
+        ..write.options.clone()
     };
-    let edited = edit(&session, &space, &args.doc, &options, file.path(), &before).await;
+    let edited = edit(session, space, &args.doc, &options, file.path(), &before).await;
     match edited {
-        Ok(Some(written)) => {
-            write::note_unchanged(&written, &args.message, args.confirm);
-            write::end(out, &args.doc, &written)
-        }
+        Ok(Some(written)) => write.end(Kind::Whole, written.into(), out).await,
         Ok(None) => {
             note("nothing changed");
             Ok(Exit::Done)
@@ -155,16 +153,15 @@ fn interrupted(why: &str) -> Failure {
 fn kept(failure: Failure, file: tempfile::NamedTempFile, doc: &str, options: &WriteOptions) -> Failure {
     // Without `--base` the retry would undo concurrent writes. With it, `--request-id` is needed too: if the first
     // write did commit, list insertions and increments would otherwise apply twice.
-    let as_edited = match (&options.base, &options.request_id) {
-        (Some(base), Some(id)) => format!(" --base {base} --request-id {id}"),
-        _ => String::new(),
-    };
+    let mut put = suggest("put").operand(doc);
+    if let (Some(base), Some(id)) = (&options.base, &options.request_id) {
+        put = put.option("--base", base).option("--request-id", id);
+    }
     match file.keep() {
-        Ok((_, path)) => failure.next(format!(
-            "your edit is saved in {}; apply it with `starling put {doc}{as_edited} @{}`",
-            path.display(),
-            path.display()
-        )),
+        Ok((_, path)) => {
+            let put = put.operand(format!("@{}", path.display()));
+            failure.next(format!("your edit is saved in {}; apply it with `{put}`", path.display()))
+        }
         Err(error) => failure.caused_by(&error),
     }
 }

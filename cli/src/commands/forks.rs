@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
+use starling_api::command::suggest;
 use starling_api::evidence::{ForkItem, ForksPage, ForksQuery};
 
 use crate::args::Global;
 use crate::commands::counted;
 use crate::commands::reader::Reader;
+use crate::commands::when;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
 
@@ -131,7 +133,8 @@ impl<'a> Printer<'a> {
             |error: io::Error| Failure::failed(format!("cannot write {}", path.display())).caused_by(&error);
         let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(failed)?;
         file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(failed)?;
-        note(&format!("proof written to {0}; check it with `starling verify --proof {0}`", path.display()));
+        let verify = suggest("verify").option("--proof", path.display());
+        note(&format!("proof written to {}; check it with `{verify}`", path.display()));
         Ok(Exit::Done)
     }
 }
@@ -165,12 +168,13 @@ fn print(item: &ForkItem, out: &mut Output) -> io::Result<()> {
     ])?;
     for side in sides {
         let place = if side.held { "held here" } else { "the other" };
-        let claims = side.claimed_time.as_deref().map_or(String::new(), |time| format!("  dated {time}"));
+        let claims =
+            side.claimed_time.as_deref().map_or(String::new(), |time| format!("  {}", when(time, out)));
         let description = format!("{place}  {}{claims}", out.id(&side.change));
         out.prose((None, "    "), (None, &description))?;
     }
     if !since.is_empty() {
-        out.prose((None, "    "), (None, &format!("since {since} on this node")))?;
+        out.prose((None, "    "), (None, &format!("arrived {}", when(&since, out))))?;
     }
     out.prose((None, "    next: "), (None, &item.advice))
 }

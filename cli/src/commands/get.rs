@@ -4,15 +4,16 @@ use std::io;
 
 use clap::Args;
 use serde_json::Value;
-use starling_api::ExitCode as Exit;
 use starling_api::client::{Read, ReadOptions};
+use starling_api::command::suggest;
 use starling_api::document::Document;
+use starling_api::{Client, ExitCode as Exit};
 
 use crate::args::Global;
-use crate::commands::moment;
 use crate::commands::reader::Reader;
+use crate::commands::{moment, similar};
 use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Output, hint};
 
 /// Names of the special forms of values in documents.
 const FORMS: [&str; 4] = ["$text", "$counter", "$time", "$bytes"];
@@ -40,26 +41,48 @@ pub(crate) struct GetArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: GetArgs, out: &mut Output) -> Outcome {
-    let (client, space) = match Reader::open(global).await? {
-        Reader::Running { client, space } => (client, space),
-        Reader::Stopped(store) => {
-            print(&args, &store.get(&args.doc, args.at.as_deref(), args.pointer.as_deref())?, out)?;
-            return Ok(Exit::Done);
-        }
+    let reader = Reader::open(global).await?;
+    let document = match &reader {
+        Reader::Running { client, space } => read(client, space, &args).await?,
+        Reader::Stopped(store) => store.get(&args.doc, args.at.as_deref(), args.pointer.as_deref())?,
     };
-    let options = ReadOptions { at: args.at.clone(), pointer: args.pointer.clone(), unless_etag: None };
-    match client.read(&space, &args.doc, &options).await? {
-        Read::Found(document) if args.heads && document.etag.is_none() => {
-            return Err(Failure::failed("an expiring entry has no heads"));
-        }
-        Read::Found(document) if args.heads && document.heads.is_empty() => {
-            return Err(Failure::failed("the document has too many heads to return in a read")
-                .next("`starling ls --output json` lists them all"));
-        }
-        Read::Found(document) => print(&args, &document, out)?,
-        Read::NotModified => return Err(Failure::failed("the node's response did not include the document")),
+    print(&args, &document, out)?;
+    if out.is_terminal() && args.at.is_none() && !args.heads {
+        out.flush()?;
+        mention_conflicts(&reader, &args).await;
     }
     Ok(Exit::Done)
+}
+
+async fn read(client: &Client, space: &str, args: &GetArgs) -> Result<Document, Failure> {
+    let options = ReadOptions { at: args.at.clone(), pointer: args.pointer.clone(), unless_etag: None };
+    match client.read(space, &args.doc, &options).await {
+        Ok(Read::Found(document)) if args.heads && document.etag.is_none() => {
+            Err(Failure::failed("an expiring entry has no heads"))
+        }
+        Ok(Read::Found(document)) if args.heads && document.heads.is_empty() => {
+            Err(Failure::failed("the document has too many heads to return in a read")
+                .next("`starling ls --output json` lists them all"))
+        }
+        Ok(Read::Found(document)) => Ok(document),
+        Ok(Read::NotModified) => Err(Failure::failed("the node's response did not include the document")),
+        Err(error) => Err(similar::explain(error, client, space, &args.doc).await),
+    }
+}
+
+/// Mentions the conflicts in and around the value that was printed.
+async fn mention_conflicts(reader: &Reader, args: &GetArgs) {
+    let is_within = |inner: &str, outer: &str| format!("{inner}/").starts_with(&format!("{outer}/"));
+    let (shown, mut conflicts) =
+        (args.pointer.as_deref().unwrap_or_default(), reader.conflicts(&args.doc).await);
+    conflicts.retain(|it| is_within(&it.pointer, shown) || is_within(shown, &it.pointer));
+    let what = match &conflicts[..] {
+        [] => return,
+        [only] if only.pointer.is_empty() => "the document is in conflict with its deletion".to_owned(),
+        [only] => format!("{} has an open conflict", only.pointer),
+        several => format!("{} values have open conflicts", several.len()),
+    };
+    hint(&format!("note: {what}; see `{}`", suggest("conflicts").operand(&args.doc)));
 }
 
 fn print(args: &GetArgs, document: &Document, out: &mut Output) -> io::Result<()> {

@@ -1,5 +1,8 @@
 //! `starling history`: lists the changes to one or all documents.
 
+mod graph;
+mod screen;
+
 use std::io;
 
 use clap::Args;
@@ -10,24 +13,25 @@ use starling_api::past::{ChangeItem, Deed, DeedKind, Writer};
 use starling_api::retention::OldestVersion;
 
 use crate::args::Global;
-use crate::commands::moment;
 use crate::commands::reader::Reader;
+use crate::commands::{moment, when};
 use crate::failure::Outcome;
-use crate::output::{Colour, Output, note};
+use crate::output::{Output, note};
 
 /// Changes requested per page.
 const PAGE_ITEMS: u64 = 1_000;
 
 /// List the changes to one or all documents, newest first.
 ///
-/// The order is causal: a change is listed before the changes it depends on. Times are by each author's
-/// clock. The signature of each listed change is verified.
+/// A document's changes are in causal order: each is listed before those that it depends on. A terminal marks
+/// concurrent changes and those that lost an open conflict, and shows several documents in time order. Times are by
+/// each author's clock. The signature of each listed change is verified.
 ///
-/// Piped columns: document, change, time, author, sequence number, description. A change with a unit, token or
+/// A pipe gets every change, grouped by document. Its columns: document, change, time, author, sequence number, description. A change with a unit, token or
 /// message has these as three more columns.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct HistoryArgs {
-    /// Document name. Default: all documents, most recently changed first.
+    /// Document name. Default: all documents.
     pub(crate) doc: Option<String>,
     /// Only changes by this member (name, key or key prefix).
     #[arg(long, value_name = "MEMBER")]
@@ -41,9 +45,15 @@ pub(crate) struct HistoryArgs {
     /// Only the changes of this unit.
     #[arg(long, value_name = "ID")]
     pub(crate) unit: Option<String>,
-    /// Maximum number of changes in each space.
+    /// Maximum number of changes in each space. Default: 30 on a terminal, unless --author, --since or --unit is given.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
+    /// Draw the document's branches and merges.
+    #[arg(long, requires = "doc", conflicts_with_all = ["author", "since", "unit"])]
+    graph: bool,
+    /// Show exact times.
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 impl HistoryArgs {
@@ -55,6 +65,11 @@ impl HistoryArgs {
         query
     }
 
+    /// Returns true if the listing may leave out changes between those that it has.
+    fn is_filtered(&self) -> bool {
+        self.author.is_some() || self.since.is_some() || self.unit.is_some()
+    }
+
     pub(crate) fn late_query(&self) -> LateQuery {
         let mut query = LateQuery::default();
         query.doc = self.doc.clone();
@@ -64,6 +79,9 @@ impl HistoryArgs {
 
 pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) -> Outcome {
     let reader = Reader::open(global).await?;
+    if !out.is_json() && (out.is_terminal() || args.graph) {
+        return screen::show(&reader, &args, out).await.map(|()| Exit::Done);
+    }
     let mut printer = Printer::new(&args, LateChanges::default());
     let mut query = args.query();
     while printer.wants_page(&mut query) {
@@ -77,27 +95,18 @@ pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) ->
     Ok(Exit::Done)
 }
 
-/// Prints a history page by page.
+/// Prints a history page by page, as JSON or for a pipe.
 pub(crate) struct Printer {
     left: u64,
     seen: u64,
     ended: bool,
-    /// True if the history covers all documents, so that each line must name its document.
-    several: bool,
     late: LateChanges,
     pruned: Option<OldestVersion>,
 }
 
 impl Printer {
     pub(crate) fn new(args: &HistoryArgs, late: LateChanges) -> Self {
-        Self {
-            left: args.limit.unwrap_or(u64::MAX),
-            seen: 0,
-            ended: false,
-            several: args.doc.is_none(),
-            late,
-            pruned: None,
-        }
+        Self { left: args.limit.unwrap_or(u64::MAX), seen: 0, ended: false, late, pruned: None }
     }
 
     /// Sets the page size in `query`. Returns true if another page is needed.
@@ -115,17 +124,7 @@ impl Printer {
         for change in page.items.into_iter().take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
             self.left -= 1;
             self.item(&change, out)?;
-            let item = change.item;
-            let covers = |run: &KeptRun| {
-                run.doc == item.doc && run.actor == item.writer.actor && run.first_seq <= item.seq
-            };
-            if self.late.items.iter().any(covers) {
-                out.flush()?;
-                let (change, author) = (&item.writer.change, name(&item.writer, out));
-                note(&format!(
-                    "note: {change:.12} by revoked member {author} was not accepted, but a member built on it"
-                ));
-            }
+            note_late(&change.item, &self.late, out)?;
             self.seen += 1;
         }
         self.ended = page.next.is_none();
@@ -139,27 +138,15 @@ impl Printer {
             out.raw(if self.seen == 0 { "{\"items\":[" } else { "," })?;
             return out.raw(&serde_json::to_string(change)?);
         }
-        if !out.is_terminal() {
-            let did: Vec<_> = words(item).collect();
-            let time = item.writer.claimed_time.clone().unwrap_or_default();
-            let row = [item.doc.clone(), item.writer.change.clone(), time, name(&item.writer, out)];
-            let mut row = [row.to_vec(), vec![item.seq.to_string(), did.join("; ")]].concat();
-            let annotation = [unit, token, message];
-            if annotation.iter().any(|part| part.is_some()) {
-                row.extend(annotation.map(|part| part.clone().unwrap_or_default()));
-            }
-            return out.rows(&[], [row]);
+        let did: Vec<_> = words(item).collect();
+        let time = item.writer.claimed_time.clone().unwrap_or_default();
+        let row = [item.doc.clone(), item.writer.change.clone(), time, name(&item.writer, out)];
+        let mut row = [row.to_vec(), vec![item.seq.to_string(), did.join("; ")]].concat();
+        let annotation = [unit, token, message];
+        if annotation.iter().any(|part| part.is_some()) {
+            row.extend(annotation.map(|part| part.clone().unwrap_or_default()));
         }
-        let doc = if self.several { format!("  {}", item.doc) } else { String::new() };
-        let time = item.writer.claimed_time.as_deref().unwrap_or("invalid time");
-        let change = out.id(&item.writer.change);
-        let by = format!("  {}  dated {time}", name(&item.writer, out));
-        out.pieces(&[(Some(Colour::Yellow), &change), (None, &doc), (Some(Colour::Dim), &by)])?;
-        let labelled = [("unit", unit), ("token", token), ("message", message)];
-        for (label, text) in labelled.iter().filter_map(|(label, text)| Some((label, text.as_deref()?))) {
-            out.prose((Some(Colour::Dim), &format!("    {label}: ")), (Some(Colour::Dim), text))?;
-        }
-        words(item).try_for_each(|line| out.pieces(&[(None, "    "), (None, &line)]))
+        out.rows(&[], [row])
     }
 
     pub(crate) fn end(self, out: &mut Output) -> io::Result<()> {
@@ -170,19 +157,32 @@ impl Printer {
             }
             return out.raw("}\n");
         }
-        let Some(oldest) = self.pruned else { return Ok(()) };
-        let heads = Vec::from_iter(oldest.heads.to_string().split(',').map(|head| out.id(head))).join(",");
-        let time = oldest.claimed_time.as_deref().unwrap_or("invalid time");
-        let line = format!(
-            "earlier changes were pruned or erased; the oldest available version is {heads}, dated {time}"
-        );
-        if out.is_terminal() {
-            return out.prose((None, ""), (Some(Colour::Dim), &line));
-        }
         // Every line in a pipe is a change.
-        note(&line);
+        self.pruned.iter().for_each(|oldest| note(&describe_pruned(oldest, out)));
         Ok(())
     }
+}
+
+/// Warns if a removal did not accept the change.
+fn note_late(item: &ChangeItem, late: &LateChanges, out: &mut Output) -> io::Result<()> {
+    let covers =
+        |run: &KeptRun| run.doc == item.doc && run.actor == item.writer.actor && run.first_seq <= item.seq;
+    if late.items.iter().any(covers) {
+        out.flush()?;
+        let (change, author) = (&item.writer.change, name(&item.writer, out));
+        note(&format!(
+            "note: {change:.12} by revoked member {author} was not accepted, but a member built on it"
+        ));
+    }
+    Ok(())
+}
+
+fn describe_pruned(oldest: &OldestVersion, out: &Output) -> String {
+    let (heads, time) = (out.heads(&oldest.heads), oldest.claimed_time.as_deref().unwrap_or("invalid time"));
+    format!(
+        "earlier changes were pruned or erased; the oldest available version is {heads}, dated {}",
+        when(time, out)
+    )
 }
 
 /// Returns the author's name, or its key if it has no name.

@@ -4,7 +4,7 @@ use clap::Args;
 use starling_api::document::Operation;
 
 use crate::args::{Global, WriteArgs};
-use crate::commands::write;
+use crate::commands::write::{Kind, Write};
 use crate::failure::Outcome;
 use crate::output::{Output, note};
 
@@ -26,9 +26,10 @@ pub(crate) struct IncArgs {
 
 pub(crate) async fn run(global: &Global, args: IncArgs, out: &mut Output) -> Outcome {
     let operation = Operation::Increment { pointer: args.pointer.clone(), by: args.by };
-    let written = write::operate(global, &args.doc, &operation, args.write).await?;
-    if written.created {
+    let write = Write::open(global, &args.doc, args.write).await?;
+    let written = write.session.client.operate(&write.space, &args.doc, &operation, &write.options).await?;
+    if written.created && !out.is_terminal() {
         note(&format!("created the counter {} in {}", args.pointer, args.doc));
     }
-    write::end(out, &args.doc, &written)
+    write.end(Kind::Part, written.into(), out).await
 }

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{IsTerminal, Read};
 
 use starling_api::ExitCode as Exit;
+use starling_api::command::Suggestion;
 use starling_api::text::{Utf8Reader, decode};
 
 use crate::failure::Failure;
@@ -40,11 +41,11 @@ pub(crate) fn argument(argument: Option<&str>) -> Result<String, Failure> {
 
 /// Reads one JSON value from an `ARGUMENT|@FILE|-` argument. `usage` is an example of string quoting for the error
 /// hint.
-pub(crate) fn value(argument: &str, usage: &str) -> Result<serde_json::Value, Failure> {
+pub(crate) fn value(argument: &str, usage: Suggestion) -> Result<serde_json::Value, Failure> {
     let text = self::argument(Some(argument))?;
     crate::import::strict_json(&text).map_err(|why| {
         Failure::usage(format!("the value is not valid JSON: {why}"))
-            .next(format!("a string needs double quotes, as in {usage}"))
+            .next(format!("a string needs double quotes, as in `{}`", usage.operand("\"text\"")))
     })
 }
 

@@ -1,10 +1,12 @@
 //! `starling insert`: inserts an element into a list.
 
 use clap::Args;
+use starling_api::command::suggest;
 use starling_api::document::Operation;
 
 use crate::args::{Global, WriteArgs};
-use crate::commands::{input, write};
+use crate::commands::input;
+use crate::commands::write::Write;
 use crate::failure::Outcome;
 use crate::output::Output;
 
@@ -25,9 +27,8 @@ pub(crate) struct InsertArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: InsertArgs, out: &mut Output) -> Outcome {
-    let usage = format!("starling insert {} {} '\"text\"'", args.doc, args.pointer);
-    let value = input::value(&args.json, &usage)?;
+    let usage = suggest("insert").operand(&args.doc).operand(&args.pointer);
+    let value = input::value(&args.json, usage)?;
     let operation = Operation::Insert { pointer: args.pointer, value };
-    let written = write::operate(global, &args.doc, &operation, args.write).await?;
-    write::end(out, &args.doc, &written)
+    Write::open(global, &args.doc, args.write).await?.operate(&operation, out).await
 }

@@ -13,6 +13,7 @@ mod remote;
 mod report;
 mod run;
 
+use starling_api::command::suggest;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -149,17 +150,19 @@ fn program() -> Result<PathBuf, Failure> {
 fn on(global: &Global, remote: &Remote, name: &str, words: &[OsString], out: &Output) -> Outcome {
     let report = remote.status()?;
     let node = report.node(name)?;
+    let start = suggest("lab start").operand(name);
     if words.first().is_some_and(|word| word == "up") {
-        return Err(Failure::usage("`up` would start the node outside the lab")
-            .next(format!("run `starling lab start {name}`")));
+        return Err(
+            Failure::usage("`up` would start the node outside the lab").next(format!("run `{start}`"))
+        );
     }
     if node.state != NodeState::Running {
-        note(&format!("{name} is {}; `starling lab start {name}` makes it run", node.state.word()));
+        note(&format!("{name} is {}; `{start}` makes it run", node.state.word()));
     }
     let mut command = std::process::Command::new(program()?);
     // The caller's variables may name a node and a space outside the lab.
     command.env("STARLING_DATA_DIR", &node.data_dir).env_remove("STARLING_NODE").env_remove("STARLING_SPACE");
-    if let Some(space) = global.space.as_ref().filter(|_| global.given.contains("space")) {
+    if let Some(space) = global.typed_space() {
         command.env("STARLING_SPACE", space);
     }
     if out.is_json() {

@@ -1,9 +1,11 @@
 //! `starling ls`: lists documents and expiring entries.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use serde_json::json;
 use starling_api::listing::{Item, ListingQuery};
-use starling_api::{ExitCode as Exit, Position};
+use starling_api::{Client, ExitCode as Exit, Position};
 
 use crate::args::Global;
 use crate::commands::pages::Pages;
@@ -50,6 +52,9 @@ pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outc
     let mut printer = Printer::new(&args);
     let position = match Reader::open(global).await? {
         Reader::Running { client, space } => {
+            if args.long && out.is_terminal() && !out.is_json() {
+                printer.authors = authors(&client, &space).await;
+            }
             let mut pages = Pages::of(&client, &space, args.query(), args.limit);
             while let Some(items) = pages.next_items().await? {
                 printer.page(items, out)?;
@@ -65,6 +70,12 @@ pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outc
     Ok(Exit::Done)
 }
 
+/// The names of the members, by key. A token may not be allowed to read them.
+async fn authors(client: &Client, space: &str) -> BTreeMap<String, String> {
+    let members = client.members(space).await.map(|list| list.items).unwrap_or_default();
+    members.into_iter().map(|member| (member.key, member.name)).collect()
+}
+
 /// Prints a listing page by page.
 struct Printer {
     long: bool,
@@ -72,11 +83,19 @@ struct Printer {
     values: bool,
     seen: u64,
     rows: Vec<Vec<String>>,
+    authors: BTreeMap<String, String>,
 }
 
 impl Printer {
     fn new(args: &LsArgs) -> Self {
-        Self { long: args.long, count: args.count, values: args.values, seen: 0, rows: Vec::new() }
+        Self {
+            long: args.long,
+            count: args.count,
+            values: args.values,
+            seen: 0,
+            rows: Vec::new(),
+            authors: BTreeMap::new(),
+        }
     }
 
     /// Prints one page. On a terminal the table is buffered until the end, because column widths depend on every row.
@@ -118,7 +137,11 @@ impl Printer {
                     header.extend(["state", "changes", "modified", "author", "heads"]);
                 }
                 header.extend(self.values.then_some("value"));
-                out.rows(&header, self.rows)
+                out.rows_sparing(
+                    &header,
+                    self.rows,
+                    if self.long && !self.values { &["heads", "changes"] } else { &[] },
+                )
             }
         }
     }
@@ -128,16 +151,17 @@ impl Printer {
         let mut row = vec![document.name];
         if self.long {
             let state = match item.expires_in_ms {
-                Some(ms) => out.wording(&format!("expires in {}", super::age(ms)), "expiring").to_owned(),
+                Some(ms) => out.wording(&format!("expires in {}", super::about(ms)), "expiring").to_owned(),
                 None if document.deleted => "deleted".to_owned(),
                 None => "present".to_owned(),
             };
+            let author = document.author.unwrap_or_default();
             row.extend([
                 state,
                 document.changes.to_string(),
-                document.modified.unwrap_or_default(),
-                out.id(&document.author.unwrap_or_default()),
-                document.heads.hashes().iter().map(|head| out.id(head)).collect::<Vec<_>>().join(","),
+                super::when(&document.modified.unwrap_or_default(), out),
+                self.authors.get(&author).cloned().unwrap_or_else(|| out.id(&author)),
+                out.heads(&document.heads),
             ]);
         }
         row.extend(self.values.then(|| item.value.map(|value| value.to_string()).unwrap_or_default()));

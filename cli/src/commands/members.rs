@@ -1,10 +1,13 @@
 //! `starling members`: lists the members of a space and their states.
 
+pub(super) mod health;
+
+use std::collections::BTreeSet;
 use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::member::{FullMember, Member};
+use starling_api::member::{FullMember, Member, MemberState};
 use starling_api::space::Role;
 
 use crate::args::Global;
@@ -22,18 +25,8 @@ States, as seen from this node:
   left     shut down cleanly or left the space
   unknown  not seen yet
 
-Reasons, shown in parentheses:
-  connected        this node has a direct connection to it
-  heard            a heartbeat arrived, possibly through other members
-  connection_lost  this node lost its connection to it
-  reported_lost    another member lost its connection to it
-  silent           its heartbeats stopped
-  farewell         it announced that it was stopping or leaving
-  remembered       last seen before this node restarted or lost its last connection
-  never_heard      no heartbeat has ever arrived
-
-IN SYNC is `unknown` if the member may have caught up since it last reported.
-`starling wait` asks all members and updates it.";
+A member's data is compared by its last report, so it is `unknown` if the member
+may have caught up since. `starling wait` asks all members and updates it.";
 
 /// List members with their status and last-seen time.
 #[derive(Debug, Clone, Args)]
@@ -42,6 +35,9 @@ pub(crate) struct MembersArgs {
     /// Only members in this state.
     #[arg(long, value_name = "STATE", value_parser = ["alive", "suspect", "away", "left", "unknown", "self"])]
     state: Option<String>,
+    /// Show every column that fits, with keys, addresses and the reason for each state.
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 /// Columns to drop on a narrow terminal, in order.
@@ -57,14 +53,43 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
     }
     if out.is_json() {
         out.json(&list)?;
+    } else if out.is_terminal() && !args.verbose {
+        print_summary(&list.items, session.client.space(&space).await?.changes, out)?;
     } else {
-        print(&list.items, out)?;
+        print_all_columns(&list.items, out)?;
     }
     Ok(Exit::Done)
 }
 
-/// Prints the members as a table.
-pub(crate) fn print(members: &[FullMember], out: &mut Output) -> io::Result<()> {
+/// Prints the table for a terminal. `changes` is this node's count.
+fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::Result<()> {
+    let row = |full: &FullMember| {
+        let member = &full.member;
+        let is_heard = member.age_ms.is_some() && member.state != MemberState::Own;
+        vec![
+            format!("{} {}", health::of(member).mark(), member.name),
+            rights(full, out),
+            if health::is_written_off(member) {
+                "written off".to_owned()
+            } else {
+                health::state(member.state, member.since_ms)
+            },
+            health::sync(member, changes).or(is_heard.then(|| "unknown".to_owned())).unwrap_or_default(),
+            health::round_trip(member),
+            member.version.clone().unwrap_or_default(),
+            out.id(&member.key),
+        ]
+    };
+    // Commands need the key to tell members of one name apart.
+    let are_names_unique =
+        BTreeSet::from_iter(members.iter().map(|it| &it.member.name)).len() == members.len();
+    let spare: &[&str] =
+        if are_names_unique { &["key", "version", "ping"] } else { &["version", "ping", "role"] };
+    let rows = Vec::from_iter(members.iter().map(row));
+    out.rows_sparing(&["  name", "role", "state", "data", "ping", "version", "key"], rows, spare)
+}
+
+pub(crate) fn print_all_columns(members: &[FullMember], out: &mut Output) -> io::Result<()> {
     let header = [
         "name",
         "role",
@@ -112,6 +137,9 @@ fn row(full: &FullMember, out: &Output) -> Vec<String> {
     let unknown = if member.age_ms.is_some() { out.wording("unknown", "") } else { "" };
     let in_sync = member.in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
     let state = match &member.reason {
+        Some(reason) if out.is_terminal() => {
+            format!("{} ({})", member.state, reason.replace("farewell", "shut down").replace('_', " "))
+        }
         Some(reason) => format!("{} ({reason})", member.state),
         None => member.state.to_string(),
     };

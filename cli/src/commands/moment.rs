@@ -3,10 +3,7 @@
 use jiff::{SignedDuration, Timestamp, civil};
 
 use crate::args;
-
-/// Hex digits in a full hash, and in the shortest accepted prefix.
-const HASH_DIGITS: usize = 64;
-const HASH_DIGITS_MIN: usize = 4;
+use crate::heads::{HASH_DIGITS, HASH_DIGITS_MIN, are_hashes};
 
 /// Converts an age such as `24h` to a timestamp. Other text is returned unchanged.
 pub(crate) fn time(text: &str) -> String {
@@ -22,14 +19,9 @@ fn asked(text: &str) -> String {
 /// Parses and validates a version: heads, head prefixes, a time, an age or `now`.
 pub(crate) fn state(text: &str) -> Result<String, String> {
     let asked = asked(text);
-    let hash = |part: &str| {
-        (HASH_DIGITS_MIN..=HASH_DIGITS).contains(&part.len())
-            && part.bytes().all(|byte| byte.is_ascii_hexdigit())
-    };
-    let heads = asked.split(',').map(str::trim).all(hash);
     // Without an offset a time is UTC.
     let civil = || asked.contains('-') && asked.parse::<civil::DateTime>().is_ok();
-    if asked == "now" || heads || asked.parse::<Timestamp>().is_ok() || civil() {
+    if asked == "now" || are_hashes(&asked) || asked.parse::<Timestamp>().is_ok() || civil() {
         return Ok(asked);
     }
     Err(format!(

@@ -4,8 +4,8 @@ use clap::{Args, ValueEnum};
 use starling_api::client::PatchKind;
 
 use crate::args::{Global, WriteArgs};
-use crate::commands::{input, write};
-use crate::connect::Session;
+use crate::commands::input;
+use crate::commands::write::{Kind, Write};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
@@ -46,11 +46,9 @@ pub(crate) async fn run(global: &Global, args: PatchArgs, out: &mut Output) -> O
         Some(PatchType::Json) => PatchKind::Json,
         None => kind_of(&patch)?,
     };
-    let session = Session::open_to_write(global, &args.write.message)?;
-    let space = session.space().await?;
-    let written = session.client.patch(&space, &args.doc, patch, kind, &args.write.clone().into()).await?;
-    write::note_unchanged(&written, &args.write.message, args.write.confirm);
-    write::end(out, &args.doc, &written)
+    let write = Write::open(global, &args.doc, args.write).await?;
+    let written = write.session.client.patch(&write.space, &args.doc, patch, kind, &write.options).await?;
+    write.end(Kind::Part, written.into(), out).await
 }
 
 /// Infers a patch's type from its first character.

@@ -23,11 +23,11 @@ pub(crate) struct PeersArgs {
 enum PeersCommand {
     /// List peers that are connected, blocked or recently misbehaved (the default).
     ///
-    /// Byte counts cover the current connection, before encryption. Protocol violations (offences) raise a
+    /// Byte counts cover the current connection, before encryption. Protocol errors raise a
     /// peer's score, which decays by 10 every 15 minutes. At 10 the connection is closed; at 30 the peer is
     /// blocked temporarily.
     ///
-    /// Piped columns: name, state, address, direction, transport, round trip, since, offences, peer ID, bytes
+    /// Piped columns: name, state, address, direction, transport, round trip, since, errors, peer ID, bytes
     /// received, bytes sent.
     List,
     /// Connect to an address, and reconnect after a lost connection or a restart.
@@ -59,7 +59,7 @@ enum PeersCommand {
 }
 
 /// Columns to drop on a narrow terminal, in order.
-const SPARE: [&str; 4] = ["peer id", "since", "by", "address"];
+const SPARE: [&str; 6] = ["peer id", "since", "by", "transport", "sent", "received"];
 
 pub(crate) async fn run(global: &Global, args: PeersArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
@@ -78,7 +78,7 @@ pub(crate) async fn run(global: &Global, args: PeersArgs, out: &mut Output) -> O
                     "transport",
                     "round trip",
                     "since",
-                    "offences",
+                    "errors",
                     "peer id",
                     "received",
                     "sent",
@@ -127,7 +127,9 @@ fn row(peer: &Peer, out: &Output) -> Vec<String> {
         count => count.map(|count| count.to_string()).unwrap_or_default(),
     };
     vec![
-        peer.name.clone().unwrap_or_default(),
+        peer.name
+            .clone()
+            .unwrap_or_else(|| if out.is_terminal() { out.id(&peer.key) } else { String::new() }),
         state,
         peer.address.clone().unwrap_or_default(),
         by.to_owned(),

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use starling_api::Heads;
-use starling_api::client::WriteOptions;
 
 use crate::args::{Global, WriteArgs, duration};
-use crate::commands::{input, write};
-use crate::connect::Session;
+use crate::commands::input;
+use crate::commands::write::{Kind, Write};
 use crate::failure::Outcome;
+use crate::heads::HeadsArg;
 use crate::output::Output;
 
 /// Create or replace a document.
@@ -29,11 +28,11 @@ pub(crate) struct PutArgs {
     json: Option<String>,
     /// The version you edited, from `get --heads`. Defaults to the current version on this node.
     #[arg(long, value_name = "HEADS")]
-    base: Option<Heads>,
+    base: Option<HeadsArg>,
     /// Write an expiring entry, which has no history and disappears after this time (1s to 24h) unless it is put
     /// again.
     #[arg(long, value_name = "TIME", value_parser = duration)]
-    #[arg(conflicts_with_all = ["base", "if_heads", "if_absent", "request_id", "confirm", "message"])]
+    #[arg(conflicts_with_all = ["base", "if_heads", "if_absent", "request_id", "confirmation", "message"])]
     ttl: Option<Duration>,
     #[command(flatten)]
     write: WriteArgs,
@@ -41,13 +40,14 @@ pub(crate) struct PutArgs {
 
 pub(crate) async fn run(global: &Global, args: PutArgs, out: &mut Output) -> Outcome {
     let json = input::argument(args.json.as_deref())?;
-    let session = Session::open_to_write(global, &args.write.message)?;
-    let space = session.space().await?;
-    let options = WriteOptions { base: args.base, ..args.write.clone().into() };
+    let mut write = Write::open(global, &args.doc, args.write).await?;
+    let (client, space) = (&write.session.client, &write.space);
+    if let Some(base) = args.base {
+        write.options.base = Some(base.resolve(client, space, &args.doc).await?);
+    }
     let response = match args.ttl {
-        Some(ttl) => session.client.put_entry(&space, &args.doc, json, ttl).await?.into(),
-        None => session.client.save(&space, &args.doc, json, &options).await?,
+        Some(ttl) => client.put_entry(space, &args.doc, json, ttl).await?.into(),
+        None => client.save(space, &args.doc, json, &write.options).await?,
     };
-    write::note_unchanged(&response.written, &args.write.message, args.write.confirm);
-    write::end_with(out, &args.doc, &response)
+    write.end(Kind::Whole, response, out).await
 }

@@ -9,6 +9,7 @@ use starling_api::evidence::{QuarantineItem, QuarantinePage, QuarantineQuery};
 use crate::args::Global;
 use crate::commands::counted;
 use crate::commands::reader::Reader;
+use crate::commands::when;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
 
@@ -107,7 +108,7 @@ fn print(item: &QuarantineItem, out: &mut Output) -> io::Result<()> {
         (None, "  "),
         (Some(Colour::Yellow), &change),
         (None, &format!("  by {author}")),
-        (Some(Colour::Dim), &claims.map_or(String::new(), |time| format!("  dated {time}"))),
+        (Some(Colour::Dim), &claims.map_or(String::new(), |time| format!("  {}", when(time, out)))),
     ])?;
     out.prose((None, "    "), (None, &format!("{} ({})", item.reason, item.code)))?;
     if let Some(held) = item.holds_back.filter(|held| *held > 0) {
@@ -118,7 +119,7 @@ fn print(item: &QuarantineItem, out: &mut Output) -> io::Result<()> {
         out.prose((None, "    "), (None, &format!("depends on {below}")))?;
     }
     if !since.is_empty() {
-        out.prose((None, "    "), (None, &format!("since {since} on this node")))?;
+        out.prose((None, "    "), (None, &format!("arrived {}", when(&since, out))))?;
     }
     out.prose((None, "    next: "), (None, &item.advice))
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use starling_api::Client;
 use starling_api::changes::{ChangesPage, ChangesQuery};
 use starling_api::charter::{LateChanges, LateQuery};
+use starling_api::document::Conflict;
 use starling_api::evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery};
 use starling_api::past::{BlameQuery, FullBlamePage};
 
@@ -69,6 +70,19 @@ impl Reader {
             Self::Running { client, space } => client.late_changes(space, query).await.unwrap_or_default(),
             Self::Stopped(store) => store.late_changes(query).unwrap_or_default(),
         }
+    }
+
+    /// A document's open conflicts, for a remark. Returns none on an error, such as for a deleted document.
+    pub(super) async fn conflicts(&self, document: &str) -> Vec<Conflict> {
+        let found = match self {
+            Self::Running { client, space } => {
+                client.conflicts(space, document).await.ok().map(|list| list.items)
+            }
+            Self::Stopped(store) => {
+                document_name(document).ok().and_then(|name| Some(store.inspector().conflicts(&name).ok()?.0))
+            }
+        };
+        found.unwrap_or_default()
     }
 
     pub(super) async fn blame(&self, document: &str, query: &BlameQuery) -> Result<FullBlamePage, Failure> {

@@ -4,7 +4,8 @@ use clap::Args;
 use starling_api::document::Operation;
 
 use crate::args::{Global, WriteArgs};
-use crate::commands::{input, write};
+use crate::commands::input;
+use crate::commands::write::Write;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
@@ -31,6 +32,5 @@ pub(crate) async fn run(global: &Global, args: ResolveArgs, out: &mut Output) ->
         Failure::usage(format!("invalid JSON value: {why}")).next("a string needs quotes, as in '\"text\"'")
     })?;
     let operation = Operation::Resolve { pointer: args.pointer, value };
-    let written = write::operate(global, &args.doc, &operation, args.write).await?;
-    write::end(out, &args.doc, &written)
+    Write::open(global, &args.doc, args.write).await?.operate(&operation, out).await
 }

@@ -9,6 +9,7 @@ use starling_api::{Code, ExitCode as Exit};
 use crate::args::{Global, WriteArgs};
 use crate::commands::bulk::{self, Report};
 use crate::commands::unit::Unit;
+use crate::commands::write::{Kind, Write};
 use crate::commands::{diff, moment, write};
 use crate::connect::Session;
 use crate::failure::Outcome;
@@ -68,11 +69,11 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
         diff::print_all(&found, out)?;
         return Ok(Exit::Done);
     }
-    let (operation, options) = (Operation::Revert { to: args.to }, args.write.clone().into());
-    let written = session.client.operate(&space, doc, &operation, &options).await?;
+    let (operation, write) =
+        (Operation::Revert { to: args.to }, Write::in_space(session, space, doc, args.write).await?);
+    let written = write.session.client.operate(&write.space, doc, &operation, &write.options).await?;
     warn();
-    write::note_unchanged(&written, &args.write.message, args.write.confirm);
-    write::end(out, doc, &written)
+    write.end(Kind::Whole, written.into(), out).await
 }
 
 async fn revert_many(
@@ -82,6 +83,7 @@ async fn revert_many(
     args: &RevertArgs,
     out: &mut Output,
 ) -> Outcome {
+    args.write.confirm.check(&session, space).await?;
     if !args.dry_run && !args.yes {
         let prefix = args.prefix.as_deref().unwrap_or_default();
         bulk::confirm(&format!("revert every document under {prefix} to {}", args.to))?;
@@ -99,7 +101,7 @@ async fn revert_many(
     report.pages(out, page).await?;
     report.end(out)?;
     if !args.dry_run {
-        write::confirm_all(&session, space, args.write.confirm).await?;
+        write::confirm_all(&session, space, &args.write.confirm).await?;
     }
     Ok(Exit::Done)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::charter::{CharterChange, KeptRun, LateChanges, LateQuery, Revoke};
+use starling_api::command::suggest;
 use starling_api::member::Holder;
 
 use crate::across;
@@ -135,7 +136,8 @@ pub(crate) async fn remove(
     };
     for Holder { key, name } in &change.senior {
         note(&format!(
-            "{name} is a more senior admin and stays; write it off with `starling dismiss members-away --member {key}`"
+            "{name} is a more senior admin and stays; write it off with `{}`",
+            suggest("dismiss members-away").option("--member", key)
         ));
     }
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
@@ -222,8 +224,9 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     for id in change.open_invites.iter().filter(|_| change.open_invites.len() <= INVITES_NAMED_MAX) {
         lines.push(format!(
             "invite {0} stays open: anyone with its ticket can join under a new key; if the host had it, run \
-             `starling invite close {0}`",
-            out.id(id)
+             `{1}`",
+            out.id(id),
+            suggest("invite close").operand(out.id(id))
         ));
     }
     if !change.admitted.is_empty() {

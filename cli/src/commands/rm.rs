@@ -2,16 +2,17 @@
 
 use clap::Args;
 use serde_json::json;
-use starling_api::client::WriteOptions;
 use starling_api::document::BatchLine;
-use starling_api::{Code, ExitCode as Exit, Heads};
+use starling_api::{Code, ExitCode as Exit};
 
-use crate::args::{ConfirmArgs, Global, MessageArg};
+use crate::args::{ConfirmArgs, Global, MessageArg, WriteArgs};
 use crate::commands::pages::Pages;
 use crate::commands::unit::Unit;
+use crate::commands::write::{Kind, Write};
 use crate::commands::{bulk, counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
+use crate::heads::HeadsArg;
 use crate::output::{Output, Printed, note, progress};
 
 /// Delete one or more documents.
@@ -41,7 +42,7 @@ pub(crate) struct RmArgs {
     dry_run: bool,
     /// Delete only if the document has these heads on this node.
     #[arg(long, value_name = "HEADS", conflicts_with = "many")]
-    if_heads: Option<Heads>,
+    if_heads: Option<HeadsArg>,
     /// Idempotency key: repeating a deletion with the same ID within 24 hours has no effect.
     #[arg(long, value_name = "ID", conflicts_with = "many")]
     request_id: Option<String>,
@@ -62,12 +63,12 @@ pub(crate) async fn run(global: &Global, args: RmArgs, out: &mut Output) -> Outc
     let space = session.space().await?;
     match (below, &args.doc) {
         (Some(prefix), _) => remove_below(&mut session, &space, prefix, &args, out).await,
-        (None, Some(doc)) => remove_one(&session, &space, doc, &args, out).await,
+        (None, Some(doc)) => remove_one(session, &space, doc, &args, out).await,
         (None, None) => Err(Failure::usage("specify a document, --prefix or --all")),
     }
 }
 
-async fn remove_one(session: &Session, space: &str, doc: &str, args: &RmArgs, out: &mut Output) -> Outcome {
+async fn remove_one(session: Session, space: &str, doc: &str, args: &RmArgs, out: &mut Output) -> Outcome {
     let absent = |code: Option<Code>| args.if_exists && code == Some(Code::UnknownDocument);
     if args.dry_run {
         return match session.client.document(space, doc).await {
@@ -79,14 +80,15 @@ async fn remove_one(session: &Session, space: &str, doc: &str, args: &RmArgs, ou
             Err(error) => Err(error.into()),
         };
     }
-    let options = WriteOptions {
+    let flags = WriteArgs {
         if_heads: args.if_heads.clone(),
         request_id: args.request_id.clone(),
-        confirm: args.confirm.into(),
-        ..WriteOptions::default()
+        confirm: args.confirm.clone(),
+        ..WriteArgs::default()
     };
-    match session.client.delete(space, doc, &options).await {
-        Ok(written) => write::end(out, doc, &written),
+    let write = Write::in_space(session, space.to_owned(), doc, flags).await?;
+    match write.session.client.delete(space, doc, &write.options).await {
+        Ok(written) => write.end(Kind::Deletion, written.into(), out).await,
         Err(error) if absent(error.problem().map(|problem| problem.code)) => Ok(Exit::Done),
         Err(error) => Err(error.into()),
     }
@@ -99,6 +101,7 @@ async fn remove_below(
     args: &RmArgs,
     out: &mut Output,
 ) -> Outcome {
+    args.confirm.check(session, space).await?;
     if !args.dry_run && !args.yes {
         match count_below(session, space, prefix).await? {
             0 => return Ok(Exit::Done),
@@ -142,7 +145,7 @@ async fn remove_below(
         });
     }
     if !args.dry_run {
-        write::confirm_all(session, space, args.confirm).await?;
+        write::confirm_all(session, space, &args.confirm).await?;
     }
     printed.end()?;
     Ok(Exit::Done)

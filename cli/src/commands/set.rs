@@ -1,11 +1,12 @@
 //! `starling set`: replaces one value in a document.
 
 use clap::Args;
+use starling_api::command::suggest;
 use starling_api::document::Operation;
 
 use crate::args::{Global, WriteArgs};
-use crate::commands::{input, write};
-use crate::connect::Session;
+use crate::commands::input;
+use crate::commands::write::Write;
 use crate::failure::Outcome;
 use crate::output::Output;
 
@@ -28,13 +29,12 @@ pub(crate) struct SetArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: SetArgs, out: &mut Output) -> Outcome {
-    let usage = format!("starling set {} {} '\"text\"'", args.doc, args.pointer);
-    let value = input::value(&args.json, &usage)?;
+    let usage = suggest("set").operand(&args.doc).operand(&args.pointer);
+    let value = input::value(&args.json, usage)?;
     let operation = Operation::Set { pointer: args.pointer, value };
-    let mut session = Session::open_to_write(global, &args.write.message)?;
+    let mut write = Write::open(global, &args.doc, args.write).await?;
     if args.always {
-        session.client = session.client.with_always_set();
+        write.session.client = write.session.client.with_always_set();
     }
-    let written = write::operate_in(&session, &args.doc, &operation, args.write).await?;
-    write::end(out, &args.doc, &written)
+    write.operate(&operation, out).await
 }

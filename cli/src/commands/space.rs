@@ -10,6 +10,7 @@ use starling_api::space::{JoinState, LeaveQuery, Space};
 
 use crate::args::Global;
 use crate::commands::offline::bootstrap;
+use crate::commands::when;
 use crate::commands::{counted, retention};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -238,19 +239,20 @@ fn print_one(space: &Space, rights: &[Right], out: &mut Output) -> io::Result<()
         ("rights", rights.map(|rights| Vec::from_iter(rights.iter().map(describe)).join(", "))),
         ("documents", Some(space.documents.to_string())),
         ("changes", Some(space.changes.to_string())),
-        ("bytes", Some(bytes(space))),
+        ("bytes", Some(bytes(space, out))),
         ("members", Some(space.members.to_string())),
         ("founders", Some(space.founders.join(" "))),
         ("join refused", space.join_refused.clone()),
         ("fingerprint", space.fingerprint.clone()),
-        ("created", space.created.clone()),
+        ("created", space.created.as_deref().map(|time| when(time, out))),
     ])
 }
 
 /// Formats the size of a space's history, and its quota if there is one.
-fn bytes(space: &Space) -> String {
-    let most = space.bytes_max.map(|most| format!(" of {most}"));
-    format!("{}{}", space.bytes, most.unwrap_or_default())
+fn bytes(space: &Space, out: &Output) -> String {
+    let size = |count: u64| if out.is_terminal() { super::bytes(count as f64) } else { count.to_string() };
+    let most = space.bytes_max.map(|most| format!(" of {}", size(most)));
+    format!("{}{}", size(space.bytes), most.unwrap_or_default())
 }
 
 fn row(space: &Space, out: &Output) -> Vec<String> {

@@ -4,7 +4,7 @@ use clap::Args;
 use starling_api::document::Operation;
 
 use crate::args::{Global, WriteArgs};
-use crate::commands::write;
+use crate::commands::write::Write;
 use crate::failure::Outcome;
 use crate::output::Output;
 
@@ -32,6 +32,5 @@ pub(crate) struct SpliceArgs {
 pub(crate) async fn run(global: &Global, args: SpliceArgs, out: &mut Output) -> Outcome {
     let operation =
         Operation::Splice { pointer: args.pointer, at: args.at, delete: args.delete, insert: args.text };
-    let written = write::operate(global, &args.doc, &operation, args.write).await?;
-    write::end(out, &args.doc, &written)
+    Write::open(global, &args.doc, args.write).await?.operate(&operation, out).await
 }

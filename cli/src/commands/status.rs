@@ -1,4 +1,8 @@
-//! `starling status`: shows a node's addresses, spaces, store and warnings.
+//! `starling status`: shows whether a node and its spaces are healthy.
+//!
+//! A terminal gets the summary in `screen`. This file has the details, for `--verbose` and for pipes.
+
+mod screen;
 
 use std::io;
 
@@ -15,7 +19,7 @@ use crate::commands::offline::read::{self, StoppedStatus};
 use crate::commands::reader::Target;
 use crate::commands::{age, bytes, counted, members, retention};
 use crate::failure::Outcome;
-use crate::output::{Colour, Output};
+use crate::output::Output;
 use starling_api::status::{FreshnessState, SpaceFreshness};
 
 /// Bytes of history and deleted documents from which a retention is suggested.
@@ -30,12 +34,15 @@ const SPACES_PIPED_MAX: usize = 96;
 /// Most absent hosts that are listed.
 const HOSTS_LISTED_MAX: usize = 10;
 
-/// Show this node's addresses, spaces, store and warnings.
+/// Show whether this node and the other members are healthy.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
     /// List every space, however many there are, and its members as of their last heartbeat.
     #[arg(long)]
     all: bool,
+    /// Show keys, addresses, the store and traffic, as in a pipe.
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 /// A space and its members, for `--all`.
@@ -50,14 +57,23 @@ struct Fleet {
 }
 
 pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> Outcome {
+    let is_summary = out.is_terminal() && !out.is_json() && !args.verbose;
     let session = match Target::find(global)? {
         Target::Running(session) => session,
+        Target::Stopped(directory) if is_summary && !args.all => {
+            let status = read::status(directory)?;
+            screen::print_stopped(&status.spaces, status.version, out)?;
+            return Ok(Exit::Done);
+        }
         Target::Stopped(directory) => {
             print_stopped(&read::status(directory)?, out)?;
             return Ok(Exit::Done);
         }
     };
     let status = session.client.full_status().await?;
+    if is_summary {
+        return screen::show(&session.client, &status, args.all, out).await.map(|()| Exit::Done);
+    }
     if !args.all {
         print(&status, args.all, out)?;
         return Ok(Exit::Done);
@@ -79,7 +95,7 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
         } else {
             out.fields([("members of", Some(format!("{} {:.12}", space.name, space.space)))])?;
         }
-        members::print(&space.members, out)?;
+        members::print_all_columns(&space.members, out)?;
     }
     Ok(Exit::Done)
 }
@@ -112,7 +128,7 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     print_freshness(full, all || status.spaces.len() <= listed_max, out)?;
     print_hosts(full, out)?;
     if let Some(network) = &full.network {
-        out.fields([("proxy", network.proxy.clone()), ("traffic", Some(traffic(network)))])?;
+        out.fields([("proxy", network.proxy.clone()), ("traffic", Some(traffic(network, out)))])?;
     }
     for growing in &full.growing {
         let space =
@@ -124,14 +140,12 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
         )])?;
     }
     for warning in &status.warnings {
-        let description = format!("{}: {}", warning.code, warning.message);
         if !out.is_terminal() {
+            let description = format!("{}: {}", warning.code, warning.message);
             out.fields([("warning", Some(format!("{description} (run: {})", warning.command)))])?;
             continue;
         }
-        out.prose((Some(Colour::Yellow), "warning  "), (None, &description))?;
-        out.prose((None, "         "), (Some(Colour::Dim), &warning.why))?;
-        out.line(&format!("         next: {}", warning.command))?;
+        screen::print_warning(warning, out)?;
     }
     Ok(())
 }
@@ -139,10 +153,14 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
 /// Below this, the traffic of connecting and catching up inflates the daily figure.
 const TRAFFIC_WINDOW_MS_MIN: u64 = 60 * 60 * 1_000;
 
-fn traffic(network: &Network) -> String {
+fn traffic(network: &Network, out: &Output) -> String {
     let [daily, sent, received] =
         [network.bytes_per_day, network.sent_bytes, network.received_bytes].map(|count| bytes(count as f64));
-    let caveat = if network.window_ms < TRAFFIC_WINDOW_MS_MIN { ", which includes the start" } else { "" };
+    let is_early = network.window_ms < TRAFFIC_WINDOW_MS_MIN;
+    if is_early && out.is_terminal() {
+        return format!("{sent} sent and {received} received in {}", age(network.window_ms));
+    }
+    let caveat = if is_early { ", which includes the start" } else { "" };
     format!(
         "about {daily} a day; {sent} sent and {received} received in the last {}{caveat}",
         age(network.window_ms)

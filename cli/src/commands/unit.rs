@@ -5,6 +5,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use starling_api::Code;
 use starling_api::changes::AnnotationQuery;
+use starling_api::command::suggest;
 
 use crate::args::MessageArg;
 use crate::connect::Session;
@@ -61,7 +62,10 @@ impl Unit {
     pub(crate) fn announce(&self, out: &Output) {
         match &self.0 {
             Some(_) if out.is_json() => {}
-            Some(id) => note(&format!("unit {id} (to take it back: starling undo {id})")),
+            Some(id) => note(&format!(
+                "unit {id} (to take it back: {})",
+                crate::suggest::command(suggest("undo").operand(id))
+            )),
             None => note("this node is older than 0.3.0, so these writes cannot be undone as a unit"),
         }
     }

@@ -105,9 +105,14 @@ impl MemberReport {
             return false;
         };
         let with_jitter = |period: Duration| period.mul_f64(1.25);
-        // Under constant writes, no heartbeat is ever newer than the last change.
-        let is_recent =
-            heartbeat.age <= unchanged_for.clamp(BEACON_SPACING_MIN, with_jitter(BEACON_PERIOD_MIN));
+        let age_max = if heartbeat.changes == heartbeat.own_changes {
+            // The count may include changes that the member has sent since, so only a later heartbeat shows a difference.
+            unchanged_for.saturating_sub(BEACON_SPACING_MIN)
+        } else {
+            // Under constant writes, no heartbeat is ever newer than the last change.
+            unchanged_for.max(BEACON_SPACING_MIN)
+        };
+        let is_recent = !age_max.is_zero() && heartbeat.age <= age_max.min(with_jitter(BEACON_PERIOD_MIN));
         let is_settled = heartbeat.age.min(unchanged_for) > with_jitter(own_beacon_period(members));
         matches!(self.state, Some(State::Alive | State::Suspect)) && !is_recent && !is_settled
     }

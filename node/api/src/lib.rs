@@ -28,6 +28,8 @@ pub mod address;
 pub mod changes;
 pub mod charter;
 pub mod client;
+#[doc(hidden)]
+pub mod command;
 pub mod compare;
 pub mod document;
 pub mod duration;

@@ -13,6 +13,7 @@ pub(super) mod retention;
 use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_api::command::suggest;
 use starling_api::{
     Code, Problem,
     charter::{CharterChange, Grant, Revoke, Statements, Submitted},
@@ -400,7 +401,8 @@ impl From<PlanError> for ServiceError {
             ),
             PlanError::Senior(key) => {
                 let hint = format!(
-                    "ask the admin who appointed it, or a founder; if it is gone, write it off with `starling dismiss members-away --member {key}`"
+                    "ask the admin who appointed it, or a founder; if it is gone, write it off with `{}`",
+                    suggest("dismiss members-away").option("--member", key)
                 );
                 return Problem::new(Code::NotAllowed, error.to_string()).with_hint(hint).into();
             }

@@ -1,10 +1,8 @@
-//! Makes the command of a warning safe to paste into a shell on this node.
+//! Adds the space to the command of a warning.
 
+use starling_api::command::in_space;
 use starling_api::status::Warning;
 use starling_crdt::id::SpaceId;
-
-/// The subcommands that warnings about a space suggest, but that act on the whole node.
-const NODE_COMMANDS: [&str; 3] = ["config", "doctor", "id"];
 
 /// The spaces that a warning is about.
 #[derive(Clone, Copy)]
@@ -18,37 +16,15 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    /// The `--space` flag with a leading blank, or nothing.
-    pub(super) fn flag(self) -> String {
+    pub(super) fn command(self, line: &str) -> String {
         match self {
-            Self::Only => String::new(),
-            Self::One(space) => format!(" --space {:.12}", space.to_string()),
-            Self::All => " --space '*'".to_owned(),
+            Self::Only => line.to_owned(),
+            Self::One(space) => in_space(line, &format!("{:.12}", space.to_string())),
+            Self::All => in_space(line, "*"),
         }
     }
 
-    /// Adds the flag to a warning's command, unless it needs none or has its own. The flag goes before the
-    /// subcommand, because the arguments may contain `--`.
-    pub(super) fn select(self, mut warning: Warning) -> Warning {
-        if let Some(rest) = warning.command.strip_prefix("starling ")
-            && rest.split(' ').next().is_some_and(|word| word != "--space" && !NODE_COMMANDS.contains(&word))
-        {
-            warning.command = format!("starling{} {rest}", self.flag());
-        }
-        warning
+    pub(super) fn select(self, warning: Warning) -> Warning {
+        Warning { command: self.command(&warning.command), ..warning }
     }
-}
-
-/// Quotes untrusted text as a single shell word.
-pub(super) fn shell_quote(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
-    if text.bytes().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-/// Quotes untrusted text as the last argument of a command, which must not be taken for an option.
-pub(super) fn operand(text: &str) -> String {
-    format!("{}{}", if text.starts_with('-') { "-- " } else { "" }, shell_quote(text))
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_api::command::suggest;
 use starling_api::{
     duration,
     status::Warning,
@@ -16,7 +17,7 @@ use starling_crdt::{
 };
 
 use super::command::Scope;
-use super::{SpaceSnapshot, is_alive, join_names, name};
+use super::{SpaceSnapshot, compare_with, is_alive, join_names, name};
 use starling_api::warning::PARTLY_ROTATED;
 
 /// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
@@ -100,8 +101,9 @@ pub(super) fn partly_revoked<'a>(
             "{host} is revoked in {:?}, but still a member of {:?}{effect}",
             other.report.name, space.report.name
         ));
-        let keep = if other.recovery.report.closed_joins.contains(&key) { "" } else { " --keep-invite" };
-        warning.command = format!("starling revoke {key} --all-spaces{keep}");
+        let revoke = suggest("revoke").operand(key).flag("--all-spaces");
+        let is_closed = other.recovery.report.closed_joins.contains(&key);
+        warning.command = if is_closed { revoke } else { revoke.flag("--keep-invite") }.to_string();
         Some(warning)
     };
     members.filter_map(warn).collect()
@@ -134,7 +136,7 @@ fn falling_behind<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot>) -> Option
     }))?;
     let (_, member, space) = found.first()?;
     let mut warning = FALLING_BEHIND.warn(format!("connected but not catching up: {names}"));
-    warning.command = format!("starling compare {:.12}", member.member.key.to_string());
+    warning.command = compare_with(member);
     Some(Scope::One(space.id).select(warning))
 }
 

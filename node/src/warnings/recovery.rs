@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use starling_api::command::suggest;
 use starling_api::{
     duration,
     status::Warning,
@@ -17,7 +18,7 @@ use starling_crdt::{
     replica::{Affected, IncidentKind, Recovery, RetentionStatus, SpaceReport},
 };
 
-use super::command::{Scope, operand, shell_quote};
+use super::command::Scope;
 use super::{ADD_PEER_ADVICE, join_names, short_key};
 use starling_crdt::internal::Source;
 
@@ -121,8 +122,10 @@ impl RecoverySnapshot {
             NO_KEEPER.warn(format!("{:?} has a retention policy, but no keeper is left", space.name));
         let own = space.membership.as_ref();
         if let Some(own) = own.filter(|own| own.rights.iter().any(|right| right.covers(Role::Writer, None))) {
-            warning.command =
-                format!("starling space retention {} --keeper {}", duration::exact(period), own.key);
+            warning.command = suggest("space retention")
+                .operand(duration::exact(period))
+                .option("--keeper", own.key)
+                .to_string();
         }
         Some(warning)
     }
@@ -134,8 +137,9 @@ impl RecoverySnapshot {
             space.name,
             self.name(prune.keeper)
         ));
-        warning.command =
-            format!("starling space retention --accept-prune {}", starling_crdt::id::StatementId(id));
+        warning.command = suggest("space retention")
+            .option("--accept-prune", starling_crdt::id::StatementId(id))
+            .to_string();
         Some(warning)
     }
 
@@ -164,8 +168,8 @@ impl RecoverySnapshot {
             None => "it waits for a current member".to_owned(),
         };
         Some(NOT_SYNCED.warn(format!(
-            "{cause}; {awaited} (`starling dismiss not-synced{}` ends the wait); {ADD_PEER_ADVICE}",
-            scope.flag()
+            "{cause}; {awaited} (`{}` ends the wait); {ADD_PEER_ADVICE}",
+            scope.command("starling dismiss not-synced")
         )))
     }
 
@@ -173,7 +177,7 @@ impl RecoverySnapshot {
     fn describe(&self, incident: &IncidentKind) -> Option<(String, String)> {
         // `--all` would also list the changes of dismissed incidents, such as a thief's.
         let readmit = |affected: &Affected| match Vec::from_iter(&affected.authors)[..] {
-            [author] => format!("starling readmit --author {author} --dry-run"),
+            [author] => suggest("readmit").option("--author", author).flag("--dry-run").to_string(),
             _ => HIDDEN_CHANGES.command.to_owned(),
         };
         Some(match incident {
@@ -187,7 +191,7 @@ impl RecoverySnapshot {
             IncidentKind::Kept(removal, affected) => (
                 format!("{} that statement {} did not accept", self.changes(affected)?, short(removal))
                     .replacen(" change", " late change", 1),
-                format!("starling history {}", operand(affected.first_document.as_ref()?.as_str())),
+                suggest("history").operand(affected.first_document.as_ref()?.as_str()).to_string(),
             ),
             IncidentKind::Struck(id, Struck::Membership(key)) => (
                 format!("the admission of {} (key {}, statement {})", self.name(*key), short(key), short(id)),
@@ -195,16 +199,16 @@ impl RecoverySnapshot {
             ),
             IncidentKind::Struck(id, Struck::Revocation(key)) => (
                 format!("the revocation of {} (statement {})", self.name(*key), short(id)),
-                format!("starling revoke {key}"),
+                suggest("revoke").operand(key).to_string(),
             ),
             IncidentKind::Struck(id, Struck::Close(invite)) => (
                 format!("the close of invite {} (statement {})", short(invite), short(id)),
-                format!("starling invite close {invite}"),
+                suggest("invite close").operand(invite).to_string(),
             ),
             IncidentKind::Overdue(holders, affected) => (self.overdue(holders, affected)?, readmit(affected)),
             IncidentKind::RefusedPrune(keeper, document) => (
                 format!("a prune by {} that would alter {:?}", self.name(*keeper), document.as_str()),
-                format!("starling compare --doc={} {keeper}", shell_quote(document.as_str())),
+                suggest("compare").operand(keeper).option("--doc", document.as_str()).to_string(),
             ),
             IncidentKind::WithdrawnPrune(keeper) => (
                 format!("a prune by the former keeper {}", self.name(*keeper)),

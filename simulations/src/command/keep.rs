@@ -1,8 +1,8 @@
 //! The output files of `run`: saved runs, HTML reports and JUnit XML.
 
+use starling_api::command::quote;
 use std::path::{Path, PathBuf};
 
-use super::run::quoted;
 use crate::record::data::FullRecord;
 use crate::record::{RunRecord, Verdict};
 use crate::report::page::{self, Beside};
@@ -44,7 +44,7 @@ pub(super) fn keep(
     for (place, record) in records.iter().enumerate() {
         if args.out.is_some() || record.verdict != Verdict::Held || pages.contains(&place) {
             let path = store(directory, record)?;
-            kept[place].explain = Some(format!("{program} explain {}", quoted(&path.to_string_lossy())));
+            kept[place].explain = Some(format!("{program} explain {}", quote(&path.to_string_lossy())));
         }
     }
     for place in pages {

@@ -1,5 +1,6 @@
 //! `processes`: a scenario on real `starling` processes.
 
+use starling_api::command::quote;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, mpsc};
@@ -8,7 +9,7 @@ use std::thread;
 use clap::Args;
 
 use super::keep::{self, Files};
-use super::run::{Seeds, chosen_seeds, finish, load, quoted};
+use super::run::{Seeds, chosen_seeds, finish, load};
 use super::{Console, FAILED, USAGE};
 use crate::processes::drill::{Drill, Drilled};
 use crate::processes::{self, Binaries, support};
@@ -154,7 +155,7 @@ fn refusal(args: &ProcessesArgs, loaded: &Loaded, seeds: &[u64], program: &str) 
         let other = if loaded.is_drill() {
             String::new()
         } else {
-            format!(", or use `{program} run {}`", quoted(&loaded.label))
+            format!(", or use `{program} run {}`", quote(&loaded.label))
         };
         return Some(format!(
             "real processes do not support: {unsupported}\nnext: change the scenario{other}"
@@ -237,7 +238,7 @@ fn replay(args: &ProcessesArgs, loaded: &Loaded, seed: u64, program: &str) -> St
     let binaries = [("--binary", &args.binary), ("--old-binary", &args.old_binary)].map(|(flag, binary)| {
         binary
             .as_ref()
-            .map_or(String::new(), |binary| format!(" {flag} {}", quoted(&binary.to_string_lossy())))
+            .map_or(String::new(), |binary| format!(" {flag} {}", quote(&binary.to_string_lossy())))
     });
-    format!("{program} processes {} --seed {seed}{}", quoted(&loaded.label), binaries.concat())
+    format!("{program} processes {} --seed {seed}{}", quote(&loaded.label), binaries.concat())
 }

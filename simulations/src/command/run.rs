@@ -1,5 +1,6 @@
 //! `run`: runs scenarios with a set of seeds and reports the verdict.
 
+use starling_api::command::quote;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -143,7 +144,7 @@ pub(super) fn prepare(args: &RunArgs, console: &mut Console<'_>) -> io::Result<R
     for path in &args.scenarios {
         match load(path, console)? {
             Ok(scenario) if scenario.is_drill() => {
-                let (program, label) = (console.program, quoted(&scenario.label));
+                let (program, label) = (console.program, quote(&scenario.label));
                 let why = format!(
                     "{label} is a drill, which needs real processes\nnext: {program} processes {label}"
                 );
@@ -352,16 +353,7 @@ fn traced(
 /// Adds the command that repeats the run, which only the caller knows.
 pub(super) fn complete(record: &mut RunRecord, loaded: &Loaded, options: &str, program: &str) {
     let plant = record.planted.as_ref().map_or(String::new(), |defect| format!(" --plant {defect}"));
-    record.replay = format!("{program} run {}{options} --seed {}{plant}", quoted(&loaded.label), record.seed);
-}
-
-/// Quotes `text` as one shell word.
-pub(crate) fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "/._-+:@%".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', "'\\''"))
+    record.replay = format!("{program} run {}{options} --seed {}{plant}", quote(&loaded.label), record.seed);
 }
 
 /// Prints the runs and the files written for them.
@@ -441,7 +433,7 @@ mod tests {
 
     #[test]
     fn a_command_to_paste_survives_any_file_name() {
-        assert_eq!(quoted("dir/two-datacentres-split.toml"), "dir/two-datacentres-split.toml");
-        assert_eq!(quoted("it's mine.toml"), "'it'\\''s mine.toml'");
+        assert_eq!(quote("dir/two-datacentres-split.toml"), "dir/two-datacentres-split.toml");
+        assert_eq!(quote("it's mine.toml"), "'it'\\''s mine.toml'");
     }
 }

@@ -1,12 +1,12 @@
 //! `shrink`: from a saved failing run to a minimal scenario file.
 
+use starling_api::command::quote;
 use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
 
-use super::run::quoted;
 use super::{Console, FAILED, HELD, OutputFormat, USAGE};
 use crate::report::figures::several;
 use crate::report::terminal::harmless;
@@ -84,7 +84,7 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
     if shrinker.is_exhausted() {
         writeln!(console.err, "stopped at --runs-max; a smaller scenario may exist")?;
     }
-    writeln!(console.err, "next: {} run {} --report", console.program, quoted(&file))?;
+    writeln!(console.err, "next: {} run {} --report", console.program, quote(&file))?;
     match console.format {
         OutputFormat::Table => writeln!(console.out, "{file}")?,
         OutputFormat::Json => {

@@ -1,5 +1,6 @@
 //! The commands for saved runs: `replay`, `report` and `explain`.
 
+use starling_api::command::quote;
 use std::io;
 use std::path::Path;
 
@@ -80,7 +81,7 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
         record.replay.clone_from(&before.replay);
     }
     let kept = Kept {
-        explain: Some(format!("{} explain {}", console.program, run::quoted(&path.to_string_lossy()))),
+        explain: Some(format!("{} explain {}", console.program, quote(&path.to_string_lossy()))),
         page: None,
     };
     run::show(&again, &[kept], console)?;

@@ -1,5 +1,6 @@
 //! `run --set`: runs a scenario with every combination of some settings, and compares the results.
 
+use starling_api::command::quote;
 use std::io;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -10,7 +11,7 @@ use clap::Args;
 use serde_json::json;
 use toml::Value;
 
-use super::run::{self, RunArgs, quoted};
+use super::run::{self, RunArgs};
 use super::{Console, FAILED, OutputFormat, USAGE, keep};
 use crate::record::Verdict;
 use crate::record::data::FullRecord;
@@ -131,7 +132,7 @@ fn combine(base: &Loaded, settings: &[Setting]) -> Result<Vec<Combination>, Stri
         let mut file = Value::Table(toml::from_str(&base.toml).map_err(|error| error.to_string())?);
         let mut options = String::new();
         for (Setting { key, .. }, text) in settings.iter().zip(&values) {
-            options += &format!(" --set {}={}", quoted(key), quoted(text));
+            options += &format!(" --set {}={}", quote(key), quote(text));
             *place(&mut file, key)? = text.parse().unwrap_or_else(|_| Value::from(text.as_str()));
         }
         let text = toml::to_string(&file).map_err(|error| error.to_string())?;

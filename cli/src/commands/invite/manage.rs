@@ -6,6 +6,7 @@ use starling_api::charter::{InviteItem, Revoke};
 
 use crate::args::Global;
 use crate::commands::revoke::{self, Prompt, RemovalArgs};
+use crate::commands::when;
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
@@ -55,7 +56,7 @@ async fn list(global: &Global, out: &mut Output) -> Outcome {
             item.role,
             prefix,
             uses,
-            expires,
+            when(&expires, out),
             item.issuer_name,
             joined.join(","),
         ]

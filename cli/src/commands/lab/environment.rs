@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use starling_api::ExitCode as Exit;
-use starling_simulations::internal::shell_word;
+use starling_api::command::quote;
 
 use super::report::Report;
 use crate::failure::{Failure, Outcome};
@@ -37,7 +37,7 @@ pub(super) fn print(report: &Report, chosen: Option<&str>, out: &mut Output) -> 
         out.json(&variables)?;
     } else {
         for (name, value) in &variables {
-            out.line(&format!("export {name}={}", shell_word(value)))?;
+            out.line(&format!("export {name}={}", quote(value)))?;
         }
     }
     Ok(Exit::Done)

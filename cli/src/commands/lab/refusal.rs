@@ -2,6 +2,7 @@
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use starling_api::command::suggest;
 use starling_api::{ClientError, ExitCode as Exit};
 use starling_simulations::internal::LabError;
 
@@ -44,9 +45,8 @@ impl From<LabError> for Refusal {
                 .hint("change the scenario, or omit it to get five nodes"),
             LabError::UnknownName { .. } => new(StatusCode::NOT_FOUND, "unknown-node"),
             LabError::BadRequest(_) => Self::bad_request(&error),
-            LabError::NotRunning { node, .. } => {
-                new(StatusCode::CONFLICT, NOT_RUNNING).hint(format!("run `starling lab start {node}`"))
-            }
+            LabError::NotRunning { node, .. } => new(StatusCode::CONFLICT, NOT_RUNNING)
+                .hint(format!("run `{}`", suggest("lab start").operand(node))),
             LabError::NotAgreed(_) => new(StatusCode::CONFLICT, NOT_AGREED)
                 .hint("heal any links that are cut, or allow a longer timeout"),
             LabError::Failed(_) => new(StatusCode::INTERNAL_SERVER_ERROR, "failed"),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use starling_api::ExitCode as Exit;
 use starling_api::charter::CharterExport;
+use starling_api::command::suggest;
 use starling_api::retention::{ExpiryRule, SetRetention};
 use starling_api::space::{CreateInvite, Invite, Role};
 use starling_crdt::feature::Feature;
@@ -292,7 +293,8 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
     closed.iter().for_each(|invite| note(&format!("invite {invite:.12} no longer works")));
     if args.out.is_some() {
         hint(&format!(
-            "next: back up {file}, and issue a new secret with `starling space bootstrap --admin-key {file}`"
+            "next: back up {file}, and issue a new secret with `{}`",
+            suggest("space bootstrap").option("--admin-key", &file)
         ));
     }
     Ok(Exit::Done)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_api::charter::Revoke;
+use starling_api::command::suggest;
 use starling_api::member::Holder;
 use starling_api::{Code, Problem};
 
@@ -72,11 +73,11 @@ impl Memberships {
                 Vec::from_iter(others.filter(|space| self.has_any(space, std::slice::from_ref(host))));
             if !others.is_empty() {
                 note(&format!(
-                    "warning: {} is also in {}: {}; to remove it there, run `starling revoke {:.12} --all-spaces`",
+                    "warning: {} is also in {}: {}; to remove it there, run `{}`",
                     host.name,
                     counted(others.len() as u64, "other space"),
                     Vec::from_iter(others.iter().map(|space| space.text.as_str())).join(", "),
-                    host.key,
+                    suggest("revoke").operand(format!("{:.12}", host.key)).flag("--all-spaces"),
                 ));
             }
         }

@@ -1,11 +1,10 @@
 //! The operator's commands, as a shell script that repeats them on loopback without the drill.
 
+use starling_api::command::quote;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
-
-use crate::command::quoted;
 
 /// Defines the functions that the lines call.
 const PRELUDE: &str = include_str!("script.sh");
@@ -96,9 +95,9 @@ impl Script {
             return format!("\"$v{}\"", index + 1);
         }
         if !word.contains(&self.root) {
-            return quoted(word);
+            return quote(word);
         }
-        let part = |part: &str| if part.is_empty() { String::new() } else { quoted(part) };
+        let part = |part: &str| if part.is_empty() { String::new() } else { quote(part) };
         Vec::from_iter(word.split(&self.root).map(part)).join("\"$T\"")
     }
 }

@@ -11,13 +11,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
+use starling_api::command::quote;
 use starling_api::status::Warning;
 use tokio::process::{Child, Command};
 
 use super::Halt;
 use super::script::Script;
 use super::secrets::{SHARED, Secret, Secrets, Slot};
-use crate::command::quoted;
 use crate::processes::fleet::{Fleet, Outage};
 use crate::processes::sandbox::Sandbox;
 use crate::processes::{Binaries, ProcessError};
@@ -179,7 +179,7 @@ impl<'a> Site<'a> {
     pub(super) async fn edit(&self, node: usize, file: &str, arguments: &[&str]) -> Result<Output, Halt> {
         self.log(&[&["edit", self.fleet.name(node), file], arguments].concat());
         let mut command = self.command(node);
-        command.env("VISUAL", format!("cp {}", quoted(file)));
+        command.env("VISUAL", format!("cp {}", quote(file)));
         self.execute(node, command, &[&["edit"], arguments].concat()).await
     }
 
@@ -249,7 +249,7 @@ impl<'a> Site<'a> {
                 ));
             }
         };
-        self.script.borrow_mut().capture(&value, &format!("field {}", quoted(&format!(".{path}"))));
+        self.script.borrow_mut().capture(&value, &format!("field {}", quote(&format!(".{path}"))));
         Ok(value)
     }
 
@@ -262,7 +262,7 @@ impl<'a> Site<'a> {
     /// The key of a running host.
     pub(super) async fn key(&self, node: usize) -> Result<String, ProcessError> {
         let key = self.fleet.client(node).status().await?.key;
-        self.script.borrow_mut().capture(&key, &format!("key {}", quoted(self.fleet.name(node))));
+        self.script.borrow_mut().capture(&key, &format!("key {}", quote(self.fleet.name(node))));
         Ok(key)
     }
 

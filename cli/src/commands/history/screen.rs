@@ -1,0 +1,189 @@
+//! A history as people read it: in time order across documents, with concurrent and lost writes marked.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use starling_api::changes::{AnnotatedChange, ChangesQuery};
+use starling_api::retention::OldestVersion;
+
+use super::graph::{self, Row};
+use super::{HistoryArgs, PAGE_ITEMS, describe_pruned, name, note_late, words};
+use crate::commands::reader::Reader;
+use crate::commands::when;
+use crate::failure::Failure;
+use crate::output::{Colour, Output, activity_indicator};
+
+/// The number of changes that are shown without a filter or a limit.
+const CHANGES_DEFAULT: usize = 30;
+/// The longest search for the latest changes of a space. It starts with the documents that changed last on this node.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The changes to show.
+#[derive(Default)]
+struct Listing {
+    changes: Vec<AnnotatedChange>,
+    has_older: bool,
+    is_search_cut_short: bool,
+    pruned: Option<OldestVersion>,
+}
+
+/// What a change's first line says about other changes, by hash.
+#[derive(Default)]
+struct Marks {
+    concurrent: BTreeSet<String>,
+    /// The places at which an open conflict hides the change's value.
+    lost: BTreeMap<String, Vec<String>>,
+}
+
+pub(super) async fn show(reader: &Reader, args: &HistoryArgs, out: &mut Output) -> Result<(), Failure> {
+    let indicator = activity_indicator("reading the history");
+    let listing = read(reader, args).await?;
+    let marks = marks(reader, &listing.changes, args).await?;
+    let late = reader.late_changes(&args.late_query()).await;
+    drop(indicator);
+    let rows = if args.graph { graph::draw(listing.changes.iter().map(|it| &it.item)) } else { Vec::new() };
+    for (index, change) in listing.changes.iter().enumerate() {
+        print(change, &marks, rows.get(index).unwrap_or(&Row::default()), args, out)?;
+        note_late(&change.item, &late, out)?;
+    }
+    let footer = [
+        listing.changes.is_empty().then(|| "no changes".to_owned()),
+        (listing.has_older && args.limit.is_none())
+            .then(|| "for older changes, use --limit N or --since TIME".to_owned()),
+        listing
+            .is_search_cut_short
+            .then(|| "only recently changed documents were searched; --since searches all".to_owned()),
+        listing.pruned.filter(|_| !listing.has_older).map(|oldest| describe_pruned(&oldest, out)),
+    ];
+    Ok(footer.into_iter().flatten().try_for_each(|line| out.prose((None, ""), (Some(Colour::Dim), &line)))?)
+}
+
+async fn read(reader: &Reader, args: &HistoryArgs) -> Result<Listing, Failure> {
+    let default = if args.is_filtered() { usize::MAX } else { CHANGES_DEFAULT };
+    let limit = args.limit.map_or(default, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    // One more shows whether there are older ones.
+    let wanted = limit.saturating_add(1);
+    let few = u32::try_from(wanted).ok().filter(|wanted| u64::from(*wanted) <= PAGE_ITEMS);
+    let (mut listing, mut query, began) = (Listing::default(), args.query(), Instant::now());
+    query.limit = Some(PAGE_ITEMS as u32);
+    match args.doc {
+        Some(_) => query.limit = few.or(query.limit),
+        None => query.per_document = few,
+    }
+    loop {
+        let page = reader.history(args.doc.as_deref(), &query).await?;
+        listing.changes.extend(page.items);
+        (query.after, listing.pruned) = (page.next, page.pruned);
+        let is_full = listing.changes.len() >= wanted;
+        if args.doc.is_none() && (is_full || query.after.is_none()) {
+            // The sort is stable, so a document's changes within one second stay in causal order.
+            listing.changes.sort_by_cached_key(|change| Reverse(time(change)));
+            listing.changes.truncate(wanted);
+            if is_full && query.per_document.is_some() {
+                query.since = listing.changes.last().and_then(time).map(|time| time.to_string());
+            }
+        }
+        listing.is_search_cut_short = args.doc.is_none()
+            && is_full
+            && query.after.is_some()
+            && args.since.is_none()
+            && began.elapsed() > SEARCH_TIME_MAX;
+        if query.after.is_none() || listing.is_search_cut_short || (is_full && args.doc.is_some()) {
+            listing.has_older = listing.changes.len() > limit;
+            listing.changes.truncate(limit);
+            return Ok(listing);
+        }
+    }
+}
+
+fn time(change: &AnnotatedChange) -> Option<Timestamp> {
+    change.item.writer.claimed_time.as_ref()?.parse().ok()
+}
+
+async fn marks(reader: &Reader, changes: &[AnnotatedChange], args: &HistoryArgs) -> Result<Marks, Failure> {
+    let mut documents = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for AnnotatedChange { item, .. } in changes {
+        documents.entry(&item.doc).or_default().insert(&item.writer.change);
+    }
+    let (mut marks, mut conflicts) = (Marks::default(), Vec::new());
+    for (doc, listed) in documents {
+        conflicts.extend(reader.conflicts(doc).await);
+        let is_whole = args.doc.is_some() && !args.is_filtered();
+        let fetched =
+            if is_whole || listed.len() < 2 { Vec::new() } else { newest_until(reader, doc, listed).await? };
+        let causal = Vec::from_iter(if is_whole { changes } else { &fetched }.iter().map(|it| &it.item));
+        let rows = graph::draw(causal.iter().copied()).into_iter().zip(causal);
+        marks
+            .concurrent
+            .extend(rows.filter(|(row, _)| row.is_concurrent).map(|(_, it)| it.writer.change.clone()));
+    }
+    for conflict in conflicts {
+        for value in conflict.values {
+            let Some(change) = value.change else { continue };
+            if !value.shown {
+                marks.lost.entry(change.clone()).or_default().push(conflict.pointer.clone());
+            }
+            marks.concurrent.insert(change);
+        }
+    }
+    Ok(marks)
+}
+
+/// A document's changes in causal order, down to the oldest of `hashes`. A filter leaves gaps that look like branches.
+async fn newest_until(
+    reader: &Reader,
+    doc: &str,
+    mut hashes: BTreeSet<&str>,
+) -> Result<Vec<AnnotatedChange>, Failure> {
+    let (mut changes, mut query) = (Vec::new(), ChangesQuery::default());
+    loop {
+        query.limit = Some((changes.len() + hashes.len()).min(PAGE_ITEMS as usize) as u32);
+        let page = reader.history(Some(doc), &query).await?;
+        page.items.iter().for_each(|change| _ = hashes.remove(change.item.writer.change.as_str()));
+        changes.extend(page.items);
+        query.after = page.next;
+        if hashes.is_empty() || query.after.is_none() {
+            return Ok(changes);
+        }
+    }
+}
+
+fn print(
+    change: &AnnotatedChange,
+    marks: &Marks,
+    row: &Row,
+    args: &HistoryArgs,
+    out: &mut Output,
+) -> io::Result<()> {
+    let AnnotatedChange { item, message, unit, token, .. } = change;
+    let hash = &item.writer.change;
+    row.join.iter().try_for_each(|line| out.line(line))?;
+    let doc = if args.doc.is_none() { format!("  {}", item.doc) } else { String::new() };
+    let time = item.writer.claimed_time.as_deref();
+    let time =
+        time.map_or(
+            "invalid time".to_owned(),
+            |time| if args.verbose { time.to_owned() } else { when(time, out) },
+        );
+    out.whole_line(&[
+        (None, &row.head),
+        (Some(Colour::Yellow), &out.id(hash)),
+        (None, &doc),
+        (Some(Colour::Dim), &format!("  {}  {time}", name(&item.writer, out))),
+        (Some(Colour::Yellow), if marks.concurrent.contains(hash) { "  concurrent" } else { "" }),
+    ])?;
+    let indent = format!("{}    ", row.body);
+    let labelled = [("message", message), ("unit", unit), ("token", token)];
+    for (label, text) in labelled.iter().filter_map(|(label, text)| Some((label, text.as_deref()?))) {
+        out.indented(&indent, (Some(Colour::Dim), &format!("{label}: {text}")))?;
+    }
+    words(item).try_for_each(|line| out.pieces(&[(None, &indent), (None, &line)]))?;
+    for pointer in marks.lost.get(hash).into_iter().flatten() {
+        let place = if pointer.is_empty() { "the document" } else { pointer };
+        out.indented(&indent, (Some(Colour::Red), &format!("lost: a concurrent change decides {place}")))?;
+    }
+    row.split.iter().try_for_each(|line| out.line(line))
+}

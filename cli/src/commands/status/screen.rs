@@ -1,0 +1,352 @@
+//! The status of a node on a terminal: the verdict first, then the members that it is about.
+
+use std::io;
+
+use futures::future::try_join_all;
+use starling_api::command::suggest;
+use starling_api::fleet::Host;
+use starling_api::member::{Member, MemberState, Nodes, Wait};
+use starling_api::past::ConflictsQuery;
+use starling_api::space::{JoinState, Space};
+use starling_api::status::{FreshnessState, FullStatus, Warning};
+use starling_api::{Client, ClientError, warning};
+
+use super::{SPACES_LISTED_MAX, describe_progress, needs_retention};
+use crate::across::{self, SPACES_AT_ONCE_MAX};
+use crate::commands::members::health;
+use crate::commands::{about, counted, space};
+use crate::failure::Failure;
+use crate::output::{Colour, Health, Output};
+use crate::wrap::width;
+
+/// Most members of a space, or hosts, that are listed.
+const MEMBERS_LISTED_MAX: usize = 8;
+/// In a larger space, members are not asked for their current state.
+const MEMBERS_ASKED_MAX: usize = 32;
+/// How long members may take to report their current state.
+const ASK_TIMEOUT_MS: u64 = 500;
+
+/// A part of a verdict.
+type Finding = (Health, String);
+
+/// A space, or all spaces of a hub.
+struct Section {
+    title: String,
+    findings: Vec<Finding>,
+    facts: String,
+    rows: Vec<Row>,
+    /// The space that a suggested command must name.
+    selector: Option<String>,
+    has_conflicts: bool,
+}
+
+struct Row {
+    health: Health,
+    name: String,
+    cells: [String; 2],
+}
+
+pub(super) async fn show(
+    client: &Client,
+    full: &FullStatus,
+    all: bool,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let spaces = &full.status.spaces;
+    let mut sections = Vec::new();
+    if all || spaces.len() <= SPACES_LISTED_MAX {
+        for labels in across::labels(spaces).chunks(SPACES_AT_ONCE_MAX) {
+            let found =
+                labels.iter().filter_map(|label| Some((spaces.iter().find(|it| it.id == label.id)?, label)));
+            sections.extend(
+                try_join_all(found.map(|(space, label)| read_space(client, full, space, &label.text)))
+                    .await?,
+            );
+        }
+    } else {
+        sections.push(read_fleet(client, full).await);
+    }
+    Ok(print(full, &sections, all, out)?)
+}
+
+async fn read_space(
+    client: &Client,
+    full: &FullStatus,
+    space: &Space,
+    label: &str,
+) -> Result<Section, ClientError> {
+    let mut members = client.members(&space.id).await?.items;
+    let alive = Vec::from_iter(members.iter().filter(|member| member.state == MemberState::Alive));
+    if full.status.spaces.len() <= SPACES_LISTED_MAX
+        && members.len() <= MEMBERS_ASKED_MAX
+        && alive.iter().any(|member| member.in_sync != Some(true))
+    {
+        // A heartbeat is usually older than the last write. The answers to a wait replace it.
+        let wait =
+            Wait { doc: None, nodes: Nodes::AtLeast(alive.len() as u32 + 1), timeout_ms: ASK_TIMEOUT_MS };
+        if client.wait(&space.id, &wait).await.is_ok() {
+            members = client.members(&space.id).await?.items;
+        }
+    }
+    let mut conflicts = None;
+    if full.status.warnings.iter().any(|it| it.code == warning::CONFLICTS.code) {
+        let page = client.space_conflicts(&space.id, &ConflictsQuery::default()).await?;
+        conflicts = match (page.items.len() as u64, page.next) {
+            (0, None) => None,
+            (0, Some(_)) => Some("open conflicts".to_owned()),
+            (count, None) => Some(counted(count, "conflict")),
+            (count, Some(_)) => Some(format!("{count} or more conflicts")),
+        };
+    }
+    Ok(space_section(full, space, label, members, conflicts))
+}
+
+fn space_section(
+    full: &FullStatus,
+    space: &Space,
+    label: &str,
+    mut members: Vec<Member>,
+    conflicts: Option<String>,
+) -> Section {
+    members.retain(|member| !health::is_written_off(member));
+    let total = members.len();
+    members.retain(|member| member.state != MemberState::Own && follows(full, member.state));
+    let mut findings = Vec::from_iter(own_state(full, space));
+    if space.state == JoinState::Joined {
+        let states = Vec::from_iter(members.iter().map(|member| member.state));
+        findings.extend(absences(&states, total, "member"));
+        findings.extend(lags(space, &members));
+    } else {
+        // This node's view of the members is not updated.
+        members.clear();
+    }
+    if findings.is_empty() {
+        let state =
+            if members.iter().all(|member| member.in_sync == Some(true)) { "in sync" } else { "reachable" };
+        findings.push((
+            Health::Good,
+            match members.len() + 1 {
+                1 if total == 1 => "no other members".to_owned(),
+                count if count == total => format!("all {total} members {state}"),
+                count => format!("{count} of {total} members {state}; this metered node follows no others"),
+            },
+        ));
+    }
+    let has_conflicts = conflicts.is_some();
+    findings.extend(conflicts.map(|text| (Health::Doubtful, text)));
+    let role = space.role.map(|role| format!(" · {role}")).unwrap_or_default();
+    Section {
+        title: label.to_owned(),
+        findings,
+        facts: format!("{}{role}", counted(space.documents, "document")),
+        rows: members.iter().map(|member| member_row(member, space)).collect(),
+        selector: (full.status.spaces.len() > 1)
+            .then(|| if label == space.name { label.to_owned() } else { space.id.clone() }),
+        has_conflicts,
+    }
+}
+
+/// A metered node hears only from its neighbours.
+fn follows(full: &FullStatus, state: MemberState) -> bool {
+    state != MemberState::Unknown || !full.network.as_ref().is_some_and(|network| network.metered)
+}
+
+/// The reason that this node's copy cannot be relied on, if there is one.
+fn own_state(full: &FullStatus, space: &Space) -> Option<Finding> {
+    let first_sync = full.first_syncs.iter().find(|progress| progress.space == space.id);
+    let freshness = full.freshness.iter().find(|freshness| freshness.space == space.id);
+    Some(match (space.state, first_sync) {
+        (JoinState::Joining, _) if space.is_revoked() => (Health::Bad, "this node is revoked".to_owned()),
+        (JoinState::Joining, _) => (Health::Bad, "not joined yet".to_owned()),
+        (_, Some(progress)) => (Health::Doubtful, format!("first sync: {}", describe_progress(progress))),
+        _ if freshness?.state == FreshnessState::Waiting => (Health::Doubtful, "not synced yet".to_owned()),
+        _ => return None,
+    })
+}
+
+fn absences(states: &[MemberState], total: usize, noun: &str) -> impl Iterator<Item = Finding> {
+    let kinds: [(&[MemberState], _, _); 3] = [
+        (&[MemberState::Suspect, MemberState::Away], Health::Bad, "unreachable"),
+        (&[MemberState::Left], Health::Doubtful, "shut down"),
+        (&[MemberState::Unknown], Health::Doubtful, "not seen yet"),
+    ];
+    kinds.into_iter().filter_map(move |(kind, health, words)| {
+        let count = states.iter().filter(|state| kind.contains(state)).count();
+        (count > 0).then(|| (health, format!("{count} of {} {words}", counted(total as u64, noun))))
+    })
+}
+
+fn lags(space: &Space, members: &[Member]) -> Vec<Finding> {
+    let differing =
+        members.iter().filter(|member| member.state == MemberState::Alive && member.in_sync == Some(false));
+    let (ahead, others): (Vec<_>, Vec<_>) =
+        differing.partition(|member| member.changes > Some(space.changes));
+    let own = (!ahead.is_empty()).then(|| "this node is behind".to_owned());
+    let others =
+        (!others.is_empty()).then(|| format!("{} not in sync", counted(others.len() as u64, "member")));
+    own.into_iter().chain(others).map(|text| (Health::Doubtful, text)).collect()
+}
+
+fn member_row(member: &Member, space: &Space) -> Row {
+    let sync = health::sync(member, space.changes);
+    let cells = match member.state {
+        MemberState::Alive => [sync.unwrap_or_else(|| "alive".to_owned()), health::round_trip(member)],
+        // What it held when it was last heard says nothing about what it has written since.
+        _ => [
+            health::state(member.state, member.since_ms),
+            sync.filter(|_| member.in_sync == Some(false)).unwrap_or_default(),
+        ],
+    };
+    Row { health: health::of(member), name: member.name.clone(), cells }
+}
+
+/// Summarises all spaces of a hub.
+async fn read_fleet(client: &Client, full: &FullStatus) -> Section {
+    let spaces = &full.status.spaces;
+    let hosts = Vec::from_iter(full.hosts.iter().filter(|host| follows(full, host.state)));
+    // An older node lacks this route.
+    let sites = client.fleet().await.map(|fleet| fleet.sites).unwrap_or_default();
+    let states = Vec::from_iter(hosts.iter().map(|host| host.state));
+    let mut findings = Vec::from_iter(absences(&states, hosts.len() + 1, "host"));
+    let conflicted = sites.iter().filter(|site| site.conflicts > 0).count();
+    let counts = [
+        (spaces.iter().filter(|space| own_state(full, space).is_some()).count(), "not ready"),
+        (sites.iter().filter(|site| site.state == "behind").count(), "behind"),
+        (conflicted, "with conflicts"),
+    ];
+    if findings.is_empty() {
+        let text = if hosts.is_empty() {
+            "no other hosts".to_owned()
+        } else {
+            format!("all {} hosts reachable", hosts.len() + 1)
+        };
+        findings.push((Health::Good, text));
+    }
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    findings.extend(
+        counts
+            .map(|(count, words)| (Health::Doubtful, format!("{} {words}", counted(count as u64, "space")))),
+    );
+    Section {
+        title: counted(spaces.len() as u64, "space"),
+        findings,
+        facts: counted(spaces.iter().map(|space| space.documents).sum(), "document"),
+        rows: hosts.into_iter().map(|host| host_row(host, spaces.len() as u64)).collect(),
+        selector: Some("*".to_owned()),
+        has_conflicts: conflicted > 0,
+    }
+}
+
+fn host_row(host: &Host, spaces: u64) -> Row {
+    let (mut health, mut detail) = (health::of_state(host.state), String::new());
+    if host.hub && host.state == MemberState::Alive && host.spaces < spaces {
+        (health, detail) = (Health::Doubtful, format!("in only {} of {spaces} spaces", host.spaces));
+    }
+    Row { health, name: host.name.clone(), cells: [health::state(host.state, host.since_ms), detail] }
+}
+
+fn print(full: &FullStatus, sections: &[Section], all: bool, out: &mut Output) -> io::Result<()> {
+    let status = &full.status;
+    // The verdicts already state these.
+    let is_covered = |code: &str| [warning::CONFLICTS.code, warning::MEMBERS_AWAY.code].contains(&code);
+    let warnings = Vec::from_iter(status.warnings.iter().filter(|it| !is_covered(&it.code)));
+    let count = if warnings.is_empty() {
+        String::new()
+    } else {
+        format!(" · {}", counted(warnings.len() as u64, "warning"))
+    };
+    out.pieces(&[
+        (Some(Colour::Bold), &status.name),
+        (None, &format!(" · Starling {} · up {}", status.version, about(status.uptime_ms))),
+        (Some(Colour::Yellow), &count),
+    ])?;
+    out.line("")?;
+    if sections.is_empty() {
+        out.sentence("not in any space; run `starling space create NAME` or `starling join TICKET`")?;
+    }
+    let title_width = sections.iter().map(|section| width(&section.title)).max().unwrap_or_default();
+    for section in sections {
+        print_verdict(section, title_width, out)?;
+        let lists_all = all || (sections.len() == 1 && section.rows.len() <= MEMBERS_LISTED_MAX);
+        let mut rows =
+            Vec::from_iter(section.rows.iter().filter(|row| lists_all || row.health != Health::Good));
+        rows.sort_by_key(|row| if lists_all { Health::Good } else { row.health });
+        print_rows(&rows, if all { usize::MAX } else { MEMBERS_LISTED_MAX }, out)?;
+    }
+    warnings.into_iter().try_for_each(|warning| print_warning(warning, out))?;
+    let Some(next) = next_step(full, sections) else { return Ok(()) };
+    out.line("")?;
+    out.next("next: ", &next)
+}
+
+pub(super) fn print_warning(warning: &Warning, out: &mut Output) -> io::Result<()> {
+    out.line("")?;
+    out.prose((Some(Colour::Yellow), "warning: "), (None, &warning.message))?;
+    out.prose((None, "  "), (Some(Colour::Dim), &warning.why))?;
+    out.next("  next: ", &warning.command)
+}
+
+/// The facts stand at the right, if they fit.
+fn print_verdict(section: &Section, title_width: usize, out: &mut Output) -> io::Result<()> {
+    let title = format!("{:title_width$}   ", section.title);
+    let verdict = Vec::from_iter(section.findings.iter().map(|(_, text)| text.as_str())).join(" · ");
+    let colour = section.findings.iter().map(|(health, _)| *health).min().map(Health::colour);
+    let room = out.columns().min(80).saturating_sub(width(&title) + width(&verdict));
+    if room < width(&section.facts) + 2 {
+        out.prose((Some(Colour::Bold), &title), (colour, &verdict))?;
+        return out.pieces(&[(None, &" ".repeat(width(&title))), (Some(Colour::Dim), &section.facts)]);
+    }
+    let facts = format!("{:>room$}", section.facts);
+    out.pieces(&[(Some(Colour::Bold), &title), (colour, &verdict), (Some(Colour::Dim), &facts)])
+}
+
+fn print_rows(rows: &[&Row], listed_max: usize, out: &mut Output) -> io::Result<()> {
+    let (listed, rest) = rows.split_at(rows.len().min(listed_max));
+    let widest = |cell: fn(&Row) -> &str| listed.iter().map(|row| width(cell(row))).max().unwrap_or_default();
+    let (name_width, first_width) = (widest(|row| &row.name), widest(|row| &row.cells[0]));
+    for Row { health, name, cells: [first, second] } in listed {
+        let text = format!(" {name:name_width$}   {first:first_width$}   {second}");
+        out.pieces(&[(None, "  "), (Some(health.colour()), health.mark()), (None, text.trim_end())])?;
+    }
+    if !rest.is_empty() {
+        out.pieces(&[(Some(Colour::Dim), &format!("  and {} more; --all lists them", rest.len()))])?;
+    }
+    Ok(())
+}
+
+fn next_step(full: &FullStatus, sections: &[Section]) -> Option<String> {
+    let in_space = |command: String, space: Option<&String>| match space {
+        Some(space) => starling_api::command::in_space(&command, space),
+        None => command,
+    };
+    if let Some(section) = sections.iter().find(|section| section.has_conflicts) {
+        return Some(in_space("starling conflicts".to_owned(), section.selector.as_ref()));
+    }
+    if sections.iter().flat_map(|section| &section.rows).any(|row| row.health == Health::Bad) {
+        return Some("starling doctor".to_owned());
+    }
+    let prunable = full.usage.iter().find(|usage| needs_retention(usage))?;
+    let retention = suggest("space retention").operand("30d").to_string();
+    let command = in_space(retention, Some(&prunable.space).filter(|_| full.status.spaces.len() > 1));
+    Some(format!("{command}  # most of the space is history"))
+}
+
+/// The status of a node that does not run.
+pub(super) fn print_stopped(spaces: &[Space], version: &str, out: &mut Output) -> io::Result<()> {
+    out.pieces(&[(Some(Colour::Red), "stopped"), (None, &format!(" · Starling {version}"))])?;
+    out.line("")?;
+    for space in spaces.iter().take(SPACES_LISTED_MAX) {
+        let role = space.role.map_or(space::state(space), |role| role.name());
+        let facts = format!(
+            "{} · {} · {role}",
+            counted(space.members, "member"),
+            counted(space.documents, "document")
+        );
+        out.prose((Some(Colour::Bold), &format!("{}   ", space.name)), (None, &facts))?;
+    }
+    match spaces.len().checked_sub(SPACES_LISTED_MAX + 1) {
+        Some(more) => out.line(&format!("and {} more; --all lists them", more + 1)),
+        None if spaces.is_empty() => out.line("not in any space"),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,234 @@
+//! Waits for other nodes to confirm a write, and reports those that did not.
+
+use std::time::{Duration, Instant};
+
+use starling_api::client::Confirm;
+use starling_api::document::Confirmed;
+use starling_api::member::{Holder, MemberState, Nodes, Wait, Waited};
+use starling_api::{ExitCode as Exit, fleet};
+
+use crate::args::ConfirmArgs;
+use crate::connect::Session;
+use crate::failure::Failure;
+use crate::output::note;
+
+/// Default of `--timeout`.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+/// The first and the longest request of a wait for named members.
+const REQUEST_TIME_MIN: Duration = Duration::from_secs(1);
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
+/// Most members that a message on a terminal names.
+const NAMES_MAX: usize = 8;
+
+/// The hint after an unconfirmed write.
+const UNCONFIRMED_HINT: &str = "check `starling members`; the data is durable on this node and will replicate when the others are \
+     reachable";
+
+impl ConfirmArgs {
+    /// The part that the node waits for as it writes.
+    pub(crate) fn count(&self) -> Option<Confirm> {
+        self.confirm.map(|nodes| Confirm { nodes, timeout: self.timeout.unwrap_or(TIMEOUT_DEFAULT) })
+    }
+
+    pub(crate) fn is_given(&self) -> bool {
+        self.confirm.is_some() || !self.confirm_from.is_empty()
+    }
+
+    /// Refuses a `--confirm-from` that no member could satisfy. Call it before writing.
+    pub(crate) async fn check(&self, session: &Session, space: &str) -> Result<(), Failure> {
+        if self.confirm_from.is_empty() {
+            return Ok(());
+        }
+        let mut members = session.client.members(space).await?.items;
+        members.retain(|member| member.state != MemberState::Own);
+        let is_unmatched =
+            |pattern: &&String| !members.iter().any(|member| fleet::matches(pattern, &member.name));
+        let Some(pattern) = self.confirm_from.iter().find(is_unmatched) else { return Ok(()) };
+        Err(Failure::new(
+            Exit::NotFound,
+            "unknown-member",
+            format!("no other member's name matches {pattern:?}"),
+        )
+        .because("nothing was written")
+        .next("`starling members` shows the names"))
+    }
+}
+
+/// Waits until each pattern of `--confirm-from` matches another member that has the document, or the whole space.
+/// `counted` is the result of `--confirm`, and gains the holders.
+pub(super) async fn await_named(
+    session: &Session,
+    space: &str,
+    doc: Option<&str>,
+    args: &ConfirmArgs,
+    counted: &mut Option<Confirmed>,
+) -> Result<(), Failure> {
+    if args.confirm_from.is_empty() || counted.as_ref().is_some_and(|counted| !counted.satisfied) {
+        return Ok(());
+    }
+    let confirmed = counted.get_or_insert_with(|| confirmed(Nodes::AtLeast(1), Waited::default()));
+    let deadline = Instant::now() + args.timeout.unwrap_or(TIMEOUT_DEFAULT);
+    let (mut holders, mut request_time) = (1, REQUEST_TIME_MIN);
+    let mut waited = None::<Waited>;
+    loop {
+        let is_unmet =
+            |pattern: &&String| !confirmed.holders.iter().any(|holder| fleet::matches(pattern, &holder.name));
+        let (unmet, left) =
+            (args.confirm_from.iter().find(is_unmet), deadline.saturating_duration_since(Instant::now()));
+        (confirmed.count, confirmed.satisfied) = (confirmed.holders.len() as u64, unmet.is_none());
+        let Some(pattern) = unmet else { return Ok(()) };
+        if let Some(waited) = waited.filter(|_| left.is_zero()) {
+            let absent = waited.missing.into_iter().chain(waited.not_waited_for);
+            confirmed.missing = absent.filter(|member| fleet::matches(pattern, &member.name)).collect();
+            let failure = unconfirmed(
+                format!("written locally, but confirmed by no member that matches {pattern:?}"),
+                &confirmed.missing,
+                &[],
+            );
+            return Err(with_holders(failure, &confirmed.holders));
+        }
+        // A node waits only for a count, so ask for one more holder each time.
+        let answer = wait(session, space, doc, Nodes::AtLeast(holders + 1), left.min(request_time)).await?;
+        holders = answer.holders.len() as u32;
+        if !answer.satisfied {
+            request_time = (2 * request_time).min(REQUEST_TIME_MAX);
+        }
+        // The first holder is this node.
+        confirmed.holders.extend(answer.holders.iter().skip(1).cloned());
+        confirmed.holders.sort();
+        confirmed.holders.dedup();
+        waited = Some(answer);
+    }
+}
+
+/// Waits until other nodes have all of this node's changes in the space. Used by commands that write many documents.
+pub(crate) async fn confirm_all(session: &Session, space: &str, args: &ConfirmArgs) -> Result<(), Failure> {
+    let mut counted = None;
+    if let Some(Confirm { nodes, timeout }) = args.count() {
+        // The route counts this node too.
+        let with_own = match nodes {
+            Nodes::All => Nodes::All,
+            Nodes::AtLeast(count) => Nodes::AtLeast(count.saturating_add(1)),
+        };
+        judge(counted.insert(confirmed(nodes, wait(session, space, None, with_own, timeout).await?)))?;
+    }
+    await_named(session, space, None, args, &mut counted).await
+}
+
+async fn wait(
+    session: &Session,
+    space: &str,
+    doc: Option<&str>,
+    nodes: Nodes,
+    time: Duration,
+) -> Result<Waited, Failure> {
+    let timeout_ms = u64::try_from(time.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
+    session.client.wait(space, &Wait { doc: doc.map(str::to_owned), nodes, timeout_ms }).await.map_err(
+        |error| {
+            let what = "written locally, but confirmation failed";
+            Failure::new(Exit::Unconfirmed, "unconfirmed", what).caused_by(&error).next(UNCONFIRMED_HINT)
+        },
+    )
+}
+
+fn confirmed(asked: Nodes, Waited { holders, missing, not_waited_for, satisfied }: Waited) -> Confirmed {
+    // The first holder is this node.
+    let holders = Vec::from_iter(holders.into_iter().skip(1));
+    Confirmed {
+        asked,
+        count: holders.len() as u64,
+        satisfied,
+        holders,
+        missing,
+        not_waited_for,
+        problem: None,
+    }
+}
+
+/// Fails if too few nodes confirmed, and otherwise names those that were not waited for.
+pub(super) fn judge(confirmed: &Confirmed) -> Result<(), Failure> {
+    if confirmed.satisfied {
+        note_left_out(&confirmed.not_waited_for);
+        return Ok(());
+    }
+    let asked = match confirmed.asked {
+        Nodes::All => (confirmed.count + confirmed.missing.len() as u64).max(1).to_string(),
+        Nodes::AtLeast(count) => count.to_string(),
+    };
+    let what = format!("written locally, but confirmed by {} of {asked} other nodes", confirmed.count);
+    if let Some(problem) = &confirmed.problem {
+        let failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
+        return Err(failure
+            .because(format!("cannot request confirmation: {problem}"))
+            .next(UNCONFIRMED_HINT));
+    }
+    Err(with_holders(unconfirmed(what, &confirmed.missing, &confirmed.not_waited_for), &confirmed.holders))
+}
+
+fn with_holders(failure: Failure, holders: &[Holder]) -> Failure {
+    if holders.is_empty() { failure } else { failure.because(format!("confirmed by: {}", names(holders))) }
+}
+
+/// Names on stderr the members that a successful confirmation did not wait for.
+pub(crate) fn note_left_out(members: &[Holder]) {
+    if !members.is_empty() {
+        note(&format!("away, not waited for: {}", names(members)));
+    }
+}
+
+/// Returns the failure for too few confirmations, naming the missing and away members.
+pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Holder]) -> Failure {
+    let mut failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
+    for (why, holders) in [("missing", missing), ("away, not waited for", not_waited_for)] {
+        if !holders.is_empty() {
+            failure = failure.because(format!("{why}: {}", names(holders)));
+        }
+    }
+    if missing.is_empty() && not_waited_for.is_empty() {
+        failure = failure.because("there are no more members to wait for");
+    }
+    failure.next(UNCONFIRMED_HINT)
+}
+
+/// Joins the holders' names with commas.
+fn names(holders: &[Holder]) -> String {
+    if holders.is_empty() {
+        return "nobody".to_owned();
+    }
+    holders.iter().map(|holder| holder.name.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+/// Like [`names`], with the first few in alphabetical order and the number of others.
+pub(crate) fn few_names(holders: &[Holder]) -> String {
+    let mut sorted = holders.to_vec();
+    sorted.sort_by(|a, b| a.name.cmp(&b.name));
+    match sorted.split_at_checked(NAMES_MAX) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", names(first), rest.len()),
+        _ => names(&sorted),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::Global;
+    use crate::output::Format;
+
+    #[tokio::test]
+    async fn a_wait_that_fails_after_the_writes_is_no_refusal_of_them() {
+        let global = Global {
+            node: Some("unix:/nonexistent/api.sock".to_owned()),
+            token_file: None,
+            ca_cert: None,
+            space: None,
+            output: Format::Table,
+            data_dir: None,
+            given: Default::default(),
+        };
+        let session = Session::open(&global).unwrap();
+        let args = ConfirmArgs { confirm: Some(Nodes::All), ..ConfirmArgs::default() };
+        let failure = confirm_all(&session, "s", &args).await.unwrap_err();
+        assert_eq!(failure.exit(), Exit::Unconfirmed, "{}", failure.summary());
+        assert!(failure.summary().starts_with("written locally"), "{}", failure.summary());
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the commands in a message, and adds the selected space to them.
+//!
+//! A command in a message stands between backticks. `starling_api::command` builds those that have arguments.
+
+use std::sync::{Mutex, PoisonError};
+
+use starling_api::command::in_space;
+
+/// The start of a command in a message.
+const OPENING: &str = "`starling ";
+
+/// The space that a pasted command must name. It is global because messages are printed from everywhere.
+static SPACE: Mutex<Option<String>> = Mutex::new(None);
+
+/// Sets the space of the commands in later messages.
+pub(crate) fn select_space(space: Option<&str>) {
+    *SPACE.lock().unwrap_or_else(PoisonError::into_inner) = space.map(str::to_owned);
+}
+
+/// Adds the selected space to a command line.
+pub(crate) fn command(line: impl ToString) -> String {
+    match &*SPACE.lock().unwrap_or_else(PoisonError::into_inner) {
+        Some(space) => in_space(&line.to_string(), space),
+        None => line.to_string(),
+    }
+}
+
+/// Adds the selected space to the commands in a message.
+pub(crate) fn message(text: &str) -> String {
+    let part = |part| match part {
+        Part::Prose(text) => text.to_owned(),
+        Part::Command(line) => format!("`{}`", command(line)),
+    };
+    parts(text).into_iter().map(part).collect()
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Part<'a> {
+    Prose(&'a str),
+    /// Without its backticks.
+    Command(&'a str),
+}
+
+/// Splits a message into prose and commands.
+pub(crate) fn parts(mut text: &str) -> Vec<Part<'_>> {
+    let mut parts = Vec::new();
+    while let Some(start) = text.find(OPENING)
+        && let Some(length) = command_length(&text[start + 1..])
+    {
+        parts.extend([Part::Prose(&text[..start]), Part::Command(&text[start + 1..][..length])]);
+        text = &text[start + length + 2..];
+    }
+    parts.push(Part::Prose(text));
+    parts
+}
+
+/// The offset of the first backtick that is not quoted.
+fn command_length(text: &str) -> Option<usize> {
+    let (mut is_quoted, mut characters) = (false, text.char_indices());
+    loop {
+        match characters.next()? {
+            (_, '\'') => is_quoted = !is_quoted,
+            (_, '\\') if !is_quoted => drop(characters.next()),
+            (offset, '`') if !is_quoted => return Some(offset),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_api::command::suggest;
+
+    use super::*;
+
+    #[test]
+    fn a_quoted_backtick_does_not_end_a_command() {
+        let line = suggest("get").operand("it's `starling ls`").to_string();
+        let text = format!("run `{line}`, not `df` or `starling x");
+        let expected = [Part::Prose("run "), Part::Command(&line), Part::Prose(", not `df` or `starling x")];
+        assert_eq!(parts(&text), expected);
+    }
+}
