@@ -395,7 +395,12 @@ pub(crate) fn note(text: &str) {
         .into_iter()
         .find(|label| text.starts_with(label))
         .unwrap_or_default();
-    let text = hanging(label, &suggest::message(&text[label.len()..]), Stderr::detect().columns);
+    labelled_note(label, &text[label.len()..]);
+}
+
+/// Like `note`, with the text indented after a label.
+pub(crate) fn labelled_note(label: &str, text: &str) {
+    let text = hanging(label, &suggest::message(text), Stderr::detect().columns);
     // There is nowhere to report a closed stderr.
     let _ = writeln!(io::stderr(), "{text}");
 }

@@ -133,7 +133,8 @@ pub(crate) fn file(files: &[File], path: &str) -> Option<Reply> {
 }
 
 pub(crate) fn error(status: StatusCode, detail: &str) -> Reply {
-    response(status, JSON, json!({ "detail": detail }).to_string())
+    let code = if status == StatusCode::FORBIDDEN { "not-allowed" } else { "failed" };
+    response(status, JSON, json!({ "status": status.as_u16(), "code": code, "detail": detail }).to_string())
 }
 
 pub(crate) fn response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Reply {

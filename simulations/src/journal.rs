@@ -41,6 +41,8 @@ pub(crate) struct OwnWrite {
     pub(crate) at: Time,
     pub(crate) node: usize,
     pub(crate) operation: Rc<Operation>,
+    /// The number of its `[[write]]` table, from 1.
+    table: u64,
 }
 
 /// The scenario's own writes, in time order.
@@ -59,6 +61,7 @@ pub(crate) fn plan(scenario: &Scenario, extensions: &Extensions, seed: u64) -> V
                 at,
                 node,
                 operation: Rc::clone(&operations[&node]),
+                table: index + 1,
             }));
         }
     }
@@ -84,6 +87,15 @@ struct Check {
     failure: Option<(Time, usize, Version)>,
 }
 
+/// What became of the writes of one `[[write]]` table.
+#[derive(Default)]
+struct Tally {
+    /// The result of its `if` for at least one write, if it has one.
+    has_matched: Option<bool>,
+    is_accepted: bool,
+    first_refusal: Option<String>,
+}
+
 #[derive(Default)]
 pub(crate) struct Journal {
     checks: Vec<Check>,
@@ -96,6 +108,9 @@ pub(crate) struct Journal {
     values: usize,
     /// The acknowledged writes of each document, with their heads.
     written: BTreeMap<String, Vec<(Step, Vec<String>)>>,
+    tables: BTreeMap<u64, Tally>,
+    /// The number of final documents that changed. They are listed first.
+    changed_listed: usize,
     /// The heads of all of the scenario's writes.
     own_heads: BTreeSet<String>,
     /// Reasons that make the run undecided.
@@ -130,13 +145,23 @@ impl Journal {
     }
 
     /// Returns true if a write's `if` allows it on a node that shows `value`.
-    pub(crate) fn allows(&mut self, operation: &Operation, value: Option<&Value>) -> bool {
+    pub(crate) fn allows(
+        &mut self,
+        OwnWrite { operation, table, .. }: &OwnWrite,
+        value: Option<&Value>,
+    ) -> bool {
         let Some(condition) = &operation.condition else { return true };
         let (name, value) = (operation.document.as_str(), value.unwrap_or(&Value::Null));
         let result = Filter::parse(condition).and_then(|filter| filter.matches(name, value));
         let is_allowed = result.map_err(|problem| self.errors.insert(problem.detail)).unwrap_or(false);
         self.data.skipped_writes += u64::from(!is_allowed);
+        *self.tables.entry(*table).or_default().has_matched.get_or_insert(false) |= is_allowed;
         is_allowed
+    }
+
+    /// Records a write that succeeded, whether or not it changed its document.
+    pub(crate) fn accepted(&mut self, write: &OwnWrite) {
+        self.tables.entry(write.table).or_default().is_accepted = true;
     }
 
     pub(crate) fn acknowledged(&mut self, at: Time, write: &OwnWrite, heads: Vec<String>) {
@@ -161,7 +186,9 @@ impl Journal {
 
     pub(crate) fn refused(&mut self, write: &OwnWrite, why: &str) {
         let (name, what) = (write.operation.document.as_str(), describe(&write.operation.line));
-        self.data.first_refusal.get_or_insert_with(|| format!("{what} in {name}: {why}"));
+        let tally = self.tables.entry(write.table).or_default();
+        let refusal = tally.first_refusal.get_or_insert_with(|| format!("{what} in {name}: {why}"));
+        self.data.first_refusal.get_or_insert_with(|| refusal.clone());
     }
 
     /// Records what a node shows from now on.
@@ -216,8 +243,14 @@ impl Journal {
         }
         let data = &mut self.data;
         data.documents_total += 1;
-        if data.documents.len() < LISTED_MAX {
-            data.documents.push(Final { name: name.to_owned(), value: display(Some(value)) });
+        let document = Final { name: name.to_owned(), value: display(Some(value)) };
+        let differs = |timeline: &Timeline| timeline.values.iter().any(|step| step.text != document.value);
+        let is_changed = self.written.contains_key(name) || self.timelines.get(name).is_some_and(differs);
+        let index = if is_changed { self.changed_listed } else { data.documents.len() };
+        if index < LISTED_MAX {
+            data.documents.insert(index, document);
+            data.documents.truncate(LISTED_MAX);
+            self.changed_listed += usize::from(is_changed);
         }
         data.conflicts_total += conflicts.len() as u64;
         let hidden = conflicts.iter().map(|conflict| conflict.values.len().saturating_sub(1) as u64);
@@ -257,8 +290,12 @@ impl Journal {
                 .extend((!judged.held).then(|| not_as_expected(&judged, record.timings.virtual_us)));
             record.expectations.push(judged);
         }
-        if let Some(refusal) = self.data.first_refusal.as_ref().filter(|_| self.written.is_empty()) {
-            self.errors.insert(format!("every [[write]] was refused, first {refusal}"));
+        for (table, tally) in &self.tables {
+            let refusal = tally.first_refusal.as_ref().filter(|_| !tally.is_accepted);
+            self.errors.extend(
+                refusal.map(|refusal| format!("every write of [[write]] {table} was refused: {refusal}")),
+            );
+            self.data.never_matched.extend((tally.has_matched == Some(false)).then_some(table));
         }
         (self.data.timeline, self.data.stale) = (self.timeline(), Stale::of(&record));
         record.undecided.extend(self.errors);

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use toml::Value;
 
 use self::edits::Edit;
+use crate::journal::ASSERTION;
 use crate::record::RunRecord;
 use crate::runner::{RunError, Stage, faults};
 use crate::scenario::fault::Shape;
@@ -35,10 +36,12 @@ struct Failure {
     name: String,
     /// An expectation also fails when there is nothing left to measure, which is a different failure.
     is_vacuous: bool,
+    /// An assertion on a total also fails when its writes are removed, but then it needs no fault.
+    needs_fault: bool,
 }
 
 impl Failure {
-    fn find(record: &RunRecord, name: &str) -> Option<Self> {
+    fn find(loaded: &Loaded, record: &RunRecord, name: &str) -> Option<Self> {
         let is_vacuous = match name {
             "writes_accepted_min" => record.writes.asked == record.writes.unanswered,
             "offences_min" => {
@@ -47,11 +50,19 @@ impl Failure {
             }
             _ => record.expectations.iter().any(|judged| judged.name == name && judged.measured.is_none()),
         };
-        record
-            .violations
-            .iter()
-            .any(|violation| violation.name == name)
-            .then(|| Self { name: name.to_owned(), is_vacuous })
+        let violates = |record: &RunRecord| record.violations.iter().any(|violation| violation.name == name);
+        let holds_without_faults = || {
+            let mut healthy = loaded.clone();
+            (healthy.scenario.faults, healthy.scenario.random) = (Vec::new(), None);
+            Stage::load(&healthy)
+                .and_then(|stage| stage.run_once(record.seed))
+                .is_ok_and(|run| !violates(&run))
+        };
+        violates(record).then(|| Self {
+            name: name.to_owned(),
+            is_vacuous,
+            needs_fault: name.starts_with(ASSERTION) && holds_without_faults(),
+        })
     }
 }
 
@@ -73,8 +84,8 @@ impl Shrinker {
         let file = with_seed(original, seed).ok_or(ShrinkError::Seed(seed))?;
         let loaded = load(&file).ok_or(ShrinkError::Seed(seed))?;
         let record = Stage::load(&loaded)?.run_once(seed)?;
-        let failure =
-            Failure::find(&record, name).ok_or_else(|| ShrinkError::NotReproduced(name.to_owned()))?;
+        let failure = Failure::find(&loaded, &record, name)
+            .ok_or_else(|| ShrinkError::NotReproduced(name.to_owned()))?;
         let tried = BTreeSet::from([loaded.digest.clone()]);
         let mut shrinker = Self { file, loaded, failure, tried, cursor: 0, runs_max };
         if let Some(pinned) = shrinker.with_faults_pinned() {
@@ -132,7 +143,9 @@ impl Shrinker {
             return false;
         }
         let record = Stage::load(loaded).and_then(|stage| stage.run_once(loaded.scenario.seed));
-        record.is_ok_and(|record| Failure::find(&record, &self.failure.name).as_ref() == Some(&self.failure))
+        record.is_ok_and(|record| {
+            Failure::find(loaded, &record, &self.failure.name).as_ref() == Some(&self.failure)
+        })
     }
 
     /// The file with its random faults and random nodes written out, so that removing one fault does not move others.

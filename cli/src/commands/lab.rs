@@ -67,7 +67,7 @@ enum Command {
     Cut {
         /// One side.
         a: String,
-        /// The other side.
+        /// The other side. `all` stands for all other nodes.
         #[arg(default_value = "all")]
         b: String,
     },
@@ -91,6 +91,7 @@ enum Command {
         b: String,
     },
     /// Kill nodes with SIGKILL. They keep their data.
+    #[command(alias = "stop")]
     Kill(Selection),
     /// Start nodes again, and wait until they serve.
     Start(Selection),

@@ -4,6 +4,8 @@ import { count, h, inline, muted } from "./dom.js";
 import { version } from "./lab-map.js";
 
 const ROWS_MAX = 200;
+/** With more nodes, those that show the same share a column. */
+const COLUMNS_MAX = 6;
 
 /**
  * Lists the scalars and empty containers of a value, each with its JSON pointer.
@@ -30,11 +32,12 @@ function usual(texts) {
 /**
  * @param {string} pointer
  * @param {(LabCopy & { fields: Map<string, unknown> })[]} copies
+ * @param {(LabCopy & { fields: Map<string, unknown> })[][]} columns
  */
-function row(pointer, copies) {
+function row(pointer, copies, columns) {
   const text = (copy) => JSON.stringify(copy.fields.get(pointer));
   const common = usual(copies.filter((copy) => !copy.error).map(text));
-  const cells = copies.map((copy) => {
+  const cells = columns.map(([copy]) => {
     if (copy.error) return h("td", {});
     const conflict = copy.conflicts?.find((conflict) => conflict.pointer === pointer);
     const others = conflict?.values.filter((other) => !other.shown) ?? [];
@@ -56,16 +59,20 @@ export function copies(status, items) {
   const own = (copy) => [...copy.fields.keys(), ...(copy.conflicts ?? []).map((conflict) => conflict.pointer)];
   const pointers = [...new Set(copies.flatMap(own))].sort(new Intl.Collator("en", { numeric: true }).compare);
   if (!pointers.length) return muted("No running node has this document. Write to it below.");
-  /** @param {LabCopy} copy */
-  const heading = ({ node, error }) => {
+  const shows = ({ node, value, conflicts, error }) =>
+    copies.length > COLUMNS_MAX && !error ? JSON.stringify([version(status, node), value, conflicts]) : node;
+  const columns = [...new Set(copies.map(shows))].map((shown) => copies.filter((copy) => shows(copy) === shown));
+  /** @param {LabCopy[]} column */
+  const heading = ([{ node, error }, ...others]) => {
     const own = version(status, node);
     return h("th", { scope: "col" }, own && h("span", { class: `badge ${own.colour}` }, own.letter), node,
+      others.length > 0 && h("small", { title: others.map((other) => other.node).join(", ") }, `and ${others.length} more`),
       error && h("small", { title: error }, status.nodes.find(({ name }) => name === node).state.replace("running", "no answer")));
   };
   return [
     h("table", {},
-      h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Field"), copies.map(heading))),
-      h("tbody", {}, pointers.slice(0, ROWS_MAX).map((pointer) => row(pointer, copies)))),
+      h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Field"), columns.map(heading))),
+      h("tbody", {}, pointers.slice(0, ROWS_MAX).map((pointer) => row(pointer, copies, columns)))),
     pointers.length > ROWS_MAX && muted(`Showing ${ROWS_MAX} of ${count(pointers.length, "field")}.`),
     h("p", { class: "muted" },
       h("span", { class: "key differs" }, "differs"), "from most nodes; ",

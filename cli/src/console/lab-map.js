@@ -3,6 +3,8 @@
 import { svg } from "./dom.js";
 
 const [WIDTH, HEIGHT, RADIUS] = [490, 400, 150];
+/** The width of a character of a name. */
+const CHARACTER = 8.5;
 /** The number of `version-N` classes in the style sheet. */
 const COLOURS = 5;
 /** Larger fleets get smaller marks. */
@@ -57,17 +59,19 @@ export function map(status) {
   });
 
   const nodes = status.nodes.map(({ name, state }) => {
-    const [[x, y], [outerX, outerY], own] = [at(name), at(name, RADIUS + size + (isCrowded ? 18 : 28)), version(status, name)];
-    // Names lie outside the circle: above or below the node, or beside it at the far left and right.
-    const sine = Math.sin(angle.get(name));
-    const label = isCrowded || Math.abs(sine) < 0.3 ? { x: outerX, y: outerY } : { x, y: y + Math.sign(sine) * (size + 13) };
+    const [[x, y], [outerX, outerY], own] = [at(name), at(name, RADIUS + size + (isCrowded ? 6 : 11)), version(status, name)];
+    // Names run away from the circle, so that they cover no node.
+    const cosine = Math.cos(angle.get(name));
+    const [label, side] = [{ x: outerX, y: outerY }, Math.abs(cosine) < 0.15 ? "" : cosine > 0 ? " right" : " left"];
     const [verb, route] = state === "running" || state === "starting" ? ["Stop", "kill"] : ["Start", "start"];
     return control(`${verb} ${name}`, own?.colour ?? "down", posts(route, { nodes: name }),
       svg("circle", { cx: x, cy: y, r: size }),
       svg("text", { class: "letter", x, y }, own?.letter ?? (state === "running" ? "?" : state)),
-      svg("text", { class: "name", ...label }, name));
+      svg("text", { class: `name${side}`, ...label }, name));
   });
 
-  const attributes = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, class: isCrowded && "crowded", role: "group", "aria-label": "Nodes and links" };
+  const longest = Math.max(...status.nodes.map(({ name }) => name.length)) * CHARACTER * (isCrowded ? 0.5 : 1);
+  const margin = Math.max(0, RADIUS + size + 16 + longest - WIDTH / 2);
+  const attributes = { viewBox: `${-margin} 0 ${WIDTH + 2 * margin} ${HEIGHT}`, class: isCrowded && "crowded", role: "group", "aria-label": "Nodes and links" };
   return svg("svg", attributes, links, nodes);
 }

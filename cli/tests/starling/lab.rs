@@ -111,7 +111,7 @@ fn groups_diverge_while_cut_and_agree_after_the_heal() {
     home.lab("cut east-0 east-0", 2);
     home.lab("on east-0 up", 2);
 
-    home.lab("cut east west", 0);
+    home.lab("cut east", 0);
     home.lab("on east-0 inc stock/tea /n -1 --confirm 2 --timeout 1m", 0);
     home.lab("on west-0 inc stock/tea /n 10 --confirm 1 --timeout 1m", 0);
     let status = home.lab("status --output json", 0).json();
@@ -124,8 +124,8 @@ fn groups_diverge_while_cut_and_agree_after_the_heal() {
     home.lab("heal", 0);
     let status = home.lab("wait --output json", 0).json();
     assert_eq!(status["agreement"], json!([["east-0", "east-1", "west-0"]]));
+    assert_eq!(home.lab("resume all --output json", 0).json()["nodes"][2]["state"], "running");
     home.lab("start west-1", 0);
-    home.lab("resume east-2", 0);
     home.lab("wait", 0);
     assert_eq!(home.lab("on west-1 get stock/tea /n", 0).json(), json!({ "$counter": 9 }));
 

@@ -43,7 +43,7 @@ pub enum BodyError {
     #[error("the field {0:?} is unknown")]
     Unknown(String),
     /// Unknown operation in a batch line.
-    #[error("there is no operation {0:?}")]
+    #[error("there is no operation {0:?}; there are {known}, put, patch, merge, delete", known = OPERATIONS.join(", "))]
     UnknownLine(String),
     /// Unknown single-document operation.
     #[error("there is no operation {0:?}; there are {known}, revert", known = OPERATIONS.join(", "))]

@@ -20,7 +20,7 @@ use super::judge::Acknowledged;
 use super::{Clock, POLL, ProcessError, SPACE};
 use crate::journal::{self, Journal, OwnWrite, Version};
 use crate::record::Writes;
-use crate::record::data::{Authored, Conflict, display};
+use crate::record::data::{Authored, Conflict, display_conflicting};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario};
 
@@ -125,7 +125,7 @@ impl Application {
             let omitted = conflicts.iter().map(|conflict| conflict.more).sum();
             let listed = conflicts.into_iter().map(|conflict| {
                 let values = conflict.values.into_iter().map(|one| Authored {
-                    value: display(one.value.as_ref()),
+                    value: display_conflicting(one.value.as_ref()),
                     author: one.author_name.unwrap_or(one.author),
                 });
                 Conflict { document: name.clone(), pointer: conflict.pointer, values: values.collect() }
@@ -150,7 +150,7 @@ async fn write_all(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, writes: 
                     continue;
                 }
             };
-            if !recorded.borrow_mut().journal.allows(&write.operation, value.as_ref()) {
+            if !recorded.borrow_mut().journal.allows(&write, value.as_ref()) {
                 continue;
             }
         }
@@ -163,6 +163,7 @@ async fn write_all(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, writes: 
         match outcome {
             Some(Ok(heads)) => {
                 recorded.counts.acknowledged += 1;
+                recorded.journal.accepted(&write);
                 recorded.journal.acknowledged(at, &write, heads.hashes().to_vec());
                 let (node, document, heads) = (write.node, name.to_owned(), heads.into());
                 recorded.acknowledged.push(Acknowledged { node, at, document, heads });

@@ -275,12 +275,12 @@ impl<'a> Lab<'a> {
         }
     }
 
-    /// Blocks the links between two selections.
+    /// Blocks the links between two selections. Beside another selection, `all` stands for the other nodes.
     ///
     /// # Errors
     /// If a name is unknown, or both select the same single node.
     pub fn cut(&self, a: &str, b: &str) -> Result<(), LabError> {
-        self.pairs(a, b)?.into_iter().for_each(|pair| self.links.borrow_mut().cut(pair));
+        self.crossing_pairs(a, b)?.into_iter().for_each(|pair| self.links.borrow_mut().cut(pair));
         Ok(())
     }
 
@@ -292,7 +292,7 @@ impl<'a> Lab<'a> {
         if delay > DELAY_MAX {
             return Err(LabError::BadRequest(format!("the delay can be {DELAY_MAX:?} at most")));
         }
-        self.pairs(a, b)?.into_iter().for_each(|pair| self.links.borrow_mut().slow(pair, delay));
+        self.crossing_pairs(a, b)?.into_iter().for_each(|pair| self.links.borrow_mut().slow(pair, delay));
         Ok(())
     }
 
@@ -313,11 +313,11 @@ impl<'a> Lab<'a> {
     /// Changes the processes of a selection, and waits for those that start.
     ///
     /// # Errors
-    /// If the name is unknown, a node to pause or resume is stopped, or a node does not start.
+    /// If the name is unknown, every node to pause or resume is stopped, or a node does not start.
     pub async fn change(&self, selection: &str, change: NodeChange) -> Result<(), LabError> {
         let nodes = self.select(selection)?;
         self.nodes.borrow_mut().change(&nodes, change)?;
-        if matches!(change, NodeChange::Start | NodeChange::Resume) {
+        if change == NodeChange::Start {
             for node in nodes {
                 self.wait_until_started(node).await?;
             }
@@ -372,6 +372,19 @@ impl<'a> Lab<'a> {
             return Err(LabError::UnknownName { name: name.to_owned(), known: known.collect() });
         }
         Ok(nodes)
+    }
+
+    /// Like `pairs`, without the links within a selection that stands against `all`.
+    fn crossing_pairs(&self, a: &str, b: &str) -> Result<BTreeSet<Pair>, LabError> {
+        let mut pairs = self.pairs(a, b)?;
+        if let ([name, "all"] | ["all", name], false) = ([a, b], a == b) {
+            let inside = self.select(name)?;
+            pairs.retain(|(one, other)| inside.contains(one) != inside.contains(other));
+            if pairs.is_empty() {
+                return Err(LabError::BadRequest(format!("there are no nodes outside {name}")));
+            }
+        }
+        Ok(pairs)
     }
 
     fn pairs(&self, a: &str, b: &str) -> Result<BTreeSet<Pair>, LabError> {

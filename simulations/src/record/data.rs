@@ -32,7 +32,7 @@ pub(crate) struct Data {
     pub(crate) is_own: bool,
     /// The number of documents at the end.
     pub(crate) documents_total: u64,
-    /// The first of them by name.
+    /// The first of them: those that changed, then the others.
     pub(crate) documents: Vec<Final>,
     /// The number of open conflicts at the end, and of the values that they hide.
     pub(crate) conflicts_total: u64,
@@ -44,6 +44,9 @@ pub(crate) struct Data {
     pub(crate) assertions: Vec<Checked>,
     /// The number of writes that were not made because of their `if`.
     pub(crate) skipped_writes: u64,
+    /// The numbers of the `[[write]]` tables whose `if` never matched, from 1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) never_matched: Vec<u64>,
     /// The first of the scenario's own writes that a node refused, with the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) first_refusal: Option<String>,
@@ -161,6 +164,11 @@ impl Stale {
 /// A value as people read it. `None` is an absent or deleted document.
 pub(crate) fn display(value: Option<&Value>) -> String {
     value.map_or_else(|| "(none)".to_owned(), |value| cut(&plain(value).to_string(), VALUE_CHARS_MAX))
+}
+
+/// One value of a conflict. `None` is a deletion.
+pub(crate) fn display_conflicting(value: Option<&Value>) -> String {
+    value.map_or_else(|| "a deletion".to_owned(), |value| display(Some(value)))
 }
 
 /// Cuts text to at most this many characters, and marks the cut.

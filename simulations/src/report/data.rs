@@ -57,6 +57,9 @@ pub(crate) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(
     }
     let skipped = (data.skipped_writes > 0).then(|| several(data.skipped_writes, "write"));
     lines.extend(skipped.map(|writes| ("not made", format!("{writes}, because \"if\" did not match"))));
+    lines.extend(
+        data.never_matched.iter().map(|table| ("", format!("that of [[write]] {table} never matched"))),
+    );
     lines.extend(data.first_refusal.clone().map(|refusal| ("refused", refusal)));
     lines
 }

@@ -20,6 +20,7 @@ use super::junit::escape;
 use super::words;
 use crate::record::data::Data;
 use crate::record::{RunRecord, Verdict};
+use crate::scenario::application::DEFAULTS;
 
 /// A summary of one run of the reported scenario.
 #[doc(alias = "run_summary")]
@@ -101,7 +102,8 @@ fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
         replay = escape(&record.replay),
     );
     let file = toml::from_str::<toml::Table>(&record.scenario_toml).unwrap_or_default();
-    if let Some(lesson) = file.get("learn").and_then(toml::Value::as_str) {
+    let is_default = |text: &&str| DEFAULTS.iter().any(|(_, line)| *line == format!("learn = '{text}'"));
+    if let Some(lesson) = file.get("learn").and_then(toml::Value::as_str).filter(|text| !is_default(text)) {
         let _ = write!(out, "<p class=\"beside\">Lesson: {}</p>", escape(lesson));
     }
     if beside.len() > 1 {

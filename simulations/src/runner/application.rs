@@ -9,10 +9,10 @@ use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write};
 
 use super::run::{Agenda, Run};
 use crate::journal::{self, Journal, OwnWrite, Version};
-use crate::record::data::{Authored, Conflict, display};
-use crate::scenario::Scenario;
+use crate::record::data::{Authored, Conflict, display_conflicting};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::layout::SHARED;
+use crate::scenario::{FaultKind, Scenario};
 use crate::world::queue::Time;
 
 pub(super) struct Application {
@@ -63,13 +63,19 @@ impl Run<'_> {
     }
 
     pub(super) fn write_own(&mut self, index: usize) {
-        let OwnWrite { node, operation, .. } = self.application.writes[index].clone();
-        if !self.is_honest(node) {
+        let own = self.application.writes[index].clone();
+        let (node, operation) = (own.node, &own.operation);
+        // A crash waits for a step of a commit, but a real process would be gone at once.
+        let has_crashed = self
+            .faults
+            .iter()
+            .any(|fault| fault.kind == FaultKind::Crash && fault.holds_down(node, self.world.now()));
+        if !self.is_honest(node) || has_crashed {
             return;
         }
         if operation.condition.is_some() && self.world.node(node).runs() {
             let value = self.version(node, &operation.document).and_then(|version| version.value);
-            if !self.application.journal.allows(&operation, value.as_ref()) {
+            if !self.application.journal.allows(&own, value.as_ref()) {
                 return;
             }
         }
@@ -91,6 +97,7 @@ impl Run<'_> {
             Ok(Reply::Written(written)) => {
                 self.clients.counts.acknowledged += 1;
                 self.clients.fair.1 += u64::from(!self.is_harmed(write.node));
+                self.application.journal.accepted(&write);
                 if written.changed {
                     for head in &written.heads {
                         self.oracle.ledger.acknowledge(write.operation.document.as_str(), &head.0, at);
@@ -167,7 +174,7 @@ impl Run<'_> {
         };
         let listed = conflicts.iter().map(|conflict| {
             let values = conflict.values.iter().map(|one| Authored {
-                value: display(one.value.as_ref().map(json).as_ref()),
+                value: display_conflicting(one.value.as_ref().map(json).as_ref()),
                 author: author(&one.change),
             });
             let (document, pointer) = (name.as_str().to_owned(), conflict.pointer.to_string());

@@ -16,7 +16,7 @@ use super::{NodePlan, Selector, Span};
 const GROUP: &str = "{group}";
 
 /// The keys that a scenario with its own data or writes may leave out.
-const DEFAULTS: [(&str, &str); 4] = [
+pub(crate) const DEFAULTS: [(&str, &str); 4] = [
     ("summary", "summary = 'A scenario with its own data.'"),
     ("learn", "learn = 'What the faults do to that data.'"),
     ("workload", "workload = { rate = 0.0, documents = 1 }"),

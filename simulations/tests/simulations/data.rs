@@ -162,3 +162,45 @@ fn packet_loss_is_named_if_the_seed_holds_without_it() {
     let explained = place.expect(0, &["explain", "starling-runs/own-1.json"]).out;
     assert!(explained.contains("Likely cause: the packet loss"), "{explained}");
 }
+
+/// Each node counts at 5, 7, 9, 11 and 13 s, and `b` is down for two of those.
+const COUNTS: &str = r#"version = 1
+name = "own"
+duration = "20s"
+drain = "20s"
+group = [{ name = "a", count = 1 }, { name = "b", count = 1 }]
+fault = [{ kind = "crash", on = "b", at = "6s", for = "4s" }]
+data = [{ json = '{"a": {}, "c": {"n": {"$counter": 0}, "plain": 0}}' }]
+assert = [{ name = "ten", prefix = "c", holds = "@.n == 10", when = "end" }]
+[[write]]
+at = "5s"
+every = "2s"
+until = "14s"
+op = { op = "increment", doc = "c", pointer = "/n", by = 1 }
+"#;
+
+#[test]
+fn a_crashed_node_writes_nothing_and_a_shrunk_total_still_needs_the_crash() {
+    let place = Place::new("crash");
+    let run = run(&place, 8, COUNTS);
+    assert_eq!(run["data"]["documents"][0], json!({ "name": "c", "value": r#"{"n":8,"plain":0}"# }));
+    place.expect(0, &["shrink", "starling-runs/own-1.json", "--out", "small.toml", "--runs-max", "12"]);
+    let small = place.read("small.toml");
+    assert!(small.contains("crash") && small.contains("increment"), "{small}");
+}
+
+#[test]
+fn a_write_table_that_has_no_effect_is_named() {
+    let (place, counts) = (Place::new("no-effect"), COUNTS.replace("== 10", "== 8"));
+    let with =
+        |rest| format!("{counts}[[write]]\nat = '2s'\nop = {{ op = 'increment', doc = 'c', by = 1, {rest}");
+    let refused = run(&place, 1, &with("pointer = '/plain' }"));
+    assert!(
+        refused["undecided"][0].as_str().is_some_and(|why| why.contains("[[write]] 2 was refused")),
+        "{refused}"
+    );
+    assert_eq!(
+        run(&place, 0, &with("pointer = '/n' }\nif = '@.m > 0'"))["data"]["never_matched"],
+        json!([2])
+    );
+}

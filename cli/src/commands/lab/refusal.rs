@@ -48,7 +48,7 @@ impl From<LabError> for Refusal {
             LabError::NotRunning { node, .. } => new(StatusCode::CONFLICT, NOT_RUNNING)
                 .hint(format!("run `{}`", suggest("lab start").operand(node))),
             LabError::NotAgreed(_) => new(StatusCode::CONFLICT, NOT_AGREED)
-                .hint("heal any links that are cut, or allow a longer timeout"),
+                .hint("heal the links that are cut and start a node if none runs, or allow a longer timeout"),
             LabError::Failed(_) => new(StatusCode::INTERNAL_SERVER_ERROR, "failed"),
         }
     }

@@ -20,7 +20,7 @@ use crate::args::duration;
 use crate::commands::counted;
 use crate::commands::watch::hook;
 use crate::failure::{Failure, Outcome};
-use crate::output::{hint, note};
+use crate::output::{hint, labelled_note, note};
 use crate::signals::Signals;
 
 /// Run a command against a new lab, under the scenario's faults.
@@ -84,7 +84,10 @@ async fn session(
     };
     job.end().await;
     let interrupted = Exit::Interrupted.number().into();
-    let Some(code) = code.transpose()? else { return Ok(interrupted) };
+    let Some(code) = code.transpose()? else {
+        note("the lab was stopped before the command ended");
+        return Ok(interrupted);
+    };
     if code == 0 && lab.is_writing() {
         note("the command has ended; waiting for the scenario's remaining writes");
         tokio::select! {
@@ -119,8 +122,9 @@ async fn finish(lab: &Lab<'_>, code: i32, timeout: Duration) -> Result<i32, Fail
 async fn check(lab: &Lab<'_>, timeout: Duration) -> Result<(), Failure> {
     let healed = lab.finish(timeout).await;
     let judged = lab.judge().await;
+    note("after the run:");
     for (label, text) in judged.iter().flat_map(|judgement| &judgement.lines) {
-        note(&format!("  {label:<9} {text}"));
+        labelled_note(&format!("  {label:<9} "), text);
     }
     healed?;
     let Judgement { failed, undecided, .. } = judged?;

@@ -36,11 +36,12 @@ impl<'a> Nodes<'a> {
         self.exits.get(&node).cloned()
     }
 
-    /// Applies a change to all of `nodes`, or to none if one is in the wrong state. Repeating it has no effect.
-    pub(super) fn change(&mut self, nodes: &[usize], change: NodeChange) -> Result<(), LabError> {
-        if matches!(change, NodeChange::Pause | NodeChange::Resume)
-            && let Some(&node) = nodes.iter().find(|node| self.state(**node).is_down())
-        {
+    /// Applies a change. Repeating it has no effect, and only running or paused nodes are paused or resumed.
+    pub(super) fn change(&mut self, selected: &[usize], change: NodeChange) -> Result<(), LabError> {
+        let needs_process = matches!(change, NodeChange::Pause | NodeChange::Resume);
+        let nodes =
+            Vec::from_iter(selected.iter().filter(|node| !needs_process || !self.state(**node).is_down()));
+        if let ([], &[node, ..]) = (&nodes[..], selected) {
             return Err(LabError::NotRunning {
                 node: self.fleet.name(node).to_owned(),
                 state: self.state(node),

@@ -46,13 +46,14 @@ impl Plan {
 fn load(path: Option<&Path>) -> Result<Loaded, LabError> {
     let loaded = path.map_or_else(|| scenario::load_text("lab", DEFAULT_SCENARIO, None), scenario::load);
     loaded.map_err(|complaints| {
-        let complaints = complaints.iter().map(ToString::to_string).collect();
         let exists =
             |path: &Path| path.exists() || scenario::shipped::find(&path.to_string_lossy()).is_some();
         if path.is_none_or(exists) {
-            LabError::InvalidScenario(complaints)
+            LabError::InvalidScenario(complaints.iter().map(ToString::to_string).collect())
         } else {
-            LabError::MissingScenario(complaints)
+            LabError::MissingScenario(
+                complaints.iter().map(|it| format!("{}: {}", it.place.file, it.words)).collect(),
+            )
         }
     })
 }

@@ -97,6 +97,9 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
     let (time, labels, bottom) = (TimeAxis::of(record), labels(timeline), ROW * (rows.len() + 1) as f64);
     let caption = match timeline.cut_us {
         Some(at) => format!("It changed too often to be recorded after {}.", figures::time(at)),
+        None if labels.len() > COLOURS => {
+            "Colours repeat. Point at a value to see the whole document.".to_owned()
+        }
         None => "Equal values have the same colour. Point at one to see the whole document.".to_owned(),
     };
     begin(&format!("{} on each node", timeline.document), &caption, bottom + 22.0, WIDTH, out);
