@@ -127,19 +127,27 @@ fn keys(state: &State) -> &'static str {
 }
 
 fn all(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
+    let area = if state.offences.is_empty() {
+        area
+    } else {
+        let wanted =
+            u16::try_from(state.offences.len()).unwrap_or(u16::MAX).saturating_add(TABLE_FRAME_LINES);
+        let height = Constraint::Length(wanted.min(area.height / 4));
+        let [above, below] = Layout::vertical([Constraint::Min(0), height]).areas(area);
+        offences(frame, below, state, palette);
+        above
+    };
     let [left, right] = Layout::horizontal([Constraint::Fill(3), Constraint::Fill(2)]).areas(area);
-    let [throughput, others] = Layout::vertical([Constraint::Fill(2), Constraint::Fill(3)]).areas(right);
+    let [throughput, peers] = Layout::vertical([Constraint::Fill(2), Constraint::Fill(3)]).areas(right);
     // The members pane grows with the fleet, at the expense of the documents pane.
     let wanted = u16::try_from(state.members.len()).unwrap_or(u16::MAX).saturating_add(TABLE_FRAME_LINES);
     let height = wanted.min(area.height - area.height / 4).max(throughput.height);
     let [members, documents] = Layout::vertical([Constraint::Length(height), Constraint::Min(0)]).areas(left);
-    let [peers, offences] = Layout::vertical([Constraint::Fill(1), Constraint::Fill(1)]).areas(others);
     let places = [
         (Pane::Members, members),
         (Pane::Throughput, throughput),
         (Pane::Documents, documents),
         (Pane::Peers, peers),
-        (Pane::Offences, offences),
     ];
     for (which, area) in places {
         pane(frame, area, state, which, palette);
@@ -285,13 +293,13 @@ fn link(peer: &Peer) -> String {
 fn offences(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
     let rows = state.offences.iter().map(|offence| {
         let ago = age(state.now_ms.saturating_sub(offence.at_ms));
-        let count = format!("{}×", offence.count);
+        let count = offence.count.to_string();
         Row::new([safe(&offence.what), count, ago]).style(palette.warning())
     });
     let rows = rows.collect();
     let columns =
-        vec![("what", Constraint::Fill(1)), ("", Constraint::Length(4)), ("ago", Constraint::Length(8))];
-    let title = "offences".to_owned();
+        vec![("what", Constraint::Fill(1)), ("times", Constraint::Length(5)), ("ago", Constraint::Length(8))];
+    let title = "protocol errors".to_owned();
     Grid { which: Pane::Offences, title, columns, rows }.draw(frame, area, state);
 }
 

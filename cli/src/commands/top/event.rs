@@ -66,7 +66,7 @@ pub(super) struct Metrics {
     /// Bytes over all connections, in and out.
     pub(super) received_bytes: u64,
     pub(super) sent_bytes: u64,
-    /// Protocol violations by kind, and rejected deltas by reason.
+    /// Protocol violations and rejected deltas, by their description.
     #[serde(default)]
     pub(super) offences: BTreeMap<String, u64>,
 }
@@ -88,17 +88,29 @@ impl Metrics {
                     figures.received_bytes += value
                 }
                 "libp2p_bandwidth_bytes_total" => figures.sent_bytes += value,
-                "starling_offences_total" => figures.offend("offence", labels, value),
-                "starling_deltas_refused_total" => figures.offend("refused", labels, value),
+                "starling_offences_total" => figures.offend("", labels, value),
+                "starling_deltas_refused_total" => figures.offend("rejected data: ", labels, value),
                 _ => {}
             }
         }
         figures
     }
 
-    fn offend(&mut self, what: &str, labels: &str, count: u64) {
-        let word = labels.split('"').nth(1).unwrap_or_default();
-        *self.offences.entry(format!("{what}: {word}")).or_default() += count;
+    fn offend(&mut self, prefix: &str, labels: &str, count: u64) {
+        let code = labels.split('"').nth(1).unwrap_or_default();
+        *self.offences.entry(format!("{prefix}{}", in_words(code))).or_default() += count;
+    }
+}
+
+/// Describes the code of a protocol violation or a rejection.
+fn in_words(code: &str) -> String {
+    match code {
+        "garbage" => "malformed message".to_owned(),
+        "equivocation" => "forked history".to_owned(),
+        "flood" => "too many messages".to_owned(),
+        "beacon_flood" => "too many heartbeats".to_owned(),
+        "poison-no-room" => "document is full".to_owned(),
+        code => code.replace(['_', '-'], " "),
     }
 }
 
@@ -117,7 +129,7 @@ mod tests {
             libp2p_bandwidth_bytes_total{protocols=\"/ip4/udp\",direction=\"Inbound\"} 1\n\
             libp2p_bandwidth_bytes_total{protocols=\"/ip4/tcp\",direction=\"Outbound\"} 7\n\
             starling_peers_connected 3\n# EOF\n";
-        let offences = [("offence: garbage".to_owned(), 2), ("refused: bad-signature".to_owned(), 1)];
+        let offences = [("malformed message".to_owned(), 2), ("rejected data: bad signature".to_owned(), 1)];
         let expected = Metrics {
             writes: 12,
             admitted: 30,

@@ -44,11 +44,6 @@ pub(super) enum Pane {
 
 impl Pane {
     const ORDER: [Self; 5] = [Self::Documents, Self::Members, Self::Peers, Self::Offences, Self::Throughput];
-
-    fn moved(self, by: usize) -> Self {
-        let here = Self::ORDER.iter().position(|pane| *pane == self).unwrap_or_default();
-        Self::ORDER[(here + by) % Self::ORDER.len()]
-    }
 }
 
 /// A document's recent write activity.
@@ -243,7 +238,6 @@ impl State {
     }
 
     fn press(&mut self, key: Key) {
-        let panes = Pane::ORDER.len();
         let last = self.rows().saturating_sub(1);
         if let Some(open) = &mut self.open {
             let last = open.lines.as_ref().map_or(0, |lines| lines.len().saturating_sub(1));
@@ -253,10 +247,8 @@ impl State {
         }
         match key {
             Key::Quit => self.ended = true,
-            Key::NextPane if self.open.is_none() => (self.pane, self.row) = (self.pane.moved(1), 0),
-            Key::PreviousPane if self.open.is_none() => {
-                (self.pane, self.row) = (self.pane.moved(panes - 1), 0)
-            }
+            Key::NextPane if self.open.is_none() => self.select_next(Pane::ORDER.into_iter()),
+            Key::PreviousPane if self.open.is_none() => self.select_next(Pane::ORDER.into_iter().rev()),
             Key::Open if self.open.is_none() && self.pane == Pane::Documents => {
                 let chosen = self.hottest().get(self.row).map(|(doc, _)| (*doc).clone());
                 self.open = chosen.map(|doc| Open {
@@ -271,6 +263,14 @@ impl State {
             Key::Close => self.open = None,
             _ => {}
         }
+    }
+
+    /// Selects the pane that follows the current one in `order`. Protocol errors have a pane only if there are some.
+    fn select_next(&mut self, order: impl Iterator<Item = Pane> + Clone) {
+        let mut following = order.cycle().skip_while(|pane| *pane != self.pane).skip(1);
+        let next = following.find(|pane| *pane != Pane::Offences || !self.offences.is_empty());
+        self.pane = next.unwrap_or_default();
+        self.row = 0;
     }
 
     fn rows(&self) -> usize {

@@ -50,7 +50,10 @@ fn recorded_events_lead_to_one_state() {
     assert_eq!((state.rates.written, state.rates.admitted), (0.0, 2.0));
     let offences: Vec<_> =
         state.offences.iter().map(|offence| (offence.what.as_str(), offence.count)).collect();
-    assert_eq!(offences, [("offence: garbage", 1), ("refused: bad-signature", 1), ("offence: garbage", 2)]);
+    assert_eq!(
+        offences,
+        [("malformed message", 1), ("rejected data: bad signature", 1), ("malformed message", 2)]
+    );
     let lost = state.lost.as_ref().expect("the node is lost");
     assert_eq!((lost.0, lost.1.contains("api.sock")), (2_000, true), "the first reason stays");
     assert_eq!(state.after(Event::Back).lost, None);
@@ -75,7 +78,7 @@ fn every_size_shows_what_matters() {
             "2 connected",
             "to quic",
             "blocked 42 s",
-            "offence: garbage",
+            "malformed message",
             "0 from here, 2 from others",
             "(deleted)",
             "fleet: 12 documents",
@@ -102,7 +105,7 @@ fn a_small_terminal_shows_one_pane_and_tab_leads_to_the_others() {
     let state = played(&[RECORDED]);
     let mut seen = Vec::new();
     let mut now = state;
-    for expected in ["documents that change", "4 members", "mesh:", "offences", "changes a second"] {
+    for expected in ["documents that change", "4 members", "mesh:", "protocol errors", "changes a second"] {
         let shown = text(&drawn(&now, SIZES[1], true));
         assert!(shown.contains(expected), "{expected}:\n{shown}");
         seen.push(now.pane);
@@ -111,6 +114,26 @@ fn a_small_terminal_shows_one_pane_and_tab_leads_to_the_others() {
     assert_eq!(now.pane, Pane::Documents, "around");
     assert_eq!(seen.len(), 5);
     assert_eq!(pressed(now, &[Key::PreviousPane]).pane, Pane::Throughput);
+}
+
+#[test]
+fn protocol_errors_have_a_pane_only_if_there_are_some() {
+    let troubled = played(&[RECORDED]);
+    let mut calm = troubled.clone();
+    calm.offences.clear();
+    for size in [(80, 24), (160, 40)] {
+        let shown = text(&drawn(&troubled, size, false));
+        assert!(
+            shown.contains(" protocol errors ") && shown.contains("rejected data: bad signature"),
+            "{shown}"
+        );
+        assert!(!shown.contains("offence"), "{shown}");
+        let shown = text(&drawn(&calm, size, false));
+        assert_eq!((shown.matches('┌').count(), shown.contains("protocol errors")), (4, false), "{shown}");
+    }
+    let next = pressed(calm, &[Key::NextPane; 3]);
+    assert_eq!(next.pane, Pane::Throughput);
+    assert_eq!(pressed(next, &[Key::PreviousPane]).pane, Pane::Peers);
 }
 
 #[test]
@@ -187,7 +210,7 @@ fn what_is_kept_is_bounded_and_cools() {
     assert_eq!(state.hot.len(), 256);
     assert!(state.hot.contains_key("config/web"), "the hottest stays");
     for second in 0..1_000_u64 {
-        let offences = [("offence: garbage".to_owned(), second + 10)].into();
+        let offences = [("malformed message".to_owned(), second + 10)].into();
         let figures = Metrics { offences, ..Metrics::default() };
         state = state.after(Event::Tick { now_ms: 5_000 + second * 1_000 }).after(Event::Metrics { figures });
     }
@@ -203,7 +226,9 @@ fn of_fifty_members_those_in_trouble_come_first_and_are_counted() {
     };
     let items: Vec<_> = (1..=50).rev().map(member).collect();
     let list = serde_json::from_value(serde_json::json!({ "items": items })).expect("members");
-    let shown = text(&drawn(&played(&[RECORDED]).after(Event::Members { list }), SIZES[0], false));
+    let mut state = played(&[RECORDED]).after(Event::Members { list });
+    state.offences.clear();
+    let shown = text(&drawn(&state, SIZES[0], false));
     let places = ["50 members, 1 away", "shop47", "shop1 ", "shop2 ", "shop12 "].map(|part| shown.find(part));
     assert!(places[0].is_some() && places.is_sorted(), "{shown}");
     assert!(shown.contains("unknown") && !shown.contains("behind"), "{shown}");
