@@ -1,15 +1,49 @@
 // One document's value, history, diff and blame.
 
 import { edits } from "./changes.js";
-import { author, block, card, count, h, inline, link, muted, pager, table, time } from "./dom.js";
+import { author, block, card, clip, count, h, inline, link, muted, pager, table, time } from "./dom.js";
 import { folders, trail } from "./folders.js";
 
 const PAGE_ITEMS = 50;
 const DIFFERENCES_SHOWN = 1000;
+/** Characters of the list of pointers that have conflicts. */
+const PLACES_SHOWN = 300;
+
+const step = (key) => `/${key.replaceAll("~", "~0").replaceAll("/", "~1")}`;
+
+/** Lays out a value as `block` does, with a mark on each field that has a conflict. */
+function marked(value, pointer, conflicts, mark, indent = "") {
+  const inside = conflicts.filter((conflict) => conflict.pointer.startsWith(`${pointer}/`));
+  const isContainer = value !== null && typeof value === "object" && !JSON.isRawJSON?.(value);
+  if (!inside.length || !isContainer) return JSON.stringify(value, null, 2).replaceAll("\n", `\n${indent}`);
+  const [open, close] = Array.isArray(value) ? "[]" : "{}";
+  const fields = Object.entries(value).map(([key, child], index, all) => {
+    const at = pointer + step(key);
+    const field = [open === "{" && `${JSON.stringify(key)}: `, marked(child, at, inside, mark, `${indent}  `)];
+    const isInConflict = inside.some((conflict) => conflict.pointer === at);
+    return [`\n${indent}  `, isInConflict ? h("mark", {}, field) : field, index < all.length - 1 && ",", isInConflict && mark("conflict")];
+  });
+  return [open, fields, `\n${indent}${close}`];
+}
 
 async function value({ route, read }) {
-  const found = await read(["docs", route.doc], { at: route.at });
-  return card(route.at && muted(`As of change ${route.at.slice(0, 12)}`), block(found));
+  if (route.at) {
+    return card(muted(`As of change ${route.at.slice(0, 12)}`), block(await read(["docs", route.doc], { at: route.at })));
+  }
+  const found = await read(["docs", route.doc]);
+  const conflicts = await read(["conflicts", route.doc]).then(({ items }) => items, (error) => {
+    // An expiring entry has a value, but no list of conflicts.
+    if (error.lost || !error.status) throw error;
+    return [];
+  });
+  if (!conflicts.length) return card(block(found));
+  const mark = (text) => [" ", h("span", { class: "mark" }, link(text, { space: route.space, view: "conflicts", prefix: route.doc }))];
+  // The list also covers what has no field to mark: a deletion of the document, or a value too large to show whole.
+  const places = conflicts.map(({ pointer }) => pointer || "the whole document").join(", ");
+  const plain = block(found);
+  return card(
+    h("p", {}, mark(count(conflicts.length, "conflict")), " at ", h("code", {}, clip(places, PLACES_SHOWN))),
+    plain.textContent.endsWith("…") ? plain : h("pre", {}, marked(found, "", conflicts, mark)));
 }
 
 async function history({ route, read }, base) {

@@ -96,6 +96,18 @@ await see("replicas", "folder");
 assert.match(await page.locator("main tbody tr").innerText(), /^web 1 conflict\s.*\s(hub|delhi)\s/);
 await follow("1 conflict");
 await see("1 conflict under config/web");
+await follow("config/web");
+await follow("Value");
+await see("1 conflict at /replicas", "value-conflict");
+const replicas = `"replicas": ${hub.run("get", "config/web", "/replicas")}`;
+assert.deepEqual(await page.locator("pre mark").allTextContents(), [replicas]);
+assert.equal(await page.locator("pre").textContent(), `{\n  "colour": "blue",\n  ${replicas} conflict\n}`);
+await fitsPhone("value-conflict");
+await follow("Documents");
+await follow(MARKUP);
+await see("1 conflict at /a");
+const list = hub.run("get", MARKUP, "/a\n'b").replaceAll("\n", "\n  ");
+assert.deepEqual(await page.locator("pre mark").allTextContents(), [`"a\\n'b": ${list}`]);
 
 await follow("Conflicts");
 await page.getByRole("heading", { name: "2 conflicts" }).waitFor();
