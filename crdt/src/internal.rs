@@ -14,3 +14,11 @@ pub fn is_of_store(position: crate::id::Position, store: crate::id::StoreId) -> 
 pub fn has_had_name(charter: &crate::charter::Charter, key: crate::id::AuthorKey, name: &str) -> bool {
     charter.names_of(key).any(|known| known.as_str() == name)
 }
+
+/// Returns the name of each space by its ID, and of each current member by its key.
+#[must_use]
+pub fn names<S: crate::store::Store>(
+    replica: &crate::replica::Replica<S>,
+) -> std::collections::BTreeMap<[u8; 32], crate::charter::Label> {
+    replica.names()
+}

@@ -57,6 +57,7 @@ mod step;
 mod sync;
 mod tick;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +78,7 @@ pub use sync::compare::outcome::*;
 
 use self::core::Core;
 use self::step::Step;
+use crate::charter::Label;
 use crate::gossip::Screener;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
@@ -401,6 +403,22 @@ impl<S: Store> Replica<S> {
         self.core.spaces.values().fold((0, 0), |(documents, changes), space| {
             (documents + space.totals.documents, changes + space.totals.changes)
         })
+    }
+
+    /// The name of each space and member. A name from a heartbeat takes precedence over one from a charter.
+    pub(crate) fn names(&self) -> BTreeMap<[u8; 32], Label> {
+        let mut names = BTreeMap::from([(self.key().0, self.core.options.name.clone())]);
+        for space in self.core.spaces.values() {
+            names.insert(space.charter.space().0, space.charter.genesis().name().clone());
+            for (key, sighting) in space.presence.members() {
+                if let Some(beacon) = &sighting.beacon {
+                    names.insert(key.0, beacon.facts.name.clone());
+                } else if !names.contains_key(&key.0) {
+                    names.extend(space.charter.member(key).and_then(|member| Some((key.0, member.name?))));
+                }
+            }
+        }
+        names
     }
 
     /// This node's key.

@@ -20,7 +20,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use starling_crdt::limits::STEP_INPUTS_MAX;
-use starling_crdt::replica::{Effect, Event, Input, Replica};
+use starling_crdt::replica::{Action, Effect, Event, Input, Replica};
 use starling_crdt::store::{Store, StoreError};
 
 pub(crate) use effects::{Intake, Outlet, Shared};
@@ -36,6 +36,8 @@ use crate::runtime::BUILDING_STACK_BYTES;
 const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);
 /// Interval between passes that evict cached documents not read since the previous pass.
 const DROP_IDLE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
+/// Age at which the log's names are read again. A heartbeat can change a name without any action.
+const NAMES_AGE_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Starts the replica thread. When the inbox is closed, the thread sends a leave announcement and exits.
 ///
@@ -48,7 +50,7 @@ pub(crate) fn start<S: Store + Send + 'static>(
     outlet: Outlet,
     metrics: Metrics,
 ) -> std::io::Result<JoinHandle<()>> {
-    let driver = Driver { replica, clock, inbox, outlet, metrics };
+    let driver = Driver { replica, clock, inbox, outlet, metrics, names_read_at: Instant::now() };
     let thread = std::thread::Builder::new().name("replica".into()).stack_size(BUILDING_STACK_BYTES);
     thread.spawn(move || driver.run())
 }
@@ -59,10 +61,12 @@ struct Driver<S: Store> {
     inbox: Arc<Inbox>,
     outlet: Outlet,
     metrics: Metrics,
+    names_read_at: Instant,
 }
 
 impl<S: Store> Driver<S> {
     fn run(mut self) {
+        self.read_names();
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());
         self.outlet.release(self.replica.standing_effects());
@@ -111,6 +115,9 @@ impl<S: Store> Driver<S> {
                 for (kind, count) in kinds {
                     self.metrics.inputs(kind, count);
                 }
+                if self.names_read_at.elapsed() >= NAMES_AGE_MAX || actions.iter().any(concerns_members) {
+                    self.read_names();
+                }
                 self.outlet.perform(actions);
                 self.report_size();
             }
@@ -122,6 +129,11 @@ impl<S: Store> Driver<S> {
         }
     }
 
+    fn read_names(&mut self) {
+        crate::telemetry::remember_names(starling_crdt::internal::names(&self.replica));
+        self.names_read_at = Instant::now();
+    }
+
     fn report_size(&self) {
         let (documents, changes) = self.replica.held();
         self.metrics.held(documents, changes);
@@ -130,6 +142,14 @@ impl<S: Store> Driver<S> {
 
     fn release(&mut self, effects: Vec<Effect>) {
         self.outlet.release(effects);
+    }
+}
+
+/// Returns true if the list of members has changed, or a member has come or gone.
+fn concerns_members(action: &Action) -> bool {
+    match action {
+        Action::Effect(Effect::MemberChanged { change, .. }) => !change.is_doubt(),
+        action => matches!(action, Action::Members(_)),
     }
 }
 

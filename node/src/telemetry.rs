@@ -1,5 +1,6 @@
 //! Logging: one process-wide subscriber that writes to standard error, with a filter that can change at run time.
 
+mod names;
 mod queue;
 
 use std::io::{self, IsTerminal as _};
@@ -13,6 +14,8 @@ use tracing_subscriber::{
 };
 
 use crate::config::LogFormat;
+pub(crate) use names::remember_names;
+use names::{Named, Style};
 use queue::LogQueue;
 pub(crate) use queue::dropped_lines;
 
@@ -106,9 +109,14 @@ where
     W: for<'a> fmt::MakeWriter<'a> + Send + Sync + 'static,
 {
     let (filter, handle) = reload::Layer::new(parse(filter)?);
+    let style = match format {
+        LogFormat::Json => Style::Json,
+        LogFormat::Text if io::stderr().is_terminal() => Style::Terminal,
+        LogFormat::Text => Style::Text,
+    };
     let colour =
-        io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    let lines = lines(format, colour, writer);
+        style == Style::Terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    let lines = lines(style, colour, writer);
     Registry::default().with(filter).with(lines).try_init().map_err(|_| TelemetryError::AlreadyInstalled)?;
     Ok(LogLevel(handle))
 }
@@ -121,14 +129,20 @@ pub fn check(filter: &str) -> Result<(), TelemetryError> {
     parse(filter).map(drop)
 }
 
-fn lines<S, W>(format: LogFormat, colour: bool, writer: W) -> Box<dyn Layer<S> + Send + Sync>
+fn lines<S, W>(style: Style, colour: bool, writer: W) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     W: for<'a> fmt::MakeWriter<'a> + Send + Sync + 'static,
 {
-    match format {
-        LogFormat::Text => fmt::layer().with_ansi(colour).with_writer(writer).boxed(),
-        LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(writer).boxed(),
+    let layer = fmt::layer().with_writer(writer);
+    match style {
+        Style::Json => {
+            layer.json().flatten_event(true).map_event_format(|format| Named { format, style }).boxed()
+        }
+        Style::Text | Style::Terminal => layer
+            .with_ansi(colour)
+            .event_format(Named { format: fmt::format().with_ansi(colour), style })
+            .boxed(),
     }
 }
 
@@ -156,6 +170,8 @@ mod tests {
         io::Write,
         sync::{Arc, Mutex},
     };
+
+    use starling_crdt::{charter::Label, identity::Identity};
 
     use super::*;
 
@@ -186,7 +202,7 @@ mod tests {
         let (filter, handle) = reload::Layer::new(parse("warn").expect("a filter"));
         let level = LogLevel(handle);
         let subscriber =
-            Registry::default().with(filter).with(lines(LogFormat::Json, false, move || writer.clone()));
+            Registry::default().with(filter).with(lines(Style::Json, false, move || writer.clone()));
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!("first");
             assert!(matches!(level.set("no such=filter=at all"), Err(TelemetryError::BadFilter { .. })));
@@ -221,10 +237,39 @@ mod tests {
     }
 
     #[test]
+    fn a_known_key_or_peer_id_is_logged_with_its_name() {
+        let [member, stranger] = [201, 202].map(|seed| Identity::from_seed(&[seed; 32]).key());
+        let peer = crate::network::address::peer_id_text(&member);
+        remember_names([(member.0, Label::new(r#"b" x="#).expect("a name"))].into());
+        let logged = |style| {
+            let written = Lines::default();
+            let writer = written.clone();
+            let subscriber = Registry::default().with(lines(style, false, move || writer.clone()));
+            tracing::subscriber::with_default(
+                subscriber,
+                || tracing::info!(%member, %peer, author = %stranger, "away"),
+            );
+            written.text()
+        };
+        let json: serde_json::Value = serde_json::from_str(&logged(Style::Json)).expect("a JSON line");
+        assert_eq!([&json["member"], &json["peer"]], [&member.to_string(), &peer]);
+        assert_eq!([&json["member_name"], &json["peer_name"]], [r#"b" x="#; 2]);
+        assert_eq!(json.get("author_name"), None);
+
+        let (name, short) = (r#""b\" x=""#, &member.to_string()[..12]);
+        let text =
+            format!("member={member} peer={peer} author={stranger} member_name={name} peer_name={name}\n");
+        let terminal = format!("member={name} ({short}) peer={name} ({short}) author={stranger}\n");
+        for (style, fields) in [(Style::Text, text), (Style::Terminal, terminal)] {
+            assert_eq!(logged(style).split_once(": away ").expect("the message").1, fields);
+        }
+    }
+
+    #[test]
     fn a_line_for_people_has_no_colour_where_none_is_wanted() {
         let written = Lines::default();
         let writer = written.clone();
-        let subscriber = Registry::default().with(lines(LogFormat::Text, false, move || writer.clone()));
+        let subscriber = Registry::default().with(lines(Style::Text, false, move || writer.clone()));
         tracing::subscriber::with_default(subscriber, || tracing::warn!("plain"));
         let text = written.text();
         assert!(text.contains("WARN") && text.contains("plain") && !text.contains('\u{1b}'), "{text:?}");

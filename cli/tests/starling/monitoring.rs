@@ -1,4 +1,4 @@
-//! The monitoring listener of real nodes.
+//! The monitoring listener and the log of real nodes.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -92,4 +92,25 @@ fn a_node_is_ready_after_its_first_sync_and_stays_ready_alone() {
     assert!(!leaf.run(&["get", "b"]).expect(3).stderr.contains("not joined yet"));
     leaf.kill();
     assert_eq!(joined(&monitored(&leaf_dir, &["--join", ticket.line()])), 200);
+}
+
+#[test]
+fn the_log_names_a_member_that_is_gone() {
+    let (home, founder) = crate::node_with_shop("founder");
+    let ticket = founder.run(&["invite", "--role", "writer"]).expect(0);
+    let flags = ["--name", "two", "--log-format", "json", "--log-level", "info", "--join", ticket.line()];
+    let two = Node::start(&home.path().join("two"), &flags);
+    // No statement names a founder, so its name must come from a heartbeat.
+    until("the founder is heard", TIMEOUT, || two.run(&["members"]).stdout.contains("founder"));
+    founder.kill();
+    let away = || {
+        two.log()
+            .lines()
+            .find(|line| line.contains("member is away") && line.ends_with('}'))
+            .map(str::to_owned)
+    };
+    until("the founder is away", TIMEOUT, || away().is_some());
+    let line: Value = serde_json::from_str(&away().expect("a line")).expect("JSON");
+    assert_eq!([&line["member_name"], &line["space_name"]], ["founder", "shop"]);
+    assert_eq!(line["member"].as_str().map(str::len), Some(64));
 }

@@ -426,7 +426,7 @@ impl Intake {
         reason: &DialFailure,
     ) -> Option<Input> {
         let target = self.shared.state().take_dial(peer, addresses)?;
-        tracing::debug!(event = "dial_failed", ?addresses, %reason, "dial failed");
+        tracing::debug!(event = "dial_failed", peer = peer.map(tracing::field::display), ?addresses, %reason, "dial failed");
         if let DialFailure::WrongPeer { found: Some(peer) } = *reason {
             // The host was replaced or rotated its key, and may be unable to dial this node.
             let (addresses, source) = (core_addresses(addresses), AddressSource::Dialled);

@@ -50,7 +50,7 @@ struct Attempt {
 impl Attempt {
     fn failed(self, reason: DialFailure) -> Option<Event> {
         if self.unreported {
-            tracing::debug!(event = "dial_failed", addresses = ?self.requested_addresses, %reason, "a dial failed");
+            tracing::debug!(event = "dial_failed", peer = self.peer.map(tracing::field::display), addresses = ?self.requested_addresses, %reason, "a dial failed");
             return None;
         }
         Some(Event::DialFailed { peer: self.peer, addresses: self.requested_addresses, reason })
