@@ -4,6 +4,7 @@ mod check;
 mod files;
 mod online;
 mod reach;
+mod remote;
 mod targets;
 
 use std::io;
@@ -15,7 +16,8 @@ use serde::Serialize;
 use starling_api::address::SOCKET_FILE;
 use starling_api::member::MemberList;
 use starling_api::peer::PeerList;
-use starling_api::status::FullStatus;
+use starling_api::space::Space;
+use starling_api::status::{FullStatus, Network, Status};
 use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress};
 
 use crate::args::{Global, duration};
@@ -42,6 +44,8 @@ const NODE_TIME_MAX: Duration = Duration::from_secs(5);
 ///
 /// Checks the identity, data directory, store, clock, ports and connections, and suggests a next step for
 /// each problem. Also works on a stopped node. Exits with 8 if a check fails; warnings alone exit with 0.
+///
+/// With `--node http(s)://...` it uses only what that node reports, and skips the checks that need its host.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
     /// Extra addresses to probe: a multiaddr, HOST or HOST:PORT. Configured `join` addresses and disconnected
@@ -60,6 +64,23 @@ struct Report {
     checks: Vec<Check>,
     failed: usize,
     warnings: usize,
+}
+
+/// What a running node reports through its API.
+struct RunningNode<'a> {
+    status: &'a Status,
+    network: Network,
+    spaces: Vec<(&'a Space, MemberList)>,
+    peers: PeerList,
+    /// Whether it uses mDNS, if it reports that.
+    mdns: Option<bool>,
+}
+
+impl RunningNode<'_> {
+    /// The severity of an unreachable address, which is lower while a peer is connected.
+    fn unreachable(&self) -> State {
+        if self.status.peers == 0 { State::Failed } else { State::Warning }
+    }
 }
 
 pub(crate) async fn run(global: &Global, args: DoctorArgs, out: &mut Output) -> Outcome {
@@ -93,7 +114,7 @@ fn targets(addresses: &[String]) -> Result<Vec<Target>, Failure> {
     Ok(targets)
 }
 
-/// Checks a running node: its status, its data directory if accessible, and the reachability of its peers.
+/// Checks a node that accepts connections. One on TCP counts as remote even on loopback, which may be a tunnel.
 async fn running(
     session: Session,
     asked: Vec<Target>,
@@ -108,14 +129,14 @@ async fn running(
             let node = check::ANSWERS
                 .failed(format!("{message}: the node is hung or its host is overloaded"))
                 .with_fix("restart the node; acknowledged writes are safe on disk");
-            return Ok(without_status(node, own_directory(&address), asked, prober).await);
+            return Ok(unresponsive(node, &address, asked, prober).await);
         }
         // This happens when the disk fails, which is a likely reason to run `doctor`.
         Err(ClientError::Refused(problem)) => {
             let node = check::ANSWERS
                 .failed(format!("{address} responds but cannot report its status: {}", problem.detail))
                 .with_fix(problem.hint.unwrap_or_else(|| "check the node's log".to_owned()));
-            return Ok(without_status(node, own_directory(&address), asked, prober).await);
+            return Ok(unresponsive(node, &address, asked, prober).await);
         }
         Err(error) => return Err(error.into()),
     };
@@ -124,18 +145,40 @@ async fn running(
         // A space that is still being joined has no member list.
         spaces.push((space, client.members(&space.id).await.unwrap_or_else(|_| MemberList::default())));
     }
+    let node = RunningNode {
+        status: &status,
+        network: network.unwrap_or_default(),
+        spaces,
+        peers,
+        mdns: mdns_enabled(&client).await,
+    };
     let mut checks = vec![check::ANSWERS.ok(format!("{address} responded in {} ms", took.as_millis()))];
     let path = own_directory(&address);
-    let directory = path.map(Directory::new);
-    let (mut seeds, mut own_egress) = (asked, Default::default());
-    match &directory {
+    checks.extend(match address {
+        NodeAddress::Unix(_) => on_this_host(&node, path, asked, prober).await,
+        NodeAddress::Http { .. } => remote::checks(&node, &asked),
+    });
+    checks.extend(online::warnings(&status, &checks));
+    Ok(Report { running: true, ..report(checks, path) })
+}
+
+/// Checks a running node on this host: its data directory if accessible, its ports, and the reachability of its peers.
+async fn on_this_host(
+    node: &RunningNode<'_>,
+    path: Option<&Path>,
+    asked: Vec<Target>,
+    prober: &Prober,
+) -> Vec<Check> {
+    let RunningNode { status, network, spaces, peers, mdns } = node;
+    let (mut checks, mut seeds, mut own_egress) = (Vec::new(), asked, Default::default());
+    match path.map(Directory::new) {
         Some(directory) => {
             checks.extend(directory.files(Some(&status.key)));
             let (checked, configured) = directory.configuration();
             checks.extend(checked);
             seeds.extend(configured.seeds);
             own_egress = configured.egress;
-            checks.extend(match mdns_enabled(&client).await {
+            checks.extend(match mdns {
                 Some(enabled) => enabled.then(reach::mdns_query),
                 None => configured.mdns.then(reach::mdns_route),
             });
@@ -144,23 +187,31 @@ async fn running(
             check::DIRECTORY.warning("cannot access the node's data directory; run this on the node's host"),
         ),
     }
-    checks.extend(online::local_checks(&status));
-    let network = network.unwrap_or_default();
-    checks.push(prober.listening(&status.listen, network.metered).await);
-    checks.extend(online::peer_checks(&status, &spaces, &peers));
-    seeds.extend(online::unconnected(&spaces, &peers));
+    checks.extend(online::local_checks(status));
+    checks.push(match online::without_ports(status, network) {
+        Some(check) => check,
+        None => prober.listening(&status.listen).await,
+    });
+    checks.extend(online::peer_checks(status, spaces, peers));
+    seeds.extend(online::unconnected(spaces, peers));
     // Seeds from flags and tickets are known only to the node.
     let failed_seeds = network.dial_failures.iter().filter(|dial| dial.seed).flat_map(|dial| &dial.addresses);
     let failed_seeds = failed_seeds.filter(|_| status.peers == 0);
     seeds.extend(failed_seeds.filter_map(|text| targets::join_targets(text).ok()).flatten());
     seeds.truncate(TARGETS_MAX);
-    let silent = if status.peers == 0 { State::Failed } else { State::Warning };
-    match reach::node_egress(&network, &own_egress) {
-        Some(egress) => checks.extend(prober.through(egress).all(seeds, &peers, silent).await),
-        None => checks.extend(online::dials_through_proxy(&network, silent)),
+    match reach::node_egress(network, &own_egress) {
+        Some(egress) => checks.extend(prober.through(egress).all(seeds, peers, node.unreachable()).await),
+        None => checks.extend(online::dials_through_proxy(network, node.unreachable())),
     }
-    checks.extend(online::warnings(&status, &checks));
-    Ok(Report { running: true, ..report(checks, path) })
+    checks
+}
+
+/// Checks what it can when a running node gives no status. `node` reports the reason.
+async fn unresponsive(node: Check, address: &NodeAddress, asked: Vec<Target>, prober: &Prober) -> Report {
+    match address {
+        NodeAddress::Unix(_) => without_status(node, own_directory(address), asked, prober).await,
+        NodeAddress::Http { .. } => report(remote::without_status(node, &asked), None),
+    }
 }
 
 /// Fetches the node's status and peers, and times the status request.

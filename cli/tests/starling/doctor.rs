@@ -1,7 +1,7 @@
 //! Tests `doctor` against real nodes and directories: a healthy node passes, and each injected fault is reported.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener;
@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 
 use crate::schema::fits;
-use crate::support::{Node, Ran, run, run_with_input, until};
+use crate::support::{Node, Ran, run, run_with_input, starling, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -190,4 +190,45 @@ fn files_are_checked_when_the_status_request_fails() {
     let failing = report(&run(["--data-dir", &at, "--output", "json", "doctor"]).expect(8));
     fails(&failing, "node", "the disk reads nothing");
     assert_eq!(check(&failing, "identity").0, "ok", "{failing:#}");
+}
+
+#[test]
+fn a_remote_node_is_judged_by_its_own_reports() {
+    let home = tempfile::tempdir().expect("a directory");
+    let [asked, closed] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let address = |listener: &TcpListener| {
+        format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().expect("an address").port())
+    };
+    let hub = Node::start(&home.path().join("hub"), &["--name", "hub", "--http", "127.0.0.1:0"]);
+    hub.run(&["space", "create", "shop"]).expect(0);
+    let token = hub.run(&["token", "create", "office", "--role", "admin", "--whole-node"]).expect(0);
+    until("it prints its URL", TIMEOUT, || hub.log().contains("http://"));
+    let log = hub.log();
+    let url = log.split_whitespace().find(|word| word.starts_with("http://")).expect("a URL");
+    let doctor = |args: &[&str]| {
+        let mut command = starling(["--node", url, "--output", "json", "doctor"].iter().chain(args));
+        command.env("STARLING_TOKEN", token.line());
+        run_with_input(command, "")
+    };
+
+    let healthy = report(&doctor(&[]).expect(0));
+    assert_eq!([&healthy["failed"], &healthy["warnings"]], [0, 0], "{healthy:#}");
+    let skipped =
+        healthy["checks"].as_array().expect("checks").iter().filter(|check| check["skipped"] == true);
+    assert_eq!(
+        Vec::from_iter(skipped.map(|check| &check["check"])),
+        ["directory", "identity", "clock", "configuration"]
+    );
+    assert_eq!(check(&healthy, "ports").1, "the node reports 1 listening socket; not probed from here");
+
+    let (state, message, _) = check(&report(&doctor(&[&address(&asked)]).expect(0)), "seed");
+    assert!(state == "warning" && message.contains("not probed"), "{state}: {message}");
+    asked.set_nonblocking(true).expect("a socket");
+    assert_eq!(asked.accept().err().map(|error| error.kind()), Some(ErrorKind::WouldBlock));
+
+    let seed = address(&closed);
+    drop(closed);
+    hub.run(&["peers", "add", &seed]);
+    until("the node reports its dial", TIMEOUT, || doctor(&[]).code == Some(8));
+    fails(&report(&doctor(&[]).expect(8)), "seed", "(the node's dial ");
 }

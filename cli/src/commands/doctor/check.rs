@@ -42,9 +42,18 @@ pub(crate) struct Check {
     /// A command that fixes or investigates the problem. Absent if the check passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) command: Option<String>,
+    /// True if the check could not run. Its state is then `Ok`, because scripts know only three states.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) skipped: bool,
 }
 
 impl Check {
+    /// Returns a check without a command.
+    pub(crate) fn new(code: &str, state: State, message: impl Into<String>) -> Self {
+        let (check, message) = (code.to_owned(), message.into());
+        Self { check, state, message, command: None, skipped: false }
+    }
+
     /// Replaces the kind's default command with a more specific one.
     pub(crate) fn with_fix(mut self, command: impl Into<String>) -> Self {
         self.command = Some(command.into());
@@ -75,7 +84,12 @@ pub(crate) struct Kind {
 impl Kind {
     /// Returns a passed check.
     pub(crate) fn ok(&self, message: impl Into<String>) -> Check {
-        Check { check: self.code.to_owned(), state: State::Ok, message: message.into(), command: None }
+        Check::new(self.code, State::Ok, message)
+    }
+
+    /// Returns a check that could not run.
+    pub(crate) fn skipped(&self, why: &str) -> Check {
+        Check { skipped: true, ..self.ok(format!("skipped: {why}")) }
     }
 
     /// Returns a warning.
@@ -90,12 +104,7 @@ impl Kind {
 
     /// Returns a problem of the given severity, with the default command.
     pub(crate) fn found(&self, state: State, message: impl Into<String>) -> Check {
-        Check {
-            check: self.code.to_owned(),
-            state,
-            message: message.into(),
-            command: Some(self.command.to_owned()),
-        }
+        Check::new(self.code, state, message).with_fix(self.command)
     }
 }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use starling_api::member::{Member, MemberList, MemberState};
 use starling_api::peer::PeerList;
 use starling_api::space::{JoinState, Space};
-use starling_api::status::{Network, Status};
+use starling_api::status::{DialFailure, Network, Status};
 use starling_api::warning::NOT_JOINED;
 
-use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, SEED, STORE, State, VERSIONS};
+use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, PORTS, SEED, STORE, State, VERSIONS};
 use super::reach::Target;
 use super::targets::join_targets;
 use crate::commands::{age, counted};
@@ -34,8 +34,8 @@ const BROKEN: [&str; 6] =
 
 /// Checks the store, free space and charter.
 pub(super) fn local_checks(status: &Status) -> Vec<Check> {
-    let mut checks =
-        vec![STORE.ok(format!("{} bytes, at position {}", status.store.bytes, status.store.position))];
+    let store = STORE.ok(format!("{} bytes, at position {}", status.store.bytes, status.store.position));
+    let mut checks = vec![store];
     checks.extend(status.store.room.map(free_space));
     // Prefer the node's own explanation of a pending join: a new key needs a ticket, not a peer.
     let waits = status.warnings.iter().filter(|warning| warning.code == NOT_JOINED.code);
@@ -60,6 +60,14 @@ pub(super) fn local_checks(status: &Status) -> Vec<Check> {
         );
     }
     checks
+}
+
+/// Judges a node that has no listen address. Returns `None` if it has one.
+pub(super) fn without_ports(status: &Status, network: &Network) -> Option<Check> {
+    status.listen.is_empty().then(|| match network.metered {
+        true => PORTS.ok("a metered node opens no port; it dials its hubs"),
+        false => PORTS.failed("the node is not listening: its ports are in use, or it may not bind them"),
+    })
 }
 
 /// Checks the free space on the store's file system.
@@ -296,11 +304,13 @@ pub(super) fn dials_through_proxy(network: &Network, silent: State) -> Vec<Check
     let note = format!(
         "the node dials through {proxy}; to probe addresses that way, give `doctor` the same STARLING_PROXY"
     );
-    let failed =
-        network.dial_failures.iter().filter(|dial| dial.seed || silent == State::Failed).map(|dial| {
-            SEED.found(silent, format!("{} (the node's dial {} ago)", dial.reason, age(dial.age_ms)))
-        });
-    std::iter::once(SEED.ok(note)).chain(failed).collect()
+    let failed = network.dial_failures.iter().filter(|dial| dial.seed || silent == State::Failed);
+    std::iter::once(SEED.ok(note)).chain(failed.map(|dial| SEED.found(silent, failed_dial(dial)))).collect()
+}
+
+/// Describes a dial that the node reports as failed.
+pub(super) fn failed_dial(dial: &DialFailure) -> String {
+    format!("{} (the node's dial {} ago)", dial.reason, age(dial.age_ms))
 }
 
 /// Converts the node's warnings to checks, except those that an existing check already reports.
@@ -323,12 +333,8 @@ pub(super) fn warnings(status: &Status, checks: &[Check]) -> Vec<Check> {
 
 /// Reports one of the node's warnings as a check.
 pub(super) fn warning_check(warning: &starling_api::status::Warning) -> Check {
-    Check {
-        check: warning.code.clone(),
-        state: if BROKEN.contains(&warning.code.as_str()) { State::Failed } else { State::Warning },
-        message: warning.message.clone(),
-        command: Some(next_step(warning).to_owned()),
-    }
+    let state = if BROKEN.contains(&warning.code.as_str()) { State::Failed } else { State::Warning };
+    Check::new(&warning.code, state, &warning.message).with_fix(next_step(warning))
 }
 
 /// Returns a warning's command, unless that would send the operator back to `doctor`.

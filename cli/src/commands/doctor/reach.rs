@@ -92,7 +92,7 @@ impl Target {
         Endpoint::read(&self.address).is_some_and(|spot| spot.tcp)
     }
 
-    fn shown(&self) -> String {
+    pub(super) fn shown(&self) -> String {
         match &self.name {
             Some(name) => format!("{} at {}", name, self.address),
             None => self.address.clone(),
@@ -203,13 +203,7 @@ impl Prober {
     }
 
     /// Checks that the node's own TCP addresses accept connections.
-    pub(crate) async fn listening(&self, listen: &[String], is_metered: bool) -> Check {
-        if listen.is_empty() && is_metered {
-            return PORTS.ok("a metered node opens no port; it dials its hubs");
-        }
-        if listen.is_empty() {
-            return PORTS.failed("the node is not listening: its ports are in use, or it may not bind them");
-        }
+    pub(crate) async fn listening(&self, listen: &[String]) -> Check {
         let spots: Vec<_> = listen.iter().filter_map(|text| Some((text, Endpoint::read(text)?))).collect();
         let can_be_tried = |(_, spot): &(_, Endpoint)| spot.tcp && !spot.is_link_local();
         let tcp: Vec<_> = spots.into_iter().filter(can_be_tried).take(LISTENING_MAX).collect();
@@ -286,7 +280,7 @@ fn host(target: &Target) -> Option<(String, u16)> {
 }
 
 /// Looks up the target's peer ID in the node's peer list. A connected or blocked peer needs no probe.
-fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
+pub(super) fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
     let wanted = target.peer_id.as_deref()?;
     let peer = peers.items.iter().find(|peer| peer.peer_id == wanted)?;
     let shown = target.shown();
@@ -314,10 +308,15 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
             .failed(format!("{shown}: wrong key: {} answers there, not {wanted}", peer.peer_id))
             .with_fix("correct the address, or create a new ticket with starling invite"),
         (Some(_), _) => SEED.ok(format!("{shown}: connected")),
-        (None, Some(wanted)) => SEED.ok(format!(
-            "{shown}: a node answers, but {wanted} is not connected: the key differs, the connection is \
-             not needed, or a retry is pending"
-        )),
+        (None, Some(wanted)) => {
+            let message = |wanted: &str| {
+                format!(
+                    "{shown}: a node answers, but {wanted} is not connected: the key differs, the connection is \
+                     not needed, or a retry is pending"
+                )
+            };
+            SEED.ok(message(wanted))
+        }
         (None, None) => SEED.ok(format!("{shown}: a node answers")),
     }
 }
@@ -500,7 +499,7 @@ mod tests {
         });
         let listen = ["/ip6/fe80::1/tcp/4710".to_owned(), address];
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        let check = runtime.block_on(Prober::new(Duration::from_secs(10)).listening(&listen, false));
+        let check = runtime.block_on(Prober::new(Duration::from_secs(10)).listening(&listen));
         assert_eq!(
             (check.state, check.message.as_str()),
             (State::Ok, "1 of 1 TCP addresses accept local connections")
