@@ -6,6 +6,7 @@ mod online;
 mod reach;
 mod remote;
 mod targets;
+mod terminal;
 
 use std::io;
 use std::path::Path;
@@ -24,14 +25,10 @@ use crate::args::{Global, duration};
 use crate::commands::counted;
 use crate::connect::{SOCKET_ACCESS_HINT, Session, data_directory};
 use crate::failure::{Failure, Outcome};
-use crate::output::{Colour, Output};
-use crate::wrap::wrapped;
-use check::{Check, Kind, State};
+use crate::output::Output;
+use check::{Check, State};
 use files::Directory;
 use reach::{Prober, Target};
-
-/// Minimum width for printing a message beside its check name.
-const TEXT_COLUMNS_MIN: usize = 40;
 
 /// Maximum addresses probed. In a large fleet the rest are skipped.
 const TARGETS_MAX: usize = 32;
@@ -54,6 +51,9 @@ pub(crate) struct DoctorArgs {
     /// Timeout for each address. The local node gets at least 5s.
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     timeout: Duration,
+    /// Show every check on a terminal, not only the problems. Piped and JSON output always have them all.
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 /// The results of all checks, also used as JSON output.
@@ -64,6 +64,9 @@ struct Report {
     checks: Vec<Check>,
     failed: usize,
     warnings: usize,
+    /// The node's name, if it responded.
+    #[serde(skip)]
+    name: Option<String>,
 }
 
 /// What a running node reports through its API.
@@ -91,7 +94,7 @@ pub(crate) async fn run(global: &Global, args: DoctorArgs, out: &mut Output) -> 
         Err(failure) if global.node.is_some() => return Err(failure),
         Err(failure) => stopped(global, failure, asked, &prober).await?,
     };
-    print(&report, out)?;
+    print(&report, &args, out)?;
     if report.failed == 0 {
         return Ok(Exit::Done);
     }
@@ -159,7 +162,7 @@ async fn running(
         NodeAddress::Http { .. } => remote::checks(&node, &asked),
     });
     checks.extend(online::warnings(&status, &checks));
-    Ok(Report { running: true, ..report(checks, path) })
+    Ok(Report { running: true, name: Some(status.name.clone()), ..report(checks, path) })
 }
 
 /// Checks a running node on this host: its data directory if accessible, its ports, and the reachability of its peers.
@@ -306,10 +309,16 @@ fn report(mut checks: Vec<Check>, path: Option<&Path>) -> Report {
         checks.iter_mut().for_each(|check| check.name_directory(path));
     }
     let count = |state| checks.iter().filter(|check: &&Check| check.state == state).count();
-    Report { running: false, failed: count(State::Failed), warnings: count(State::Warning), checks }
+    Report {
+        running: false,
+        failed: count(State::Failed),
+        warnings: count(State::Warning),
+        checks,
+        name: None,
+    }
 }
 
-fn print(report: &Report, out: &mut Output) -> io::Result<()> {
+fn print(report: &Report, args: &DoctorArgs, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json(report);
     }
@@ -320,44 +329,7 @@ fn print(report: &Report, out: &mut Output) -> io::Result<()> {
         };
         return out.rows(&[], report.checks.iter().map(row));
     }
-    // A node's warning codes can be longer than the names of the checks.
-    let names =
-        check::ALL.iter().map(|kind: &Kind| kind.code).chain(report.checks.iter().map(|it| &*it.check));
-    let names = names.map(str::len).max().unwrap_or_default();
-    for check in &report.checks {
-        print_check(check, names, out)?;
-    }
-    out.line(&format!(
-        "{}: {} failed, {}",
-        counted(report.checks.len() as u64, "check"),
-        report.failed,
-        counted(report.warnings as u64, "warning")
-    ))
-}
-
-/// Prints one check on a terminal. Messages are wrapped, not truncated, because the end often matters most.
-fn print_check(check: &Check, names: usize, out: &mut Output) -> io::Result<()> {
-    let colour = match check.state {
-        State::Ok => Colour::Green,
-        State::Warning => Colour::Yellow,
-        State::Failed => Colour::Red,
-    };
-    let head = format!("{:names$}  ", check.check);
-    let state = format!("{:<9}", check.state.name());
-    let beside = state.len() + head.chars().count();
-    // On a narrow terminal the message goes below the check name.
-    let indent = if out.columns() < beside + TEXT_COLUMNS_MIN { 2 } else { beside };
-    let next = check.command.as_ref().map(|command| format!("next: {command}"));
-    let available_columns = out.columns().saturating_sub(indent);
-    let mut lines: Vec<(Option<Colour>, String)> =
-        wrapped(&check.message, available_columns).into_iter().map(|line| (None, line)).collect();
-    lines.extend(
-        next.iter().flat_map(|next| wrapped(next, available_columns)).map(|line| (Some(Colour::Dim), line)),
-    );
-    let first = if indent == beside { lines.remove(0).1 } else { String::new() };
-    out.pieces(&[(Some(colour), &state), (None, &head), (None, &first)])?;
-    let space = " ".repeat(indent);
-    lines.iter().try_for_each(|(colour, line)| out.pieces(&[(None, &space), (*colour, line)]))
+    terminal::print(report, args, out)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::schema::fits;
 use crate::support::{Node, Ran, run, run_with_input, starling, until};
+use crate::terminal::on_terminal;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -231,4 +232,37 @@ fn a_remote_node_is_judged_by_its_own_reports() {
     hub.run(&["peers", "add", &seed]);
     until("the node reports its dial", TIMEOUT, || doctor(&[]).code == Some(8));
     fails(&report(&doctor(&[]).expect(8)), "seed", "(the node's dial ");
+}
+
+#[test]
+fn a_terminal_gets_the_verdict_first_and_every_check_on_request() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node = Node::start(directory.path(), &["--name", "one"]);
+    let doctor = |words: &[&str]| on_terminal(words, 80, directory.path(), &node.directory).expect(0).stdout;
+    assert_eq!(
+        doctor(&["doctor"]),
+        "\
+one: 1 warning, no check failed
+warning  charter  this node is not in any space, so it replicates nothing
+                  next: starling space create NAME, or starling join TICKET
+                  replace NAME with a name for the new space
+                  replace TICKET with the output of `starling invite` on an
+                  admin's node
+Add --verbose to see every check.
+"
+    );
+    node.run(&["space", "create", "shop"]).expect(0);
+    assert_eq!(
+        doctor(&["doctor"]),
+        "\
+one: healthy, 10 checks passed
+ok       peers  0 connected; this node's spaces have no other members
+Add --verbose to see every check.
+"
+    );
+    let all = doctor(&["doctor", "-v"]);
+    assert_eq!(all.lines().filter(|line| line.starts_with("ok ")).count(), 10, "{all}");
+    assert!(all.contains("ok       free disk space  ") && !all.contains(" room "), "{all}");
+    assert!(all.contains("ok       identity         valid, and readable by its owner only\n"), "{all}");
+    assert!(all.lines().all(|line| line.chars().count() <= 80), "{all}");
 }

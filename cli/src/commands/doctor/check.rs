@@ -45,13 +45,21 @@ pub(crate) struct Check {
     /// True if the check could not run. Its state is then `Ok`, because scripts know only three states.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) skipped: bool,
+    /// The finding for a terminal, if `message` has keys or raw numbers.
+    #[serde(skip)]
+    pub(crate) terminal_message: Option<String>,
 }
 
 impl Check {
     /// Returns a check without a command.
     pub(crate) fn new(code: &str, state: State, message: impl Into<String>) -> Self {
         let (check, message) = (code.to_owned(), message.into());
-        Self { check, state, message, command: None, skipped: false }
+        Self { check, state, message, command: None, skipped: false, terminal_message: None }
+    }
+
+    /// Sets the finding that a terminal shows.
+    pub(crate) fn on_terminal(self, message: impl Into<String>) -> Self {
+        Self { terminal_message: Some(message.into()), ..self }
     }
 
     /// Replaces the kind's default command with a more specific one.
@@ -89,7 +97,7 @@ impl Kind {
 
     /// Returns a check that could not run.
     pub(crate) fn skipped(&self, why: &str) -> Check {
-        Check { skipped: true, ..self.ok(format!("skipped: {why}")) }
+        Check { skipped: true, ..self.ok(format!("skipped: {why}")).on_terminal(why) }
     }
 
     /// Returns a warning.
@@ -116,7 +124,7 @@ macro_rules! checks {
         )+
 
         /// Every kind.
-        pub(crate) const ALL: &[Kind] = &[$($name),+];
+        const ALL: &[Kind] = &[$($name),+];
     };
 }
 

@@ -113,11 +113,14 @@ impl<'a> Directory<'a> {
         match running {
             Some(running) if *running != key.to_string() => IDENTITY
                 .failed(format!("the file contains {key}, but the running node is {running}"))
+                .on_terminal(format!("{} holds another key than the running node's", file.display()))
                 .with_fix(
                     "keep the node running, because its key may exist only in memory; restore its \
                      identity.pem, or first add another admin with starling invite --role admin",
                 ),
-            _ => IDENTITY.ok(format!("{key}, readable by its owner only")),
+            _ => IDENTITY
+                .ok(format!("{key}, readable by its owner only"))
+                .on_terminal("valid, and readable by its owner only"),
         }
     }
 
@@ -154,7 +157,8 @@ impl<'a> Directory<'a> {
         match node.reports(own) {
             Ok(spaces) => {
                 let held = counted(spaces.len() as u64, "space");
-                checks.push(STORE.ok(format!("opens at position {}, with {held}", node.position)));
+                let check = STORE.ok(format!("opens at position {}, with {held}", node.position));
+                checks.push(check.on_terminal(format!("opens, with {held}")));
                 // Membership cannot be checked without a key.
                 checks.extend(spaces.iter().filter(|_| own.is_some()).map(charter));
             }

@@ -11,7 +11,7 @@ use starling_api::warning::NOT_JOINED;
 use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, PORTS, SEED, STORE, State, VERSIONS};
 use super::reach::Target;
 use super::targets::join_targets;
-use crate::commands::{age, counted};
+use crate::commands::{age, bytes, counted};
 
 /// A node's target number of connections.
 const DEGREE: usize = 12;
@@ -35,7 +35,8 @@ const BROKEN: [&str; 6] =
 /// Checks the store, free space and charter.
 pub(super) fn local_checks(status: &Status) -> Vec<Check> {
     let store = STORE.ok(format!("{} bytes, at position {}", status.store.bytes, status.store.position));
-    let mut checks = vec![store];
+    let mut checks =
+        vec![store.on_terminal(format!("responds, and takes {}", bytes(status.store.bytes as f64)))];
     checks.extend(status.store.room.map(free_space));
     // Prefer the node's own explanation of a pending join: a new key needs a ticket, not a peer.
     let waits = status.warnings.iter().filter(|warning| warning.code == NOT_JOINED.code);
@@ -76,7 +77,7 @@ pub(crate) fn free_space(free_bytes: u64) -> Check {
     if free_bytes < FREE_BYTES_MIN {
         FREE_SPACE.failed(format!("{left}; writes fail when the disk is full"))
     } else {
-        FREE_SPACE.ok(left)
+        FREE_SPACE.ok(left).on_terminal(format!("{} on the store's file system", bytes(free_bytes as f64)))
     }
 }
 

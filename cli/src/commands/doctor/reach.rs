@@ -306,6 +306,10 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
     match (dialled_at(sockets, peers), &target.peer_id) {
         (Some(peer), Some(wanted)) if peer.peer_id != *wanted => SEED
             .failed(format!("{shown}: wrong key: {} answers there, not {wanted}", peer.peer_id))
+            .on_terminal(format!(
+                "{shown}: wrong key: {} answers there, not the expected node",
+                peer.name.as_ref().unwrap_or(&peer.peer_id)
+            ))
             .with_fix("correct the address, or create a new ticket with starling invite"),
         (Some(_), _) => SEED.ok(format!("{shown}: connected")),
         (None, Some(wanted)) => {
@@ -315,7 +319,7 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
                      not needed, or a retry is pending"
                 )
             };
-            SEED.ok(message(wanted))
+            SEED.ok(message(wanted)).on_terminal(message("the expected one"))
         }
         (None, None) => SEED.ok(format!("{shown}: a node answers")),
     }
