@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use clap::builder::FalseyValueParser;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, FromArgMatches, Parser};
 
@@ -17,11 +17,12 @@ use crate::help;
 
 const AFTER_HELP: &str = "\
 Exit codes:
-  0 success      3 not found            6 confirmation timed out    9 try again later
-  1 failure      4 permission denied    7 node unreachable        130 interrupted
-  2 usage error  5 precondition failed  8 check failed
+  0 success        4 permission denied         8 check failed
+  1 failure        5 precondition failed       9 try again later
+  2 usage error    6 confirmation timed out  130 interrupted
+  3 not found      7 node unreachable
 
-Run `starling demo` to see five nodes at work, or `starling up` to start your own.
+Run `starling lab up` to try five nodes, or `starling up` to start your own.
 Run `starling COMMAND --help` for details and examples.";
 
 /// Starling is a leaderless, replicated JSON document store. Every node reads and writes locally, and syncs
@@ -40,12 +41,12 @@ pub(crate) struct Cli {
 pub(crate) fn command() -> ClapCommand {
     let command = help::extend(Cli::command());
     let command = command.mut_args(|arg| with_variable(arg, "STARLING_"));
-    command.mut_subcommands(|sub| with_variables(sub, Some("")))
+    help::shorten_global_options(command.mut_subcommands(|sub| with_variables(sub, Some(""))))
 }
 
 /// Parses the process's arguments. Help and version requests are returned as errors, like usage errors.
 pub(crate) fn parse() -> Result<Cli, clap::Error> {
-    let matches = command().try_get_matches()?;
+    let matches = command().try_get_matches().map_err(with_overview)?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     given(&matches, &mut cli.global.given);
     // An explicit `--data-dir` selects that directory's node, even if `STARLING_NODE` is set.
@@ -54,6 +55,20 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
         cli.global.node = None;
     }
     Ok(cli)
+}
+
+/// Replaces the list of all commands with the overview, if the user gave no command or only `-h`.
+fn with_overview(error: clap::Error) -> clap::Error {
+    let words = Vec::from_iter(std::env::args_os().skip(1));
+    let lacks_command = error.kind() == ErrorKind::MissingSubcommand
+        && matches!(error.get(ContextKind::InvalidSubcommand), Some(ContextValue::String(name)) if !name.contains(' '));
+    if !(words.is_empty() || words == ["-h"] || lacks_command) {
+        return error;
+    }
+    let bare =
+        ClapCommand::new("starling").override_help(help::overview(&command())).arg_required_else_help(true);
+    let words = ["starling"].into_iter().chain((words == ["-h"]).then_some("-h"));
+    bare.try_get_matches_from(words).err().unwrap_or(error)
 }
 
 /// Returns the environment variable that supplied an invalid value, since clap's error names only the flag. Returns

@@ -109,7 +109,7 @@ fn relative(time: Timestamp, now: Timestamp) -> String {
 }
 
 /// Formats a byte count with a binary unit.
-fn bytes(count: f64) -> String {
+pub(crate) fn bytes(count: f64) -> String {
     let (mut count, mut unit) = (count, "B");
     for larger in ["KiB", "MiB", "GiB", "TiB"] {
         if count < 1024.0 {

@@ -191,11 +191,13 @@ impl From<Problem> for Failure {
             || (problem.code == Code::BadRequest && problem.detail.contains("unknown field `"));
         let upgrade =
             "the node may be older than this command; compare `starling status` with `starling version`";
+        let slash = (problem.code == Code::BadPointer && problem.detail.contains("start with `/`"))
+            .then(|| "put a slash before each name, as in /limits/cpu".to_owned());
         let mut failure = Self::new(exit, problem.code.name(), problem.title).because(problem.detail);
         if !problem.candidates.is_empty() {
             failure = failure.because(format!("candidates: {}", problem.candidates.join(", ")));
         }
-        failure.advice = if is_unknown { Some(upgrade.to_owned()) } else { problem.hint };
+        failure.advice = if is_unknown { Some(upgrade.to_owned()) } else { problem.hint.or(slash) };
         failure
     }
 }

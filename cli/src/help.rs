@@ -1,8 +1,37 @@
-//! Help text that clap cannot derive: the grouped command list and the examples.
+//! Help text that clap cannot derive: the lists of commands, the examples, and each command's global options.
 
 use std::fmt::Write as _;
 
-use clap::Command;
+use clap::builder::StyledStr;
+use clap::{Arg, Command};
+use starling_api::command::{Scope, scope};
+
+/// The commands that `starling -h` lists.
+const EVERYDAY: [&str; 13] = [
+    "up",
+    "space",
+    "invite",
+    "join",
+    "status",
+    "ls",
+    "get",
+    "put",
+    "set",
+    "watch",
+    "history",
+    "conflicts",
+    "doctor",
+];
+
+/// Each global option's ID, the narrowest scope that uses it, and its help in a command. `starling --help` says more.
+const GLOBAL_OPTIONS: [(&str, Scope, &str); 6] = [
+    ("node", Scope::Node, "Node to connect to"),
+    ("token_file", Scope::Node, "File with its API token"),
+    ("ca_cert", Scope::Node, "Its CA certificates"),
+    ("space", Scope::Space, "Space name or ID prefix"),
+    ("output", Scope::Local, "Output format"),
+    ("data_dir", Scope::Directory, "Data directory"),
+];
 
 /// Headings of the top-level help, each with its commands in display order.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -30,12 +59,14 @@ const EXAMPLES: &[&str] = &[
     "bench --space scratch --workload mixed --clients 8",
     "blame config/web /limits",
     "compact",
+    "compare",
     "compare shop-2",
     "compare config/web shop-2 shop-3",
     "config show",
     "config check --config /etc/starling/starling.toml",
     "conflicts --fail-if-any",
     "demo --keep",
+    "diff config/web",
     "diff config/web 24h",
     "diff --prefix prices/ 24h",
     "dismiss hidden-changes --admin-key admin.pem",
@@ -52,7 +83,7 @@ const EXAMPLES: &[&str] = &[
     "get config/web",
     "get config/web /replicas --at 24h",
     "grant shop-2 --role admin",
-    "history config/web --limit 10",
+    "history config/web --graph",
     "history --author shop-2 --since 24h",
     "id --data-dir /var/lib/starling",
     "import ./config --prefix config/",
@@ -68,7 +99,7 @@ const EXAMPLES: &[&str] = &[
     "lab cut east west",
     "lab on east-0 inc stock/tea /n -1",
     "lab slow east west 200ms",
-    "lab run two-datacentres-split -- pytest",
+    "lab run mine.toml -- pytest",
     "log-level debug",
     "ls config/ --long",
     "ls svc/ --where '@.port == 80' --values",
@@ -77,6 +108,7 @@ const EXAMPLES: &[&str] = &[
     "peers block shop-2",
     r#"put config/web '{"replicas":3}'"#,
     "put config/web @web.json --confirm 2",
+    "put config/web @web.json --confirm-from 'west-*'",
     r#"put svc/web/host-1 '{"port":80}' --ttl 30s"#,
     "quarantine --fail-if-any",
     "readmit config/web 3f9a1c",
@@ -119,6 +151,36 @@ const EXAMPLES: &[&str] = &[
 pub(crate) fn extend(command: Command) -> Command {
     let template = template(&command);
     command.help_template(template).mut_subcommands(with_examples)
+}
+
+/// The help that fits on one screen.
+pub(crate) fn overview(command: &Command) -> StyledStr {
+    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let mut text = format!(
+        "Starling is a leaderless, replicated JSON document store.\n\n{header}Usage:{header:#} starling [OPTIONS] <COMMAND>\n\n"
+    );
+    for sub in EVERYDAY.iter().filter_map(|name| command.find_subcommand(name)) {
+        let _ = writeln!(text, "  {literal}{:9}{literal:#}  {}", sub.get_name(), summary(sub));
+    }
+    text += "\nNew here? `starling lab up` starts five nodes on this machine.\n\
+             `starling --help` lists all commands; `starling COMMAND --help` explains one.\n";
+    text.into()
+}
+
+/// Gives each command its own copy of the global options, with brief help. It still accepts those that it ignores, but
+/// does not list them.
+pub(crate) fn shorten_global_options(command: Command) -> Command {
+    let globals = Vec::from_iter(command.get_arguments().filter(|arg| arg.is_global_set()).cloned());
+    command.mut_subcommands(|sub| with_global_options(sub, "", &globals))
+}
+
+fn with_global_options(command: Command, parent: &str, globals: &[Arg]) -> Command {
+    let path = format!("{parent}{} ", command.get_name());
+    let copies = GLOBAL_OPTIONS.iter().filter_map(|(id, used_from, help)| {
+        let arg = globals.iter().find(|arg| arg.get_id() == id)?.clone();
+        Some(arg.help(help).long_help(None).hide(scope(&path) < *used_from))
+    });
+    command.args(copies).mut_subcommands(|sub| with_global_options(sub, &path, globals))
 }
 
 /// The layout of the top-level help. Commands in no group are listed last, so that none is ever hidden.
@@ -178,6 +240,28 @@ mod tests {
             }
             let help = command().find_subcommand_mut(words[0]).unwrap().render_long_help().to_string();
             assert!(help.contains(example), "{help}");
+        }
+    }
+
+    #[test]
+    fn the_overview_fits_on_one_screen_and_no_listed_command_overflows_it() {
+        let overview = overview(&command()).to_string();
+        assert!(EVERYDAY.iter().all(|name| overview.contains(&format!("\n  {name}  "))), "{overview}");
+        assert!(overview.lines().count() < 24, "{overview}");
+        let all = command().term_width(80).render_long_help().to_string();
+        assert_eq!(
+            Vec::from_iter(overview.lines().chain(all.lines()).filter(|line| line.len() > 80)),
+            [""; 0]
+        );
+    }
+
+    #[test]
+    fn a_command_lists_only_the_global_options_that_it_uses_and_accepts_all() {
+        for (words, listed) in [("sim list", 1), ("config show", 2), ("space list", 5), ("space show", 6)] {
+            let line = format!("starling {words} --node n --space s --data-dir d --help");
+            let help = command().try_get_matches_from(line.split(' ')).expect_err("help").to_string();
+            let (_, options) = help.split_once("Global options:").expect(&help);
+            assert_eq!(options.matches("[env: ").count(), listed, "{help}");
         }
     }
 

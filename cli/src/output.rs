@@ -18,6 +18,7 @@ use serde::Serialize;
 use starling_api::Heads;
 
 use crate::escape;
+use crate::heads::HASH_DIGITS;
 use crate::suggest;
 use crate::wrap::{hanging, width, wrapped};
 pub(crate) use colour::{Colour, Health};
@@ -125,6 +126,21 @@ impl Output {
     pub(crate) fn id(&self, id: &str) -> String {
         let digits = if self.terminal { ID_DIGITS } else { id.len() };
         id.chars().take(digits).collect()
+    }
+
+    /// Abbreviates the keys and hashes in a sentence on a terminal.
+    pub(crate) fn ids_in(&self, text: &str) -> String {
+        let abbreviate =
+            |part: &str| match part.split_at(part.trim_end_matches(|c: char| !c.is_ascii_hexdigit()).len()) {
+                (digits, rest) if digits.len() == HASH_DIGITS => self.id(digits) + rest,
+                _ => part.to_owned(),
+            };
+        text.split_inclusive(|c: char| !c.is_ascii_hexdigit()).map(abbreviate).collect()
+    }
+
+    /// A size: with a unit on a terminal, and in bytes in a pipe.
+    pub(crate) fn size(&self, count: u64) -> String {
+        if self.terminal { crate::commands::bytes(count as f64) } else { format!("{count} bytes") }
     }
 
     /// Abbreviates each of the heads on a terminal.
@@ -254,7 +270,7 @@ impl Output {
         }
     }
 
-    /// Prints rows as a table on a terminal, or as tab-separated lines in a pipe or if `header` is empty.
+    /// Prints rows as a table on a terminal, or as tab-separated lines in a pipe. Without a header, nothing is aligned.
     pub(crate) fn rows(
         &mut self,
         header: &[&str],
@@ -281,7 +297,7 @@ impl Output {
         if !is_table {
             for row in rows {
                 let row: Vec<String> = row;
-                writeln!(self.out, "{}", row.join("\t"))?;
+                writeln!(self.out, "{}", row.join(self.wording("  ", "\t")))?;
             }
             return Ok(());
         }
@@ -339,7 +355,7 @@ impl Output {
             match number {
                 0 => writeln!(self.out, "{cell}")?,
                 _ if cell.is_empty() => {}
-                _ => writeln!(self.out, "  {name:width$}  {cell}")?,
+                _ => self.prose((None, &format!("  {name:width$}  ")), (None, cell))?,
             }
         }
         Ok(())

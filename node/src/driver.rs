@@ -37,7 +37,7 @@ const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);
 /// Interval between passes that evict cached documents not read since the previous pass.
 const DROP_IDLE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
 /// Age at which the log's names are read again. A heartbeat can change a name without any action.
-const NAMES_AGE_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+const NAMES_AGE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Starts the replica thread. When the inbox is closed, the thread sends a leave announcement and exits.
 ///
@@ -115,7 +115,7 @@ impl<S: Store> Driver<S> {
                 for (kind, count) in kinds {
                     self.metrics.inputs(kind, count);
                 }
-                if self.names_read_at.elapsed() >= NAMES_AGE_MAX || actions.iter().any(concerns_members) {
+                if self.names_read_at.elapsed() >= NAMES_AGE_MAX || actions.iter().any(brings_names) {
                     self.read_names();
                 }
                 self.outlet.perform(actions);
@@ -145,10 +145,12 @@ impl<S: Store> Driver<S> {
     }
 }
 
-/// Returns true if the list of members has changed, or a member has come or gone.
-fn concerns_members(action: &Action) -> bool {
+/// Returns true if the list of members has changed, or the log lacks the name of a member that has come or gone.
+fn brings_names(action: &Action) -> bool {
     match action {
-        Action::Effect(Effect::MemberChanged { change, .. }) => !change.is_doubt(),
+        Action::Effect(Effect::MemberChanged { change, .. }) => {
+            !change.is_doubt() && !crate::telemetry::knows_name(change.author)
+        }
         action => matches!(action, Action::Members(_)),
     }
 }

@@ -14,8 +14,8 @@ use tracing_subscriber::{
 };
 
 use crate::config::LogFormat;
-pub(crate) use names::remember_names;
 use names::{Named, Style};
+pub(crate) use names::{knows_name, remember_names};
 use queue::LogQueue;
 pub(crate) use queue::dropped_lines;
 

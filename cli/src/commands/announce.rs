@@ -59,7 +59,7 @@ fn print(status: &Status, client: &Client, details: &BannerDetails, out: &mut Ou
         (out.wording("  discovery", "  found by"), Some(finds.to_owned())),
     ])?;
     if status.spaces.is_empty() {
-        out.line(
+        out.sentence(
             "next: create a space with `starling space create NAME`, or join one with `starling join TICKET`",
         )?;
     }

@@ -343,7 +343,7 @@ impl Tally {
                 self.written += 1;
                 if !out.is_json() {
                     self.printed.print(|| {
-                        out.rows(&[], [vec![name.to_owned(), heads.to_string()]])?;
+                        out.rows(&[], [vec![name.to_owned(), out.heads(heads)]])?;
                         // An interactive caller waits for each result before sending the next line.
                         out.flush()
                     });

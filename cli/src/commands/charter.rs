@@ -8,7 +8,7 @@ use crate::args::Global;
 use crate::commands::when;
 use crate::connect::Session;
 use crate::failure::Outcome;
-use crate::output::Output;
+use crate::output::{Colour, Output};
 
 /// Show the membership log: who invited, admitted and revoked whom.
 ///
@@ -41,14 +41,15 @@ pub(crate) async fn run(global: &Global, args: CharterArgs, out: &mut Output) ->
         out.json(&log)?;
         return Ok(Exit::Done);
     }
+    if out.is_terminal() {
+        log.items.iter().try_for_each(|entry| print(entry, &args, out))?;
+        return Ok(Exit::Done);
+    }
     let row = |entry: CharterEntry| {
         let state = if entry.stands { "stands" } else { "struck" }.to_owned();
         vec![
             out.id(&entry.statement),
-            when(
-                &if args.by_arrival { entry.first_seen } else { entry.claimed_time }.unwrap_or_default(),
-                out,
-            ),
+            time(&entry, &args).to_owned(),
             entry.issuer_name,
             entry.kind,
             state,
@@ -56,6 +57,19 @@ pub(crate) async fn run(global: &Global, args: CharterArgs, out: &mut Output) ->
         ]
     };
     let rows: Vec<_> = log.items.into_iter().map(row).collect();
-    out.rows_sparing(&["statement", "time", "by", "kind", "state", "what"], rows, &["kind"])?;
+    out.rows(&[], rows)?;
     Ok(Exit::Done)
+}
+
+fn time<'a>(entry: &'a CharterEntry, args: &CharterArgs) -> &'a str {
+    if args.by_arrival { &entry.first_seen } else { &entry.claimed_time }.as_deref().unwrap_or_default()
+}
+
+fn print(entry: &CharterEntry, args: &CharterArgs, out: &mut Output) -> std::io::Result<()> {
+    out.whole_line(&[
+        (Some(Colour::Yellow), &out.id(&entry.statement)),
+        (Some(Colour::Dim), &format!("  {}  {}", entry.issuer_name, when(time(entry, args), out))),
+        (Some(Colour::Red), if entry.stands { "" } else { "  struck" }),
+    ])?;
+    out.indented("    ", (None, &out.ids_in(&entry.summary)))
 }

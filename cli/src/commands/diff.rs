@@ -18,7 +18,7 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output};
 
-/// Show the differences between two versions of one or many documents.
+/// Show the differences between two versions of documents.
 ///
 /// Give a version as comma-separated heads (unique prefixes of at least four digits), a time, an age such as
 /// 24h, or `now`. Times are by each author's clock. `--output json` prints a JSON Patch (RFC 6902).

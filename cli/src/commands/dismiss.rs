@@ -62,11 +62,11 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
     if out.is_json() {
         out.json(&dismissed)?;
     } else if dismissed.incidents == 0 {
-        out.line(&format!("{code} is not raised on this node"))?;
+        out.sentence(&format!("{code} is not raised on this node"))?;
     } else if dismissed.every_node {
-        out.line(&format!("dismissed {code} on every node"))?;
+        out.sentence(&format!("dismissed {code} on every node"))?;
     } else {
-        out.line(&format!("dismissed {code} on this node"))?;
+        out.sentence(&format!("dismissed {code} on this node"))?;
         out.flush()?;
         if code != NOT_SYNCED.code {
             hint("to dismiss it on every node, use an admin's node or pass --admin-key instead");

@@ -30,7 +30,7 @@ const CONSEQUENCES: [&str; 4] = [
      blocks of a replaced store file",
 ];
 
-/// Erase the history of documents on every member, and keep their present values.
+/// Erase the history of documents everywhere, and keep their values.
 ///
 /// To get rid of a secret, first change or remove it, or delete the document. Erasing cannot be undone. The ETag
 /// changes and open conflicts are dropped. Edits that this node has not received become overdue; `starling readmit`
@@ -84,7 +84,7 @@ pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> O
         out.json(&Report { erasure, progress })?;
         return Ok(Exit::Done);
     }
-    lines(&erasure).iter().try_for_each(|line| out.line(line))?;
+    lines(&erasure).iter().try_for_each(|line| out.sentence(line))?;
     out.fields(progress.iter().flat_map(progress_fields))?;
     out.flush()?;
     if erasure.applied {

@@ -101,7 +101,7 @@ impl<'a> Printer<'a> {
                 (Some(doc), None) => format!(" of {doc}"),
                 (_, Some(actor)) => format!(" as actor {actor}"),
             };
-            out.line(&format!("no forks{of} found"))?;
+            out.sentence(&format!("no forks{of} found"))?;
         }
         if self.found > 0 && self.args.fail_if_any {
             out.flush()?;

@@ -61,18 +61,18 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
     for member in &change.members {
         let who = format!("{} ({})", member.name, out.id(&member.key));
         if change.statements.is_empty() {
-            out.line(&format!("{who} is already {right} or more"))?;
+            out.sentence(&format!("{who} is already {right} or more"))?;
             out.flush()?;
             hint("next: to lower its role, revoke it with --keep-invite and grant again");
         } else {
-            out.line(&format!(
+            out.sentence(&format!(
                 "{} {right} to {who}",
                 if change.applied { "granted" } else { "would grant" }
             ))?;
         }
     }
     if let Some(line) = outdated_line(&change) {
-        out.line(&line)?;
+        out.sentence(&line)?;
     }
     Ok(Exit::Done)
 }

@@ -21,7 +21,7 @@ use crate::output::{Output, note};
 /// Changes requested per page.
 const PAGE_ITEMS: u64 = 1_000;
 
-/// List the changes to one or all documents, newest first.
+/// List the changes to documents, newest first.
 ///
 /// A document's changes are in causal order: each is listed before those that it depends on. A terminal marks
 /// concurrent changes and those that lost an open conflict, and shows several documents in time order. Times are by

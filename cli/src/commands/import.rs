@@ -42,7 +42,7 @@ const AGAIN: &str = "run the import again; unchanged documents are not rewritten
 /// Maximum skipped files listed by name. The rest are only counted.
 const SKIPPED_NAMED_MAX: usize = 5;
 
-/// Import documents from files, directories, or a dump of etcd or Consul.
+/// Import documents from files, or a dump of etcd or Consul.
 ///
 /// Each file becomes one document, named by its path without the extension. Use --key-field or --split for a file
 /// that holds many. Text may be UTF-8 or UTF-16.
@@ -365,7 +365,7 @@ impl Tally {
     fn end(self, dry_run: bool, took: Duration, out: &mut Output) -> Outcome {
         if !dry_run && !out.is_json() {
             let (written, seconds) = (self.written, took.as_secs_f64());
-            out.line(&format!(
+            out.sentence(&format!(
                 "{} imported in {seconds:.1} s, {} refused",
                 counted(written, "document"),
                 self.refused

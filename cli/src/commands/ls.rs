@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde_json::json;
+use starling_api::charter::CharterQuery;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, ExitCode as Exit, Position};
 
@@ -70,10 +71,13 @@ pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outc
     Ok(Exit::Done)
 }
 
-/// The names of the members, by key. A token may not be allowed to read them.
+/// The names of former and present members, by key. A token may not be allowed to read them.
 async fn authors(client: &Client, space: &str) -> BTreeMap<String, String> {
-    let members = client.members(space).await.map(|list| list.items).unwrap_or_default();
-    members.into_iter().map(|member| (member.key, member.name)).collect()
+    let log = client.charter(space, &CharterQuery::default()).await;
+    let members = client.members(space).await;
+    let former = log.into_iter().flat_map(|page| page.items).filter_map(|entry| entry.member);
+    let present = members.into_iter().flat_map(|list| list.items).map(|member| (member.key, member.name));
+    former.map(|member| (member.key, member.name)).chain(present).collect()
 }
 
 /// Prints a listing page by page.

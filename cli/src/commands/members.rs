@@ -35,14 +35,10 @@ pub(crate) struct MembersArgs {
     /// Only members in this state.
     #[arg(long, value_name = "STATE", value_parser = ["alive", "suspect", "away", "left", "unknown", "self"])]
     state: Option<String>,
-    /// Show every column that fits, with keys, addresses and the reason for each state.
+    /// Show every field, with keys, addresses and the reason for each state.
     #[arg(short, long)]
     verbose: bool,
 }
-
-/// Columns to drop on a narrow terminal, in order.
-const SPARE: [&str; 8] =
-    ["addresses", "key", "version", "documents", "clock", "changes", "round trip", "role"];
 
 pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
@@ -107,7 +103,7 @@ pub(crate) fn print_all_columns(members: &[FullMember], out: &mut Output) -> io:
         "addresses",
     ];
     let rows: Vec<_> = members.iter().map(|member| row(member, out)).collect();
-    out.rows_sparing(&header, rows, &SPARE)
+    out.rows(&header, rows)
 }
 
 /// Describes every right of a member, such as `admin of a/, writer of b/, c/`.
@@ -156,7 +152,7 @@ fn row(full: &FullMember, out: &Output) -> Vec<String> {
         member.round_trip_ms.map(age).unwrap_or_default(),
         member.clock_offset_ms.map(|ms| format!("{ms:+} ms")).unwrap_or_default(),
         member.version.clone().unwrap_or_default(),
-        out.id(&member.key),
+        member.key.clone(),
         member.addresses.join(" "),
     ]
 }

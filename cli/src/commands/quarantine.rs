@@ -77,7 +77,7 @@ impl Printer {
 
     fn end(self, args: &QuarantineArgs, out: &mut Output) -> Outcome {
         if self.found == 0 && out.is_terminal() && !out.is_json() {
-            out.line(&format!(
+            out.sentence(&format!(
                 "no quarantined changes in {}",
                 args.doc.as_deref().unwrap_or("any document")
             ))?;

@@ -19,7 +19,7 @@ use crate::output::{Output, activity_indicator, hint, note};
 /// Errors that are printed. The rest are only counted.
 const ERRORS_MAX: usize = 10;
 
-/// Restore changes that a revocation, a key rotation or a fork hides, or that are overdue.
+/// Restore changes that a removal or a fork hides, or overdue ones.
 ///
 /// They return on every node, together with the changes they depend on, and merge with what was written since. Their
 /// authors stay revoked. Running it again changes nothing more. `starling get DOC --at CHANGE` shows beforehand what a
@@ -182,7 +182,7 @@ async fn one(session: &Session, request: Readmit, out: &mut Output) -> Outcome {
         out.json(&restored)?;
     } else {
         let verb = if restored.discard { "discarded" } else { "restored" };
-        out.line(&format!("{verb} change {} in {}", out.id(&restored.change), restored.doc))?;
+        out.sentence(&format!("{verb} change {} in {}", out.id(&restored.change), restored.doc))?;
     }
     Ok(Exit::Done)
 }

@@ -112,7 +112,7 @@ async fn run_in_one(global: &Global, args: RetentionArgs, out: &mut Output) -> O
     if out.is_json() {
         out.json(&change)?;
     } else {
-        lines(&change).iter().try_for_each(|line| out.line(line))?;
+        lines(&change).iter().try_for_each(|line| out.sentence(line))?;
     }
     out.flush()?;
     if change.applied && change.policy.is_some() {
@@ -140,7 +140,7 @@ async fn accept_prune(
     if out.is_json() {
         out.json(&change)?;
     } else {
-        out.line(&format!(
+        out.sentence(&format!(
             "{} prune {}",
             if change.applied { "accepted" } else { "would accept" },
             out.id(id)

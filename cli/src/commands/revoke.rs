@@ -163,7 +163,7 @@ pub(crate) async fn remove(
     if out.is_json() {
         out.json(&change)?;
     } else {
-        lines(&change, out).iter().try_for_each(|line| out.line(line))?;
+        lines(&change, out).iter().try_for_each(|line| out.sentence(line))?;
     }
     out.flush()?;
     if !change.members.is_empty() {

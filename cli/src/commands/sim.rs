@@ -1,12 +1,15 @@
 //! `starling sim`: runs the simulator. It is built into this binary so that it tests the deployed code.
 
-use std::io::{self, IsTerminal};
+mod folded;
+
+use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_simulations::command::{Command, Console, OutputFormat};
 use starling_simulations::report::terminal::Colour;
 
+use self::folded::Folded;
 use crate::failure::Outcome;
 use crate::output::Output;
 
@@ -21,8 +24,12 @@ pub(crate) struct SimArgs {
 }
 
 pub(crate) fn run(args: &SimArgs, out: &Output) -> Outcome {
+    let stdout: &mut dyn Write = match out.is_terminal() && !out.is_json() {
+        true => &mut Folded::new(io::stdout().lock(), out.columns()),
+        false => &mut io::stdout().lock(),
+    };
     let mut console = Console {
-        out: &mut io::stdout().lock(),
+        out: stdout,
         err: &mut io::stderr(),
         format: if out.is_json() { OutputFormat::Json } else { OutputFormat::Table },
         colour: if out.is_coloured() { Colour::On } else { Colour::Off },

@@ -22,8 +22,8 @@ pub(super) async fn name(client: &Client, space: &str, doc: &str) -> Option<Stri
 
 /// Adds a next step to the failure to find a document.
 pub(super) async fn explain(error: ClientError, client: &Client, space: &str, doc: &str) -> Failure {
-    if !error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument && problem.hint.is_none())
-    {
+    let code = error.problem().filter(|problem| problem.hint.is_none()).map(|problem| problem.code);
+    if code != Some(Code::UnknownDocument) && !(code == Some(Code::BadDocumentName) && doc.ends_with('/')) {
         return error.into();
     }
     let next = if !names(client, space, doc, 1).await.is_empty() {

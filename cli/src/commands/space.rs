@@ -162,7 +162,7 @@ async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<
         if out.is_json() {
             out.json(&space)?;
         } else {
-            out.line(&format!("would remove from this node: {removed}"))?;
+            out.sentence(&format!("would remove from this node: {removed}"))?;
         }
         return Ok(());
     }
@@ -174,10 +174,10 @@ async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<
         out.json(&left)?;
         return Ok(());
     }
-    out.line(&format!("left; removed from this node: {removed}"))?;
+    out.sentence(&format!("left; removed from this node: {removed}"))?;
     let holders: Vec<&str> = left.holders.iter().map(|holder| holder.name.as_str()).collect();
     if !holders.is_empty() {
-        out.line(&format!("held entirely by: {}", holders.join(", ")))?;
+        out.sentence(&format!("held entirely by: {}", holders.join(", ")))?;
     }
     note("the space's bytes stay in the store file until you restart the node");
     Ok(())
@@ -201,7 +201,8 @@ fn print_created(space: &Space, out: &mut Output) -> io::Result<()> {
         return out.json(space);
     }
     if out.is_terminal() {
-        print_one(space, &[], out)?;
+        out.line(&format!("created the space {} ({})", space.name, out.id(&space.id)))?;
+        out.flush()?;
     } else {
         out.line(&space.id)?;
     }

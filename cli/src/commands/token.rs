@@ -6,6 +6,7 @@ use starling_api::space::Role;
 use starling_api::token::{CreateToken, Token};
 
 use crate::args::{Global, duration};
+use crate::commands::when;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint};
@@ -94,7 +95,8 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
                 out.json(&token)?;
             } else {
                 out.line(token.secret.as_deref().unwrap_or_default())?;
-                let expires = token.expires.as_deref().unwrap_or("never");
+                let expires = when(token.expires.as_deref().unwrap_or("never"), out);
+                out.flush()?;
                 hint(&format!("save the token now, it cannot be shown again; expires: {expires}"));
             }
         }
@@ -103,7 +105,8 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
             if out.is_json() {
                 out.json(&list)?;
             } else {
-                out.rows(&["name", "role", "space", "prefix", "expires"], list.items.into_iter().map(row))?;
+                let rows = Vec::from_iter(list.items.into_iter().map(|token| row(token, out)));
+                out.rows(&["name", "role", "space", "prefix", "expires"], rows)?;
             }
         }
         TokenCommand::Revoke { name } => {
@@ -132,12 +135,12 @@ async fn create(session: &Session, args: CreateArgs) -> Result<Token, Failure> {
     Ok(session.client.create_token(&asked).await?)
 }
 
-fn row(token: Token) -> Vec<String> {
+fn row(token: Token, out: &Output) -> Vec<String> {
     vec![
         token.name,
         token.role.to_string(),
         token.space.map(|id| format!("{id:.8}")).or(token.spaces).unwrap_or_else(|| "all".to_owned()),
         token.prefix.unwrap_or_default(),
-        token.expires.unwrap_or_else(|| "never".to_owned()),
+        when(token.expires.as_deref().unwrap_or("never"), out),
     ]
 }

@@ -6,6 +6,7 @@ use sha2::{Digest as _, Sha256};
 use starling_api::Code;
 use starling_api::changes::AnnotationQuery;
 use starling_api::command::suggest;
+use std::io::{self, IsTerminal as _};
 
 use crate::args::MessageArg;
 use crate::connect::Session;
@@ -62,6 +63,9 @@ impl Unit {
     pub(crate) fn announce(&self, out: &Output) {
         match &self.0 {
             Some(_) if out.is_json() => {}
+            Some(id) if io::stderr().is_terminal() => {
+                note(&format!("to take this back: `{}`", suggest("undo").operand(id)));
+            }
             Some(id) => note(&format!(
                 "unit {id} (to take it back: {})",
                 crate::suggest::command(suggest("undo").operand(id))

@@ -11,7 +11,7 @@ use starling_api::member::{Nodes, Wait, Waited};
 
 use crate::across;
 use crate::args::{Global, duration};
-use crate::commands::write::{note_left_out, unconfirmed};
+use crate::commands::write::{few_names, note_left_out, unconfirmed};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Layout, Output};
@@ -75,10 +75,8 @@ async fn wait(session: &Session, space: &str, args: &WaitArgs, timeout: Duration
 fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
     print(waited, out)?;
     if waited.satisfied {
-        // On a terminal the table already shows them.
-        if !out.is_terminal() {
-            note_left_out(&waited.not_waited_for);
-        }
+        out.flush()?;
+        note_left_out(&waited.not_waited_for);
         return Ok(Exit::Done);
     }
     out.flush()?;
@@ -97,8 +95,11 @@ fn print(waited: &Waited, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json(waited);
     }
+    if out.is_terminal() {
+        return out.sentence(&format!("confirmed by {}", few_names(&waited.holders)));
+    }
     let groups = [
-        (out.wording("confirmed", "holds it"), &waited.holders),
+        ("holds it", &waited.holders),
         ("missing", &waited.missing),
         ("not waited for", &waited.not_waited_for),
     ];
@@ -107,10 +108,10 @@ fn print(waited: &Waited, out: &mut Output) -> io::Result<()> {
         let mut holders: Vec<_> = holders.iter().collect();
         holders.sort_by_key(|holder| (&holder.name, &holder.key));
         for holder in holders {
-            rows.push(vec![state.to_owned(), holder.name.clone(), out.id(&holder.key)]);
+            rows.push(vec![state.to_owned(), holder.name.clone(), holder.key.clone()]);
         }
     }
-    out.rows(&["state", "name", "key"], rows)
+    out.rows(&[], rows)
 }
 
 #[cfg(test)]

@@ -192,7 +192,7 @@ fn print_marker(position: &Position, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         out.json_line(&marker_json(position))?;
     } else if out.is_terminal() {
-        out.line(&format!("{position}  synced"))?;
+        out.line(&format!("synced; resume with --since {position}"))?;
     } else {
         out.rows(&[], [vec![position.to_string(), "synced".to_owned()]])?;
     }
@@ -215,7 +215,7 @@ fn print(event: &Change, names: &BTreeMap<String, String>, out: &mut Output) -> 
         let author = names.get(author).cloned().unwrap_or_else(|| out.id(author));
         let value = value.map(|value| format!("  {value}")).unwrap_or_default();
         let space = event.space_name.as_ref().map(|space| format!("{space}  ")).unwrap_or_default();
-        return out.line(&format!("{space}{}  {what}  {}  by {author}{value}", event.position, event.name));
+        return out.line(&format!("{space}{what}  {}  by {author}{value}", event.name));
     }
     let row = [event.position.to_string(), what.to_owned(), event.name.clone(), author.to_owned()];
     out.rows(&[], [event.space_name.clone().into_iter().chain(row).chain(value).collect()])

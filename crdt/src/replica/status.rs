@@ -107,7 +107,8 @@ impl MemberReport {
         let with_jitter = |period: Duration| period.mul_f64(1.25);
         let age_max = if heartbeat.changes == heartbeat.own_changes {
             // The count may include changes that the member has sent since, so only a later heartbeat shows a difference.
-            unchanged_for.saturating_sub(BEACON_SPACING_MIN)
+            // A member that has just arrived may also have reported before it had the membership statements.
+            unchanged_for.min(self.since.unwrap_or(Duration::MAX)).saturating_sub(BEACON_SPACING_MIN)
         } else {
             // Under constant writes, no heartbeat is ever newer than the last change.
             unchanged_for.max(BEACON_SPACING_MIN)

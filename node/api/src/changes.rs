@@ -64,11 +64,14 @@ pub struct AnnotatedChange {
     /// The name of the API token that made it, on the author's node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub token: Option<String>,
+    /// The changes that a deletion follows, if `rests_on` names only the unlisted change that holds its annotation.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub follows: Vec<String>,
 }
 
 impl From<ChangeItem> for AnnotatedChange {
     fn from(item: ChangeItem) -> Self {
-        Self { item, message: None, unit: None, token: None }
+        Self { item, message: None, unit: None, token: None, follows: Vec::new() }
     }
 }
 

@@ -241,7 +241,10 @@ impl Inspector<'_> {
                     signed.get(&change.hash).ok_or_else(|| problem(Code::Internal, "a change was lost"))?;
                 let mut item = AnnotatedChange::from(self.item(name, change, signed, description)?);
                 let annotation = match carrier_of(document, name, signed, witness)? {
-                    Some(carrier) => Annotation::of(&carrier.chunk),
+                    Some(carrier) => {
+                        item.follows = carrier.chunk.dependencies.iter().map(ToString::to_string).collect();
+                        Annotation::of(&carrier.chunk)
+                    }
                     None => Annotation::of(&signed.chunk),
                 };
                 [item.message, item.unit, item.token] =

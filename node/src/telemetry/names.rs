@@ -39,6 +39,10 @@ pub(crate) fn remember_names(current: BTreeMap<[u8; 32], Label>) {
     names.extend(current);
 }
 
+pub(crate) fn knows_name(key: AuthorKey) -> bool {
+    NAMES.read().unwrap_or_else(PoisonError::into_inner).contains_key(&key.0)
+}
+
 /// The form of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Style {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use starling_api::command::suggest;
 use starling_api::member::{Member, MemberList, MemberState};
 use starling_api::peer::PeerList;
 use starling_api::space::{JoinState, Space};
@@ -155,7 +156,7 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
     };
     // If this node has blocked a peer, suggest unblocking it instead of adding an address.
     let suggest_unblock = |check: Check| match blocked.first() {
-        Some(peer) => check.with_fix(format!("starling peers unblock {}", peer.peer_id)),
+        Some(peer) => check.with_fix(suggest("peers unblock").operand(&peer.peer_id).to_string()),
         None => check,
     };
     let indirect =

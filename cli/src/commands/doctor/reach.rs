@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _};
 use rustix::io::Errno;
+use starling_api::command::suggest;
 use starling_api::peer::{Direction, Peer, PeerList};
 use starling_api::status::Network;
 use starling_node::network::Egress;
@@ -285,7 +286,7 @@ pub(super) fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
     let peer = peers.items.iter().find(|peer| peer.peer_id == wanted)?;
     let shown = target.shown();
     if peer.blocked.is_some() {
-        let command = format!("starling peers unblock {}", peer.peer_id);
+        let command = suggest("peers unblock").operand(&peer.peer_id).to_string();
         return Some(SEED.warning(format!("{shown}: blocked by this node")).with_fix(command));
     }
     peer.connected.then(|| SEED.ok(format!("{shown}: connected")))

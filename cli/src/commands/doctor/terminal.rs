@@ -124,9 +124,9 @@ fn print_check(check: &Check, names: usize, out: &mut Output) -> io::Result<()> 
     let message = without_peer_ids(check.terminal_message.as_ref().unwrap_or(&check.message));
     let mut lines = wrapped(&message, out.columns().saturating_sub(indent)).into_iter();
     let first = if indent == beside { lines.next().unwrap_or_default() } else { String::new() };
-    out.pieces(&[(Some(colour), &state), (None, &head), (None, &first)])?;
+    out.whole_line(&[(Some(colour), &state), (None, &head), (None, &first)])?;
     let margin = " ".repeat(indent);
-    lines.try_for_each(|line| out.pieces(&[(None, &margin), (None, &line)]))?;
+    lines.try_for_each(|line| out.whole_line(&[(None, &margin), (None, &line)]))?;
     if let Some(step) = &check.command {
         print_next(step, &margin, out)?;
     }
@@ -147,7 +147,7 @@ fn print_next(step: &str, margin: &str, out: &mut Output) -> io::Result<()> {
         return out.prose((None, &head), (None, step));
     }
     let fits = head.len() + step.chars().count() <= out.columns();
-    out.line(&format!("{}next: {step}", if fits { margin } else { &margin[..INDENT_MIN] }))
+    out.next(&format!("{}next: ", if fits { margin } else { &margin[..INDENT_MIN] }), step)
 }
 
 /// Returns true for a step that is one command, and false for advice in words.

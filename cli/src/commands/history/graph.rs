@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_api::past::ChangeItem;
+use starling_api::changes::AnnotatedChange;
 
 /// The drawing for one change. A lane is two characters wide.
 #[derive(Debug, Default, PartialEq)]
@@ -20,12 +20,19 @@ pub(super) struct Row {
 }
 
 /// Draws the newest changes of a document. They must be in causal order, with none left out between them.
-pub(super) fn draw<'a>(changes: impl IntoIterator<Item = &'a ChangeItem>) -> Vec<Row> {
-    let changes = Vec::from_iter(changes);
-    let index = BTreeMap::from_iter(changes.iter().zip(0..).map(|(it, index)| (&it.writer.change, index)));
-    let listed =
-        |change: &&ChangeItem| change.rests_on.iter().filter_map(|hash| index.get(hash).copied()).collect();
-    rows(&changes.iter().map(listed).collect::<Vec<_>>())
+pub(super) fn draw(changes: &[AnnotatedChange]) -> Vec<Row> {
+    let indexes =
+        BTreeMap::from_iter(changes.iter().zip(0..).map(|(it, index)| (&it.item.writer.change, index)));
+    let parents = |(index, change): (usize, &AnnotatedChange)| {
+        let hashes = change.item.rests_on.iter().chain(&change.follows);
+        let mut parents = BTreeSet::from_iter(hashes.filter_map(|hash| indexes.get(hash).copied()));
+        // A node before 0.4.0 does not say what a deletion with an annotation follows.
+        if parents.is_empty() && change.item.deletes && change.follows.is_empty() {
+            parents.extend(index + 1..changes.len());
+        }
+        parents
+    };
+    rows(&Vec::from_iter(changes.iter().enumerate().map(parents)))
 }
 
 /// `parents` has the indexes of each change's dependencies, which are higher than its own.

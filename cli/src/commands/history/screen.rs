@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use starling_api::changes::{AnnotatedChange, ChangesQuery};
+use starling_api::document::Conflict;
 use starling_api::retention::OldestVersion;
 
 use super::graph::{self, Row};
@@ -30,7 +31,7 @@ struct Listing {
     pruned: Option<OldestVersion>,
 }
 
-/// What a change's first line says about other changes, by hash.
+/// How the changes of one document relate, by hash. Two documents can have a change with the same hash.
 #[derive(Default)]
 struct Marks {
     concurrent: BTreeSet<String>,
@@ -44,9 +45,15 @@ pub(super) async fn show(reader: &Reader, args: &HistoryArgs, out: &mut Output) 
     let marks = marks(reader, &listing.changes, args).await?;
     let late = reader.late_changes(&args.late_query()).await;
     drop(indicator);
-    let rows = if args.graph { graph::draw(listing.changes.iter().map(|it| &it.item)) } else { Vec::new() };
+    let rows = if args.graph { graph::draw(&listing.changes) } else { Vec::new() };
     for (index, change) in listing.changes.iter().enumerate() {
-        print(change, &marks, rows.get(index).unwrap_or(&Row::default()), args, out)?;
+        print(
+            change,
+            &marks[change.item.doc.as_str()],
+            rows.get(index).unwrap_or(&Row::default()),
+            args,
+            out,
+        )?;
         note_late(&change.item, &late, out)?;
     }
     let footer = [
@@ -103,33 +110,44 @@ fn time(change: &AnnotatedChange) -> Option<Timestamp> {
     change.item.writer.claimed_time.as_ref()?.parse().ok()
 }
 
-async fn marks(reader: &Reader, changes: &[AnnotatedChange], args: &HistoryArgs) -> Result<Marks, Failure> {
+async fn marks<'a>(
+    reader: &Reader,
+    changes: &'a [AnnotatedChange],
+    args: &HistoryArgs,
+) -> Result<BTreeMap<&'a str, Marks>, Failure> {
     let mut documents = BTreeMap::<&str, BTreeSet<&str>>::new();
     for AnnotatedChange { item, .. } in changes {
         documents.entry(&item.doc).or_default().insert(&item.writer.change);
     }
-    let (mut marks, mut conflicts) = (Marks::default(), Vec::new());
+    let mut marks = BTreeMap::new();
     for (doc, listed) in documents {
-        conflicts.extend(reader.conflicts(doc).await);
-        let is_whole = args.doc.is_some() && !args.is_filtered();
-        let fetched =
-            if is_whole || listed.len() < 2 { Vec::new() } else { newest_until(reader, doc, listed).await? };
-        let causal = Vec::from_iter(if is_whole { changes } else { &fetched }.iter().map(|it| &it.item));
-        let rows = graph::draw(causal.iter().copied()).into_iter().zip(causal);
-        marks
-            .concurrent
-            .extend(rows.filter(|(row, _)| row.is_concurrent).map(|(_, it)| it.writer.change.clone()));
-    }
-    for conflict in conflicts {
-        for value in conflict.values {
-            let Some(change) = value.change else { continue };
-            if !value.shown {
-                marks.lost.entry(change.clone()).or_default().push(conflict.pointer.clone());
-            }
-            marks.concurrent.insert(change);
-        }
+        let causal = match listed.len() {
+            _ if args.doc.is_some() && !args.is_filtered() => changes,
+            1 => &[],
+            _ => &newest_until(reader, doc, listed).await?[..],
+        };
+        marks.insert(doc, Marks::new(causal, reader.conflicts(doc).await));
     }
     Ok(marks)
+}
+
+impl Marks {
+    fn new(causal: &[AnnotatedChange], conflicts: Vec<Conflict>) -> Self {
+        let mut marks = Self::default();
+        let concurrent = graph::draw(causal).into_iter().zip(causal).filter(|(row, _)| row.is_concurrent);
+        marks.concurrent.extend(concurrent.map(|(_, change)| change.item.writer.change.clone()));
+        for Conflict { pointer, values, .. } in conflicts {
+            for (change, is_shown) in
+                values.into_iter().filter_map(|value| Some((value.change?, value.shown)))
+            {
+                if !is_shown {
+                    marks.lost.entry(change.clone()).or_default().push(pointer.clone());
+                }
+                marks.concurrent.insert(change);
+            }
+        }
+        marks
+    }
 }
 
 /// A document's changes in causal order, down to the oldest of `hashes`. A filter leaves gaps that look like branches.
@@ -180,7 +198,11 @@ fn print(
     for (label, text) in labelled.iter().filter_map(|(label, text)| Some((label, text.as_deref()?))) {
         out.indented(&indent, (Some(Colour::Dim), &format!("{label}: {text}")))?;
     }
-    words(item).try_for_each(|line| out.pieces(&[(None, &indent), (None, &line)]))?;
+    if item.rests_on.is_empty() && item.did.is_empty() && item.more == 0 {
+        out.pieces(&[(None, &indent), (None, "create an empty document")])?;
+    } else {
+        words(item).try_for_each(|line| out.pieces(&[(None, &indent), (None, &line)]))?;
+    }
     for pointer in marks.lost.get(hash).into_iter().flatten() {
         let place = if pointer.is_empty() { "the document" } else { pointer };
         out.indented(&indent, (Some(Colour::Red), &format!("lost: a concurrent change decides {place}")))?;

@@ -40,7 +40,7 @@ pub(super) fn status(report: &Report, out: &mut Output) -> Outcome {
     for link in status.links.iter().filter(|link| link.state != LinkState::Up) {
         out.line(&format!("  {}", describe_link(link)))?;
     }
-    out.line(&describe_agreement(status))?;
+    out.sentence(&describe_agreement(status))?;
     out.line(&format!("page: {}", report.url))?;
     Ok(Exit::Done)
 }

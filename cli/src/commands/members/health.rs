@@ -48,5 +48,8 @@ pub(crate) fn sync(member: &Member, changes: u64) -> Option<String> {
 }
 
 pub(crate) fn round_trip(member: &Member) -> String {
-    member.round_trip_ms.map(|ms| format!("{ms} ms")).unwrap_or_default()
+    member
+        .round_trip_ms
+        .map(|ms| if ms == 0 { "<1 ms".to_owned() } else { format!("{ms} ms") })
+        .unwrap_or_default()
 }

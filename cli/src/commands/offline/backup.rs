@@ -72,7 +72,7 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
             "files": included, "missing": host.missing,
         }))?;
     } else {
-        out.line(&format!("{}: {bytes} bytes, {}", args.file.display(), counted(rows, "row")))?;
+        out.sentence(&format!("{}: {}, {}", args.file.display(), out.size(bytes), counted(rows, "row")))?;
     }
     if args.with_identity {
         note_included(&included);

@@ -39,18 +39,27 @@ pub(crate) async fn run(global: &Global, _args: CompactArgs, out: &mut Output) -
                 Some(format!("{} before, {} after", report.deltas_before, report.deltas_after)),
             ),
             (
-                out.wording("delta bytes", "their bytes"),
-                Some(format!("{} before, {} after", report.bytes_before, report.bytes_after)),
+                out.wording("their size", "their bytes"),
+                Some(sizes(report.bytes_before, report.bytes_after, "", out)),
             ),
             (
                 out.wording("damaged, skipped", "damaged, left alone"),
                 (report.refused > 0).then(|| report.refused.to_string()),
             ),
-            ("file", Some(format!("{} bytes", report.store_bytes))),
+            ("file", Some(out.size(report.store_bytes))),
         ])?;
     }
+    out.flush()?;
     hint("to shrink the file, stop the node and run this again");
     Ok(Exit::Done)
+}
+
+/// `unit` follows the first number in a pipe.
+fn sizes(before: u64, after: u64, unit: &str, out: &Output) -> String {
+    match out.is_terminal() {
+        true => format!("{} before, {} after", out.size(before), out.size(after)),
+        false => format!("{before}{unit} before, {after} after"),
+    }
 }
 
 fn refused(error: StoreError) -> Failure {
@@ -106,7 +115,7 @@ fn stopped_node(global: &Global, failure: Failure, out: &mut Output) -> Outcome 
     if out.is_json() {
         out.json(&serde_json::json!({ "store_bytes_before": before, "store_bytes": after }))?;
     } else {
-        out.fields([("file", Some(format!("{before} bytes before, {after} after")))])?;
+        out.fields([("file", Some(sizes(before, after, " bytes", out)))])?;
     }
     Ok(Exit::Done)
 }

@@ -52,6 +52,12 @@ fn show(explained: &Explained, out: &mut Output) -> Outcome {
     if out.is_json() {
         let items: Vec<Item> = settings.into_iter().map(item).collect();
         out.json(&serde_json::json!({ "items": items }))?;
+    } else if out.is_terminal() {
+        let field = |Item { key, value, from, .. }| {
+            let from = from.map(|from| format!(" (from {from})")).unwrap_or_default();
+            (key, Some(value.filter(|value| !value.is_empty()).unwrap_or_else(|| "-".to_owned()) + &from))
+        };
+        out.fields(settings.into_iter().map(item).map(field))?;
     } else {
         let row = |setting: Setting| {
             vec![setting.key.to_owned(), setting.value.unwrap_or_default(), setting.origin.to_string()]

@@ -54,7 +54,7 @@ fn print(fork: &ProvenFork, out: &mut Output) -> std::io::Result<()> {
             "changes": fork.changes.iter().map(side).collect::<Vec<_>>(),
         }));
     }
-    out.line(&format!("proven: one author signed two changes with number {}", fork.seq))?;
+    out.sentence(&format!("proven: one author signed two changes with number {}", fork.seq))?;
     out.fields([
         ("author", Some(fork.author.to_string())),
         ("space", Some(fork.space.to_string())),

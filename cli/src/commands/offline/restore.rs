@@ -91,7 +91,12 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
         }
         out.json(&report)?;
     } else {
-        out.line(&format!("{}: {} of the node {}", directory.display(), counted(rows, "row"), header.key))?;
+        out.sentence(&format!(
+            "{}: {} of the node {}",
+            directory.display(),
+            counted(rows, "row"),
+            out.id(&header.key.to_string())
+        ))?;
     }
     if identity.is_none() {
         note(&format!(

@@ -22,7 +22,7 @@ use crate::output::{Output, activity_indicator, note};
 /// The note on recovering lost changes, for a stopped node.
 pub(super) const FETCHED_LATER: &str = "after the next start, lost changes are fetched from other nodes";
 
-/// Check the store's signatures, rows and indexes against its history.
+/// Check the store's signatures and indexes against its history.
 ///
 /// Exits with 8 if it finds a problem. Works on a running node without interrupting it, or on the data
 /// directory of a stopped node.
@@ -155,10 +155,10 @@ pub(super) fn print(found: &Verified, out: &mut Output) -> std::io::Result<()> {
     losses(found, out)?;
     let unnamed = found.wrong.saturating_sub(found.findings.len() as u64);
     if unnamed > 0 {
-        out.line(&format!("and {unnamed} more"))?;
+        out.sentence(&format!("and {unnamed} more"))?;
     }
     let verdict = if found.sound { "sound".to_owned() } else { counted(found.wrong, "thing") + " wrong" };
-    out.line(&format!(
+    out.sentence(&format!(
         "{verdict}: {}, {}, {}, {}",
         counted(found.spaces, "space"),
         counted(found.documents, "document"),
@@ -176,7 +176,7 @@ fn line(out: &mut Output, verb: &str, finding: &Finding) -> std::io::Result<()> 
         "unreadable" => " (stop the node, then repeat with --repair)",
         _ => " (cannot be repaired: restore a backup, or join again with a ticket)",
     };
-    out.line(&format!("{verb} {}: {space}{doc}{}{remedy}", finding.code, finding.what))
+    out.sentence(&format!("{verb} {}: {space}{doc}{}{remedy}", finding.code, finding.what))
 }
 
 fn losses(found: &Verified, out: &mut Output) -> std::io::Result<()> {
@@ -186,7 +186,7 @@ fn losses(found: &Verified, out: &mut Output) -> std::io::Result<()> {
             (Some(author), _) => format!("{author:.8}"),
             (None, _) => "an author no longer known".to_owned(),
         };
-        out.line(&format!(
+        out.sentence(&format!(
             "lost {:.8} {}: changes {} to {} of actor {:.8} by {whose}",
             loss.space, loss.doc, loss.first, loss.last, loss.actor
         ))

@@ -5,7 +5,7 @@ use std::io;
 use futures::future::try_join_all;
 use starling_api::command::suggest;
 use starling_api::fleet::Host;
-use starling_api::member::{Member, MemberState, Nodes, Wait};
+use starling_api::member::{Member, MemberState, Nodes, Wait, Waited};
 use starling_api::past::ConflictsQuery;
 use starling_api::space::{JoinState, Space};
 use starling_api::status::{FreshnessState, FullStatus, Warning};
@@ -23,6 +23,8 @@ use crate::wrap::width;
 const MEMBERS_LISTED_MAX: usize = 8;
 /// In a larger space, members are not asked for their current state.
 const MEMBERS_ASKED_MAX: usize = 32;
+/// In a larger space, conflicts appear only once the node's periodic count has found them.
+const DOCUMENTS_SEARCHED_MAX: u64 = 500;
 /// How long members may take to report their current state.
 const ASK_TIMEOUT_MS: u64 = 500;
 
@@ -84,16 +86,25 @@ async fn read_space(
         // A heartbeat is usually older than the last write. The answers to a wait replace it.
         let wait =
             Wait { doc: None, nodes: Nodes::AtLeast(alive.len() as u32 + 1), timeout_ms: ASK_TIMEOUT_MS };
-        if client.wait(&space.id, &wait).await.is_ok() {
+        if let Ok(Waited { holders, .. }) = client.wait(&space.id, &wait).await {
             members = client.members(&space.id).await?.items;
+            // No answer is requested if a heartbeat has the same documents, even if it predates a membership change.
+            let is_equal = |member: &&mut Member| {
+                member.changes == Some(space.changes) && holders.iter().any(|holder| holder.key == member.key)
+            };
+            members.iter_mut().filter(is_equal).for_each(|member| member.in_sync = Some(true));
         }
     }
     let mut conflicts = None;
-    if full.status.warnings.iter().any(|it| it.code == warning::CONFLICTS.code) {
+    let is_warned = |it: &Warning| {
+        it.code == warning::CONFLICTS.code && it.message.contains(&format!("{:?}", space.name))
+    };
+    let is_warned = full.status.warnings.iter().any(is_warned);
+    if is_warned || (space.state == JoinState::Joined && space.documents <= DOCUMENTS_SEARCHED_MAX) {
         let page = client.space_conflicts(&space.id, &ConflictsQuery::default()).await?;
         conflicts = match (page.items.len() as u64, page.next) {
             (0, None) => None,
-            (0, Some(_)) => Some("open conflicts".to_owned()),
+            (0, Some(_)) => is_warned.then(|| "open conflicts".to_owned()),
             (count, None) => Some(counted(count, "conflict")),
             (count, Some(_)) => Some(format!("{count} or more conflicts")),
         };

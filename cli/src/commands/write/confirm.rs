@@ -1,5 +1,6 @@
 //! Waits for other nodes to confirm a write, and reports those that did not.
 
+use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use starling_api::client::Confirm;
@@ -190,21 +191,25 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
     failure.next(UNCONFIRMED_HINT)
 }
 
-/// Joins the holders' names with commas.
+/// Lists the holders for a message: a few on a terminal, and all in a log.
 fn names(holders: &[Holder]) -> String {
+    if io::stderr().is_terminal() { few_names(holders) } else { all_names(holders) }
+}
+
+fn all_names(holders: &[Holder]) -> String {
     if holders.is_empty() {
         return "nobody".to_owned();
     }
     holders.iter().map(|holder| holder.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-/// Like [`names`], with the first few in alphabetical order and the number of others.
+/// The first few names in alphabetical order, and the number of others.
 pub(crate) fn few_names(holders: &[Holder]) -> String {
     let mut sorted = holders.to_vec();
     sorted.sort_by(|a, b| a.name.cmp(&b.name));
     match sorted.split_at_checked(NAMES_MAX) {
-        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", names(first), rest.len()),
-        _ => names(&sorted),
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", all_names(first), rest.len()),
+        _ => all_names(&sorted),
     }
 }
 

@@ -11,8 +11,10 @@ use crate::support::{Node, run};
 /// Every command and alias, with what its short help says that it accepts.
 pub fn commands() -> Value {
     let (mut found, mut pending) = (Map::new(), vec![String::new()]);
+    // A command's help omits the global options that it ignores, so they are passed to it instead.
+    let globals = ["--node", "n", "--space", "s", "--data-dir", "d"];
     while let Some(command) = pending.pop() {
-        let help = run(command.split_whitespace().chain(["-h"]));
+        let help = run(command.split_whitespace().chain(globals).chain(["-h"]));
         // An indented word of prose is no command.
         if help.code != Some(0) {
             continue;
@@ -24,7 +26,14 @@ pub fn commands() -> Value {
             let names = rows.chain(aliases).filter(|name| name.starts_with(char::is_lowercase));
             pending.extend(names.map(|name| format!("{command} {name}")));
         }
-        found.insert(format!("starling{command}"), accepted(&help.stdout));
+        let mut accepted = accepted(&help.stdout);
+        let inherited = found
+            .get("starling")
+            .into_iter()
+            .flat_map(|root: &Value| root["accepts"].as_object().unwrap().clone());
+        let is_global = |fact: &str| fact.split(' ').next().is_some_and(|flag| globals.contains(&flag));
+        accepted["accepts"].as_object_mut().unwrap().extend(inherited.filter(|(fact, _)| is_global(fact)));
+        found.insert(format!("starling{command}"), accepted);
     }
     found.into()
 }
