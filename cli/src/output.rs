@@ -236,14 +236,14 @@ impl Output {
         Ok(())
     }
 
-    /// Prints wrapped text, with the same prefix on each line.
+    /// Prints wrapped text, with the same prefix on each line. A word that is longer than a line is truncated.
     pub(crate) fn indented(
         &mut self,
         prefix: &str,
         (colour, text): (Option<Colour>, &str),
     ) -> io::Result<()> {
         let lines = wrapped(text, self.columns().saturating_sub(width(prefix)));
-        lines.iter().try_for_each(|line| self.whole_line(&[(None, prefix), (colour, line)]))
+        lines.iter().try_for_each(|line| self.pieces(&[(None, prefix), (colour, line)]))
     }
 
     /// Prints a sentence: wrapped on a terminal, one line in a pipe.
@@ -270,7 +270,7 @@ impl Output {
         }
     }
 
-    /// Prints rows as a table on a terminal, or as tab-separated lines in a pipe. Without a header, nothing is aligned.
+    /// Prints rows as a table on a terminal, or as tab-separated lines in a pipe or if `header` is empty.
     pub(crate) fn rows(
         &mut self,
         header: &[&str],
@@ -297,7 +297,7 @@ impl Output {
         if !is_table {
             for row in rows {
                 let row: Vec<String> = row;
-                writeln!(self.out, "{}", row.join(self.wording("  ", "\t")))?;
+                writeln!(self.out, "{}", row.join("\t"))?;
             }
             return Ok(());
         }

@@ -110,7 +110,7 @@ fn print(item: &QuarantineItem, out: &mut Output) -> io::Result<()> {
         (None, &format!("  by {author}")),
         (Some(Colour::Dim), &claims.map_or(String::new(), |time| format!("  {}", when(time, out)))),
     ])?;
-    out.prose((None, "    "), (None, &format!("{} ({})", item.reason, item.code)))?;
+    out.indented("    ", (None, &format!("{} ({})", item.reason, item.code)))?;
     if let Some(held) = item.holds_back.filter(|held| *held > 0) {
         out.prose((None, "    "), (None, &format!("blocks {} depending on it", counted(held, "change"))))?;
     }

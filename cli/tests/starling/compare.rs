@@ -42,7 +42,7 @@ fn two_nodes_are_compared_while_they_repair_each_other_and_apart() {
     one.run(&["compare", "one"]).expect(2);
     one.run(&["compare", "two", "two"]).expect(2);
     one.run(&["compare", "absent", "two"]).expect(3);
-    one.run(&["compare"]).expect(2);
+    assert!(one.run(&["compare"]).expect(0).stdout.starts_with("two\tequal\t"));
 
     let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
     let peer = peers["items"][0]["key"].as_str().expect("a peer").to_owned();

@@ -41,7 +41,7 @@ fn write_careless(directory: &Path, line: &str) {
 
 /// The subcommands that the help of a command lists.
 fn subcommands(command: &[&str]) -> Vec<String> {
-    let help = run([command, &["-h"]].concat()).expect(0).stdout;
+    let help = run([command, &[if command.is_empty() { "--help" } else { "-h" }]].concat()).expect(0).stdout;
     let sections = help
         .split("\n\n")
         .filter(|section| section.lines().next().is_some_and(|line| line.ends_with("ommands:")));

@@ -1,7 +1,7 @@
 //! Runs every command of `docs/inspecting.md` in order, on a terminal against a real fleet, and compares the output
 //! with the guide.
 
-mod expected_output;
+pub mod expected_output;
 pub mod fleet;
 
 use std::fs;
@@ -27,13 +27,13 @@ const EXITS: [(&str, i32); 1] = [("doctor", 8)];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A command in the guide and its expected output.
-struct Shown {
-    command: String,
-    output: String,
+pub struct Shown {
+    pub command: String,
+    pub output: String,
 }
 
 /// Extracts the commands and their output from the guide's code blocks, in order.
-fn shown(guide: &str) -> Vec<Shown> {
+pub fn shown(guide: &str) -> Vec<Shown> {
     let mut all: Vec<Shown> = Vec::new();
     let mut inside = false;
     for line in guide.lines() {
@@ -67,7 +67,10 @@ fn every_command_of_the_guide_prints_what_it_shows_on_a_fleet_in_trouble() {
         fleet.settles();
         let rest: Vec<&str> = words.iter().skip(1).map(String::as_str).collect();
         let ran = on_terminal(&rest, COLUMNS, &work, &fleet.shore.directory);
-        let printed = ran.stdout.replace(&fleet.shore.directory.display().to_string(), "/var/lib/starling");
+        // A terminal erases the progress bars.
+        let printed: String =
+            ran.stdout.split_inclusive('\n').filter_map(|line| line.rsplit("\u{1b}[2K").next()).collect();
+        let printed = printed.replace(&fleet.shore.directory.display().to_string(), "/var/lib/starling");
         let compared = hashes.compare(&output, &printed);
         if ran.code != Some(exit) || compared.is_err() {
             found += &format!("$ {command}\n{printed}: exit {:?}, {compared:?}\n\n", ran.code);

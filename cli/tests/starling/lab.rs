@@ -34,10 +34,10 @@ const SHOP: &str = r#"version = 1
     if = '@.n > 0'"#;
 
 /// A user's directories, with the scenarios `pair.toml` and `shop.toml`. Dropping it stops the lab.
-struct Home(TempDir);
+pub struct Home(TempDir);
 
 impl Home {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let home = tempfile::tempdir().expect("a directory");
         fs::create_dir(home.path().join("tmp")).expect("a directory");
         fs::write(home.path().join("pair.toml"), PAIR).expect("a file");
@@ -57,7 +57,7 @@ impl Home {
     }
 
     #[track_caller]
-    fn lab(&self, words: &str, code: i32) -> Ran {
+    pub fn lab(&self, words: &str, code: i32) -> Ran {
         run_with_input(self.command(words), "").expect(code)
     }
 

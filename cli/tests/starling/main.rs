@@ -57,6 +57,7 @@ mod runbooks;
 mod running;
 mod scale;
 mod schemas;
+mod screens;
 mod stopped;
 mod storage_full;
 mod supervised;

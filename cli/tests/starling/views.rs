@@ -99,9 +99,7 @@ fn hostile_evidence_is_escaped_on_a_terminal() {
             let shown = on_terminal(view, columns, home.path(), &data).expect(0).stdout;
             assert!(!shown.is_empty() && !shown.contains(steers), "{view:?} at {columns}: {shown:?}");
             let wide = |line: &&str| line.chars().count() > usize::from(columns);
-            // The note on stderr is not fitted to the width.
-            let wide = shown.lines().filter(|line| !line.starts_with("the node is not running")).find(wide);
-            assert_eq!(wide, None, "{view:?} at {columns}");
+            assert_eq!(shown.lines().find(wide), None, "{view:?} at {columns}");
         }
     };
     let stopped: [&[&str]; 4] = [&["quarantine"], &["forks"], &["history"], &["blame", &conflict]];
@@ -166,7 +164,7 @@ fn in_forty_columns_every_line_fits_and_without_colour_there_is_none() {
         assert!(!shown.is_empty() && wide.is_empty(), "{view:?}: {wide:#?}");
         assert!(!shown.contains('\u{1b}'), "{view:?}: {shown:?}");
     }
-    let members = on_terminal(&["members"], 40, directory.path(), &node.directory).stdout;
+    let members = on_terminal(&["members", "--verbose"], 40, directory.path(), &node.directory).stdout;
     assert!(members.contains("harbour") && members.contains("  role "), "{members}");
 }
 

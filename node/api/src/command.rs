@@ -62,21 +62,31 @@ pub fn scope(words: &str) -> Scope {
 #[derive(Clone, Debug)]
 pub struct Suggestion {
     command: &'static str,
-    operands: Vec<String>,
-    options: Vec<String>,
+    /// Quoted.
+    arguments: Vec<Argument>,
+    /// True if an operand looks like an option.
+    needs_separator: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Argument {
+    text: String,
+    is_operand: bool,
 }
 
 /// Starts a command line for a subcommand, such as `invite close`.
 #[must_use]
 pub fn suggest(command: &'static str) -> Suggestion {
-    Suggestion { command, operands: Vec::new(), options: Vec::new() }
+    Suggestion { command, arguments: Vec::new(), needs_separator: false }
 }
 
 impl Suggestion {
     /// Adds a positional argument.
     #[must_use]
     pub fn operand(mut self, text: impl ToString) -> Self {
-        self.operands.push(text.to_string());
+        let text = text.to_string();
+        self.needs_separator |= text.starts_with('-');
+        self.arguments.push(Argument { text: quote(&text), is_operand: true });
         self
     }
 
@@ -85,27 +95,27 @@ impl Suggestion {
     pub fn option(mut self, name: &'static str, value: impl ToString) -> Self {
         let value = value.to_string();
         let separator = if value.starts_with('-') { '=' } else { ' ' };
-        self.options.push(format!("{name}{separator}{}", quote(&value)));
+        self.arguments
+            .push(Argument { text: format!("{name}{separator}{}", quote(&value)), is_operand: false });
         self
     }
 
     /// Adds an option without a value.
     #[must_use]
     pub fn flag(mut self, name: &'static str) -> Self {
-        self.options.push(name.to_owned());
+        self.arguments.push(Argument { text: name.to_owned(), is_operand: false });
         self
     }
 }
 
 impl fmt::Display for Suggestion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operands: String = self.operands.iter().map(|text| format!(" {}", quote(text))).collect();
-        let options: String = self.options.iter().map(|text| format!(" {text}")).collect();
-        if self.operands.iter().any(|text| text.starts_with('-')) {
-            write!(f, "starling {}{options} --{operands}", self.command)
-        } else {
-            write!(f, "starling {}{operands}{options}", self.command)
-        }
+        let (last, first): (Vec<_>, Vec<_>) =
+            self.arguments.iter().partition(|it| it.is_operand && self.needs_separator);
+        write!(f, "starling {}", self.command)?;
+        first.iter().try_for_each(|argument| write!(f, " {}", argument.text))?;
+        f.write_str(if self.needs_separator { " --" } else { "" })?;
+        last.iter().try_for_each(|argument| write!(f, " {}", argument.text))
     }
 }
 

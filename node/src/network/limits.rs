@@ -135,5 +135,7 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Timeout for closing a connection gracefully, which never completes on a full socket. The connection is then dropped
 /// and counts as closed.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for the last heartbeat to be sent before the connections close. Gossipsub does not report when it has been.
+pub(super) const GOSSIP_FLUSH_TIME: Duration = Duration::from_millis(50);
 /// Timeout for a graceful shutdown, after which remaining connections are dropped.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_millis(900);

@@ -32,7 +32,8 @@ use super::instances::Instances;
 use super::introductions::IdentifyLimiter;
 use super::lasting::PersistenceTracker;
 use super::limits::{
-    BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, IDLE_TIMEOUT, STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
+    BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT, STOP_TIMEOUT,
+    STREAMS_NEGOTIATING_MAX,
 };
 use super::listen::{Listeners, advertised, listen_addresses};
 use super::liveness::{CHECK_PERIOD, Liveness};
@@ -231,6 +232,12 @@ impl SwarmTask {
         }
         while !self.pushes.is_idle()
             && let Ok(event) = timeout_at(deadline - STOP_TIMEOUT / 2, self.swarm.select_next_some()).await
+        {
+            self.handle_event(event);
+        }
+        let flushed = Instant::now() + GOSSIP_FLUSH_TIME;
+        while self.swarm.network_info().num_peers() > 0
+            && let Ok(event) = timeout_at(flushed, self.swarm.select_next_some()).await
         {
             self.handle_event(event);
         }

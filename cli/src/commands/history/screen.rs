@@ -14,8 +14,10 @@ use super::graph::{self, Row};
 use super::{HistoryArgs, PAGE_ITEMS, describe_pruned, name, note_late, words};
 use crate::commands::reader::Reader;
 use crate::commands::when;
+use crate::escape::one_line;
 use crate::failure::Failure;
-use crate::output::{Colour, Output, activity_indicator};
+use crate::output::{Colour, Output};
+use crate::wrap::width;
 
 /// The number of changes that are shown without a filter or a limit.
 const CHANGES_DEFAULT: usize = 30;
@@ -40,11 +42,9 @@ struct Marks {
 }
 
 pub(super) async fn show(reader: &Reader, args: &HistoryArgs, out: &mut Output) -> Result<(), Failure> {
-    let indicator = activity_indicator("reading the history");
     let listing = read(reader, args).await?;
     let marks = marks(reader, &listing.changes, args).await?;
     let late = reader.late_changes(&args.late_query()).await;
-    drop(indicator);
     let rows = if args.graph { graph::draw(&listing.changes) } else { Vec::new() };
     for (index, change) in listing.changes.iter().enumerate() {
         print(
@@ -186,13 +186,16 @@ fn print(
             "invalid time".to_owned(),
             |time| if args.verbose { time.to_owned() } else { when(time, out) },
         );
-    out.whole_line(&[
-        (None, &row.head),
-        (Some(Colour::Yellow), &out.id(hash)),
-        (None, &doc),
-        (Some(Colour::Dim), &format!("  {}  {time}", name(&item.writer, out))),
-        (Some(Colour::Yellow), if marks.concurrent.contains(hash) { "  concurrent" } else { "" }),
-    ])?;
+    let (id, by) = (out.id(hash), format!("  {}  {time}", name(&item.writer, out)));
+    let mark = if marks.concurrent.contains(hash) { "  concurrent" } else { "" };
+    let what = [(None, row.head.as_str()), (Some(Colour::Yellow), &id), (None, &doc)];
+    let who = [(Some(Colour::Dim), by.as_str()), (Some(Colour::Yellow), mark)];
+    if what.iter().chain(&who).map(|(_, text)| width(&one_line(text))).sum::<usize>() <= out.columns() {
+        out.pieces(&[&what[..], &who].concat())?;
+    } else {
+        out.pieces(&what)?;
+        out.pieces(&[(None, &row.body), (None, "  "), who[0], who[1]])?;
+    }
     let indent = format!("{}    ", row.body);
     let labelled = [("message", message), ("unit", unit), ("token", token)];
     for (label, text) in labelled.iter().filter_map(|(label, text)| Some((label, text.as_deref()?))) {

@@ -181,9 +181,11 @@ fn absences(states: &[MemberState], total: usize, noun: &str) -> impl Iterator<I
         (&[MemberState::Left], Health::Doubtful, "shut down"),
         (&[MemberState::Unknown], Health::Doubtful, "not seen yet"),
     ];
+    // Only the first finding names the total.
+    let mut of_total = Some(format!(" of {}", counted(total as u64, noun)));
     kinds.into_iter().filter_map(move |(kind, health, words)| {
         let count = states.iter().filter(|state| kind.contains(state)).count();
-        (count > 0).then(|| (health, format!("{count} of {} {words}", counted(total as u64, noun))))
+        (count > 0).then(|| (health, format!("{count}{} {words}", of_total.take().unwrap_or_default())))
     })
 }
 

@@ -119,7 +119,7 @@ fn is_hash(word: &str) -> bool {
 }
 
 fn is_number(word: &str) -> bool {
-    !word.is_empty() && word.trim_start_matches(['+', '-']).bytes().all(|byte| byte.is_ascii_digit())
+    !word.is_empty() && word.trim_start_matches(['+', '-', '<']).bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn is_time(word: &str) -> bool {
