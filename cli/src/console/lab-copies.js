@@ -59,6 +59,7 @@ export function copies(status, items) {
   const own = (copy) => [...copy.fields.keys(), ...(copy.conflicts ?? []).map((conflict) => conflict.pointer)];
   const pointers = [...new Set(copies.flatMap(own))].sort(new Intl.Collator("en", { numeric: true }).compare);
   if (!pointers.length) return muted("No running node has this document. Write to it below.");
+  /** @param {LabCopy} copy */
   const shows = ({ node, value, conflicts, error }) =>
     copies.length > COLUMNS_MAX && !error ? JSON.stringify([version(status, node), value, conflicts]) : node;
   const columns = [...new Set(copies.map(shows))].map((shown) => copies.filter((copy) => shows(copy) === shown));
