@@ -84,7 +84,11 @@ impl Nat {
         let (transport, client) = relay::client::new(local);
         let autonat = Probes::new(autonat::Behaviour::new(local, probes));
         // No hole can be punched through a proxy, and the attempts would look like a port scan to it.
-        let dcutr = egress.proxy().is_none().then(|| dcutr::Behaviour::new(local)).into();
+        // A node that advertises only loopback is behind a local forwarder, as in a lab, which a hole would bypass.
+        let is_loopback =
+            |text: &String| text.parse().is_ok_and(|address| super::address::is_loopback(&address));
+        let is_forwarded = !config.advertise.is_empty() && config.advertise.iter().all(is_loopback);
+        let dcutr = (egress.proxy().is_none() && !is_forwarded).then(|| dcutr::Behaviour::new(local)).into();
         (Self { server, client, autonat, dcutr }, transport)
     }
 }

@@ -37,6 +37,8 @@ use crate::world::queue::Time;
 
 /// Interval between checks of the processes, and of agreement.
 const TICK: Duration = Duration::from_millis(50);
+/// Ticks between checks that every connection passes through a proxy.
+const BYPASS_CHECK_TICKS: u32 = 100;
 /// Timeout for a node to serve after a start, and for a new fleet to agree.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest delay. No connection survives one that is anywhere near it.
@@ -172,8 +174,11 @@ impl<'a> Lab<'a> {
 
     async fn supervise(&self) -> Infallible {
         loop {
-            self.nodes.borrow_mut().supervise();
-            sleep(TICK).await;
+            for _ in 0..BYPASS_CHECK_TICKS {
+                self.nodes.borrow_mut().supervise();
+                sleep(TICK).await;
+            }
+            self.nodes.borrow().fleet.network().check_bypass();
         }
     }
 
