@@ -66,6 +66,8 @@ pub(crate) async fn run(global: &Global, args: CompareArgs, out: &mut Output) ->
     let compared = ComparedList { items: parts.into_iter().flat_map(|part| part.items).collect() };
     if out.is_json() {
         out.json(&compared)?;
+    } else if out.is_terminal() && compared.items.len() > 1 {
+        print_summary(&compared.items, out)?;
     } else {
         compared.items.iter().try_for_each(|item| print(item, out))?;
     }
@@ -141,6 +143,15 @@ async fn is_document(session: &Session, space: &str, name: &str) -> Result<bool,
     // Names are sorted, so an exact match comes before longer names with this prefix.
     let page = session.client.documents(space, &query).await?;
     Ok(page.items.first().is_some_and(|first| first.name == name))
+}
+
+/// Prints the verdict, and then only the members that are not equal.
+fn print_summary(items: &[Compared], out: &mut Output) -> io::Result<()> {
+    let others = Vec::from_iter(items.iter().filter(|item| exit(std::slice::from_ref(item)) != Exit::Done));
+    let (equal, all) = (items.len() - others.len(), items.len());
+    let colour = if others.is_empty() { Colour::Green } else { Colour::Yellow };
+    out.pieces(&[(Some(colour), &format!("equal to {equal} of {all} members"))])?;
+    others.into_iter().try_for_each(|item| print(item, out))
 }
 
 fn print(item: &Compared, out: &mut Output) -> io::Result<()> {

@@ -31,7 +31,7 @@ use crate::output::{Colour, Output};
 pub(crate) struct DiffArgs {
     /// The document's name.
     doc: String,
-    /// Version to compare from (default: the previous one on this node).
+    /// Version to compare from (default: the one before the latest change).
     #[arg(value_name = "FROM", value_parser = moment::state)]
     from: Option<String>,
     /// Version to compare to (default: now).
@@ -66,7 +66,7 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
             None => latest(&session.client, &space, &args.doc, out).await?,
         };
         if diff.patch.is_empty() && out.is_terminal() && !out.is_json() {
-            out.line("no differences")?;
+            out.line("no visible value differs")?;
         }
         print_all(&diff, out)?;
         (diff.patch.len() as u64, "values")
@@ -79,7 +79,7 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
     Ok(Exit::Done)
 }
 
-/// The effect of the change that this node applied last.
+/// The effect of the newest of the document's heads.
 async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Result<Diff, Failure> {
     let query = ListQuery { prefix: Some(doc.to_owned()), limit: Some(1), deleted: true, after: None };
     let Some(listed) = client.documents(space, &query).await?.items.pop().filter(|item| item.name == doc)
@@ -95,7 +95,7 @@ async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Re
     query.changes = Some(heads.clone());
     let changes = client.changes(space, Some(doc), &query).await?.items.into_iter().map(|change| change.item);
     let Some(last) = changes
-        .max_by_key(|it| (Some(&it.writer.author) == listed.author.as_ref(), it.writer.claimed_time.clone()))
+        .max_by_key(|it| (it.writer.claimed_time.clone(), Some(&it.writer.author) == listed.author.as_ref()))
     else {
         return Err(Failure::new(
             Exit::NotFound,

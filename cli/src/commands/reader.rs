@@ -72,15 +72,16 @@ impl Reader {
         }
     }
 
-    /// A document's open conflicts, for a remark. Returns none on an error, such as for a deleted document.
-    pub(super) async fn conflicts(&self, document: &str) -> Vec<Conflict> {
+    /// A document's open conflicts and its heads, for a remark. Both are empty on an error.
+    pub(super) async fn conflicts(&self, document: &str) -> (Vec<Conflict>, Vec<String>) {
         let found = match self {
             Self::Running { client, space } => {
-                client.conflicts(space, document).await.ok().map(|list| list.items)
+                client.conflicts(space, document).await.ok().map(|list| (list.items, list.heads.into()))
             }
-            Self::Stopped(store) => {
-                document_name(document).ok().and_then(|name| Some(store.inspector().conflicts(&name).ok()?.0))
-            }
+            Self::Stopped(store) => document_name(document)
+                .ok()
+                .and_then(|name| store.inspector().conflicts(&name).ok())
+                .map(|(conflicts, heads)| (conflicts, heads.iter().map(ToString::to_string).collect())),
         };
         found.unwrap_or_default()
     }

@@ -87,7 +87,12 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
     let open = || Session::open(global);
     match args.command {
         SpaceCommand::Create(args) => {
-            let space = create(&open()?, &args).await?;
+            let session = open()?;
+            let space = create(&session, &args).await?;
+            // With several spaces, the commands in the hint must name this one.
+            if out.is_terminal() && session.client.spaces().await.is_ok_and(|list| list.items.len() > 1) {
+                crate::suggest::select_space(Some(&space.name));
+            }
             print_created(&space, out)?;
         }
         SpaceCommand::Init(args) => return bootstrap::init(&args, out),

@@ -75,8 +75,11 @@ async fn wait(session: &Session, space: &str, args: &WaitArgs, timeout: Duration
 fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
     print(waited, out)?;
     if waited.satisfied {
-        out.flush()?;
-        note_left_out(&waited.not_waited_for);
+        if out.is_terminal() && !out.is_json() && !waited.not_waited_for.is_empty() {
+            out.sentence(&format!("away, not waited for: {}", few_names(&waited.not_waited_for)))?;
+        } else {
+            note_left_out(&waited.not_waited_for);
+        }
         return Ok(Exit::Done);
     }
     out.flush()?;

@@ -36,7 +36,7 @@ impl<'a> Report<'a> {
             self.out.line("")?;
         }
         self.out.line(&format!("{}. {}", self.acts, act.title))?;
-        self.out.line(&format!("   {}", act.sentence))?;
+        self.out.prose((None, "   "), (None, act.sentence))?;
         self.out.flush()
     }
 
@@ -48,9 +48,12 @@ impl<'a> Report<'a> {
         }
         let mark = if checked.ok { "ok  " } else { "FAIL" };
         let seconds = f64::from(u32::try_from(checked.took_ms).unwrap_or(u32::MAX)) / 1000.0;
-        self.out.line(&format!("   {mark} {} ({seconds:.2} s)", checked.description))?;
+        self.out.prose(
+            (None, &format!("   {mark} ")),
+            (None, &format!("{} ({seconds:.2} s)", checked.description)),
+        )?;
         for line in checked.detail.lines() {
-            self.out.line(&format!("        {line}"))?;
+            self.out.prose((None, "        "), (None, line))?;
         }
         self.out.flush()
     }

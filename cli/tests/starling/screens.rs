@@ -68,6 +68,9 @@ fn the_screens_of_a_healthy_a_partitioned_and_a_healed_fleet() {
     let lost = history.split('*').filter(|change| change.contains("lost: "));
     assert!(matches!(Vec::from_iter(lost)[..], [change] if change.contains("green")), "{history}");
     assert!(history.matches("concurrent\n").count() == 3 && history.contains("├─╯"), "{history}");
+    home.lab("on east-0 resolve config/web /colour", 0);
+    let newest = home.lab("on east-0 history config/web --graph --limit 2", 0).stdout;
+    assert_eq!(newest.matches("concurrent\n").count(), 1, "{newest}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use starling_api::command::suggest;
+use starling_api::command::{in_space, suggest};
 use starling_api::member::{Member, MemberList, MemberState};
 use starling_api::peer::PeerList;
 use starling_api::space::{JoinState, Space};
@@ -92,6 +92,7 @@ pub(crate) fn charter(space: &Space) -> Check {
             CHARTER.failed(format!("this node no longer has a role in {}", space.name))
         }
         (JoinState::Joining, _) => CHARTER.failed(match &space.join_refused {
+            Some(how) if space.is_revoked() => format!("this node's membership in {} was {how}", space.name),
             Some(reason) => {
                 format!("not yet a member of {}: the join was refused: {reason}", space.name)
             }
@@ -109,7 +110,9 @@ pub(super) fn peer_checks(status: &Status, spaces: &[(&Space, MemberList)], peer
         [(space, list)] => checks.extend(members(space, list)),
         several => checks.extend(hosts(several)),
     }
-    checks.extend(versions(status, spaces));
+    let in_all =
+        |check: Check| Check { command: check.command.as_deref().map(|line| in_space(line, "*")), ..check };
+    checks.extend(versions(status, spaces).map(|check| if spaces.len() > 1 { in_all(check) } else { check }));
     checks
 }
 

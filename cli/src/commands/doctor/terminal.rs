@@ -122,6 +122,8 @@ fn print_check(check: &Check, names: usize, out: &mut Output) -> io::Result<()> 
     // On a narrow terminal the message goes below the check name.
     let indent = if out.columns() < beside + TEXT_COLUMNS_MIN { INDENT_MIN } else { beside };
     let message = without_peer_ids(check.terminal_message.as_ref().unwrap_or(&check.message));
+    // A command keeps its full keys.
+    let message = if message.contains('`') { message } else { out.ids_in(&message) };
     let mut lines = wrapped(&message, out.columns().saturating_sub(indent)).into_iter();
     let first = if indent == beside { lines.next().unwrap_or_default() } else { String::new() };
     out.whole_line(&[(Some(colour), &state), (None, &head), (None, &first)])?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_api::changes::AnnotatedChange;
 
 /// The drawing for one change. A lane is two characters wide.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Row {
     /// Joins the lanes that start from this change. Stands above it.
     pub(super) join: Option<String>,

@@ -24,6 +24,9 @@ const CHANGES_DEFAULT: usize = 30;
 /// The longest search for the latest changes of a space. It starts with the documents that changed last on this node.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// Most changes that are read below the listed ones, to find those that are concurrent with them.
+const FURTHER_CHANGES_MAX: usize = 1_000;
+
 /// The changes to show.
 #[derive(Default)]
 struct Listing {
@@ -37,23 +40,17 @@ struct Listing {
 #[derive(Default)]
 struct Marks {
     concurrent: BTreeSet<String>,
+    rows: BTreeMap<String, Row>,
     /// The places at which an open conflict hides the change's value.
     lost: BTreeMap<String, Vec<String>>,
 }
 
 pub(super) async fn show(reader: &Reader, args: &HistoryArgs, out: &mut Output) -> Result<(), Failure> {
     let listing = read(reader, args).await?;
-    let marks = marks(reader, &listing.changes, args).await?;
+    let marks = marks(reader, &listing.changes).await?;
     let late = reader.late_changes(&args.late_query()).await;
-    let rows = if args.graph { graph::draw(&listing.changes) } else { Vec::new() };
-    for (index, change) in listing.changes.iter().enumerate() {
-        print(
-            change,
-            &marks[change.item.doc.as_str()],
-            rows.get(index).unwrap_or(&Row::default()),
-            args,
-            out,
-        )?;
+    for change in &listing.changes {
+        print(change, &marks[change.item.doc.as_str()], args, out)?;
         note_late(&change.item, &late, out)?;
     }
     let footer = [
@@ -113,7 +110,6 @@ fn time(change: &AnnotatedChange) -> Option<Timestamp> {
 async fn marks<'a>(
     reader: &Reader,
     changes: &'a [AnnotatedChange],
-    args: &HistoryArgs,
 ) -> Result<BTreeMap<&'a str, Marks>, Failure> {
     let mut documents = BTreeMap::<&str, BTreeSet<&str>>::new();
     for AnnotatedChange { item, .. } in changes {
@@ -121,12 +117,8 @@ async fn marks<'a>(
     }
     let mut marks = BTreeMap::new();
     for (doc, listed) in documents {
-        let causal = match listed.len() {
-            _ if args.doc.is_some() && !args.is_filtered() => changes,
-            1 => &[],
-            _ => &newest_until(reader, doc, listed).await?[..],
-        };
-        marks.insert(doc, Marks::new(causal, reader.conflicts(doc).await));
+        let (conflicts, heads) = reader.conflicts(doc).await;
+        marks.insert(doc, Marks::new(&surrounding(reader, doc, listed, heads).await?, conflicts));
     }
     Ok(marks)
 }
@@ -134,13 +126,15 @@ async fn marks<'a>(
 impl Marks {
     fn new(causal: &[AnnotatedChange], conflicts: Vec<Conflict>) -> Self {
         let mut marks = Self::default();
-        let concurrent = graph::draw(causal).into_iter().zip(causal).filter(|(row, _)| row.is_concurrent);
-        marks.concurrent.extend(concurrent.map(|(_, change)| change.item.writer.change.clone()));
+        for (row, AnnotatedChange { item, .. }) in graph::draw(causal).into_iter().zip(causal) {
+            marks.concurrent.extend(row.is_concurrent.then(|| item.writer.change.clone()));
+            marks.rows.insert(item.writer.change.clone(), row);
+        }
         for Conflict { pointer, values, .. } in conflicts {
-            for (change, is_shown) in
-                values.into_iter().filter_map(|value| Some((value.change?, value.shown)))
-            {
-                if !is_shown {
+            // An edit that outlives a deletion is listed twice: in the merged document, and as its author left it.
+            let winner = values.iter().find(|value| value.shown).and_then(|value| value.change.clone());
+            for change in values.into_iter().filter_map(|value| value.change) {
+                if Some(&change) != winner.as_ref() {
                     marks.lost.entry(change.clone()).or_default().push(pointer.clone());
                 }
                 marks.concurrent.insert(change);
@@ -150,34 +144,41 @@ impl Marks {
     }
 }
 
-/// A document's changes in causal order, down to the oldest of `hashes`. A filter leaves gaps that look like branches.
-async fn newest_until(
+/// A document's newest changes in causal order: the `listed` ones, and as many more as it takes for all branches to
+/// join. A filter or a limit alone would hide some branches, and leave gaps that look like others.
+async fn surrounding(
     reader: &Reader,
     doc: &str,
-    mut hashes: BTreeSet<&str>,
+    mut listed: BTreeSet<&str>,
+    heads: Vec<String>,
 ) -> Result<Vec<AnnotatedChange>, Failure> {
     let (mut changes, mut query) = (Vec::new(), ChangesQuery::default());
+    let (mut unread, mut further) = (BTreeSet::from_iter(heads), 0);
     loop {
-        query.limit = Some((changes.len() + hashes.len()).min(PAGE_ITEMS as usize) as u32);
+        query.limit = Some((changes.len() + listed.len()).min(PAGE_ITEMS as usize) as u32);
         let page = reader.history(Some(doc), &query).await?;
-        page.items.iter().for_each(|change| _ = hashes.remove(change.item.writer.change.as_str()));
-        changes.extend(page.items);
+        for change in page.items {
+            further += usize::from(listed.is_empty());
+            listed.remove(change.item.writer.change.as_str());
+            unread.remove(&change.item.writer.change);
+            unread.extend(
+                if change.follows.is_empty() { &change.item.rests_on } else { &change.follows }.clone(),
+            );
+            changes.push(change);
+        }
         query.after = page.next;
-        if hashes.is_empty() || query.after.is_none() {
+        if query.after.is_none()
+            || (listed.is_empty() && (unread.len() <= 1 || further >= FURTHER_CHANGES_MAX))
+        {
             return Ok(changes);
         }
     }
 }
 
-fn print(
-    change: &AnnotatedChange,
-    marks: &Marks,
-    row: &Row,
-    args: &HistoryArgs,
-    out: &mut Output,
-) -> io::Result<()> {
+fn print(change: &AnnotatedChange, marks: &Marks, args: &HistoryArgs, out: &mut Output) -> io::Result<()> {
     let AnnotatedChange { item, message, unit, token, .. } = change;
     let hash = &item.writer.change;
+    let row = marks.rows.get(hash).filter(|_| args.graph).cloned().unwrap_or_default();
     row.join.iter().try_for_each(|line| out.line(line))?;
     let doc = if args.doc.is_none() { format!("  {}", item.doc) } else { String::new() };
     let time = item.writer.claimed_time.as_deref();
@@ -201,8 +202,13 @@ fn print(
     for (label, text) in labelled.iter().filter_map(|(label, text)| Some((label, text.as_deref()?))) {
         out.indented(&indent, (Some(Colour::Dim), &format!("{label}: {text}")))?;
     }
-    if item.rests_on.is_empty() && item.did.is_empty() && item.more == 0 {
-        out.pieces(&[(None, &indent), (None, "create an empty document")])?;
+    if !item.deletes && item.did.is_empty() && item.more == 0 {
+        let what = if item.rests_on.is_empty() {
+            "create an empty document"
+        } else {
+            "keep or restore the document"
+        };
+        out.pieces(&[(None, &indent), (None, what)])?;
     } else {
         words(item).try_for_each(|line| out.pieces(&[(None, &indent), (None, &line)]))?;
     }

@@ -81,7 +81,11 @@ impl From<Refusal> for Failure {
 }
 
 impl From<LabError> for Failure {
-    fn from(error: LabError) -> Self {
-        Refusal::from(error).into()
+    fn from(mut error: LabError) -> Self {
+        let others = match &mut error {
+            LabError::InvalidScenario(complaints) if complaints.len() > 1 => complaints.split_off(1),
+            _ => Vec::new(),
+        };
+        others.into_iter().fold(Refusal::from(error).into(), Self::because)
     }
 }

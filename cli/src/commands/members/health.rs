@@ -41,7 +41,8 @@ pub(crate) fn sync(member: &Member, changes: u64) -> Option<String> {
     let ahead = member.changes.unwrap_or_default().saturating_sub(changes);
     Some(match (member.in_sync?, member.changes_behind.unwrap_or_default()) {
         (true, _) => "in sync".to_owned(),
-        (false, 0) if ahead > 0 => format!("{ahead} ahead"),
+        // A prune or an erasure lowers the count of this node first.
+        (false, 0) if ahead > 0 && member.state == MemberState::Alive => format!("{ahead} ahead"),
         (false, 0) => "differs".to_owned(),
         (false, behind) => format!("{behind} behind"),
     })
@@ -52,4 +53,13 @@ pub(crate) fn round_trip(member: &Member) -> String {
         .round_trip_ms
         .map(|ms| if ms == 0 { "<1 ms".to_owned() } else { format!("{ms} ms") })
         .unwrap_or_default()
+}
+
+/// A member's name, with the start of its key if the name occurs more than once in `all`.
+pub(crate) fn distinct<'a>(name: &str, key: &str, all: impl Iterator<Item = &'a String>) -> String {
+    if all.filter(|other| *other == name).nth(1).is_some() {
+        format!("{name} ({key:.8})")
+    } else {
+        name.to_owned()
+    }
 }

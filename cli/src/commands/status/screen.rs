@@ -150,7 +150,7 @@ fn space_section(
         title: label.to_owned(),
         findings,
         facts: format!("{}{role}", counted(space.documents, "document")),
-        rows: members.iter().map(|member| member_row(member, space)).collect(),
+        rows: members.iter().map(|member| member_row(member, &members, space)).collect(),
         selector: (full.status.spaces.len() > 1)
             .then(|| if label == space.name { label.to_owned() } else { space.id.clone() }),
         has_conflicts,
@@ -200,7 +200,7 @@ fn lags(space: &Space, members: &[Member]) -> Vec<Finding> {
     own.into_iter().chain(others).map(|text| (Health::Doubtful, text)).collect()
 }
 
-fn member_row(member: &Member, space: &Space) -> Row {
+fn member_row(member: &Member, all: &[Member], space: &Space) -> Row {
     let sync = health::sync(member, space.changes);
     let cells = match member.state {
         MemberState::Alive => [sync.unwrap_or_else(|| "alive".to_owned()), health::round_trip(member)],
@@ -210,7 +210,11 @@ fn member_row(member: &Member, space: &Space) -> Row {
             sync.filter(|_| member.in_sync == Some(false)).unwrap_or_default(),
         ],
     };
-    Row { health: health::of(member), name: member.name.clone(), cells }
+    Row {
+        health: health::of(member),
+        name: health::distinct(&member.name, &member.key, all.iter().map(|it| &it.name)),
+        cells,
+    }
 }
 
 /// Summarises all spaces of a hub.

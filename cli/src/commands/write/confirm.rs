@@ -9,9 +9,10 @@ use starling_api::member::{Holder, MemberState, Nodes, Wait, Waited};
 use starling_api::{ExitCode as Exit, fleet};
 
 use crate::args::ConfirmArgs;
+use crate::commands::members::health::distinct;
 use crate::connect::Session;
 use crate::failure::Failure;
-use crate::output::note;
+use crate::output::{hint, note};
 
 /// Default of `--timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -81,6 +82,7 @@ pub(super) async fn await_named(
         if let Some(waited) = waited.filter(|_| left.is_zero()) {
             let absent = waited.missing.into_iter().chain(waited.not_waited_for);
             confirmed.missing = absent.filter(|member| fleet::matches(pattern, &member.name)).collect();
+            confirmed.not_waited_for.retain(|member| !confirmed.missing.contains(member));
             let failure = unconfirmed(
                 format!("written locally, but confirmed by no member that matches {pattern:?}"),
                 &confirmed.missing,
@@ -98,6 +100,9 @@ pub(super) async fn await_named(
         confirmed.holders.extend(answer.holders.iter().skip(1).cloned());
         confirmed.holders.sort();
         confirmed.holders.dedup();
+        for absent in [&mut confirmed.missing, &mut confirmed.not_waited_for] {
+            absent.retain(|member| !answer.holders.contains(member));
+        }
         waited = Some(answer);
     }
 }
@@ -113,7 +118,9 @@ pub(crate) async fn confirm_all(session: &Session, space: &str, args: &ConfirmAr
         };
         judge(counted.insert(confirmed(nodes, wait(session, space, None, with_own, timeout).await?)))?;
     }
-    await_named(session, space, None, args, &mut counted).await
+    await_named(session, space, None, args, &mut counted).await?;
+    counted.iter().for_each(|counted| hint(&format!("confirmed by {}", few_names(&counted.holders))));
+    Ok(())
 }
 
 async fn wait(
@@ -206,6 +213,9 @@ fn all_names(holders: &[Holder]) -> String {
 /// The first few names in alphabetical order, and the number of others.
 pub(crate) fn few_names(holders: &[Holder]) -> String {
     let mut sorted = holders.to_vec();
+    sorted.iter_mut().for_each(|holder| {
+        holder.name = distinct(&holder.name, &holder.key, holders.iter().map(|it| &it.name))
+    });
     sorted.sort_by(|a, b| a.name.cmp(&b.name));
     match sorted.split_at_checked(NAMES_MAX) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", all_names(first), rest.len()),
