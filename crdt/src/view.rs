@@ -35,6 +35,7 @@ pub(crate) use hidden::{Cause, Hidden, preview, quarantine_rows, write_overdue};
 pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;
+pub(crate) use peek::peek_linear;
 pub use reader::{ChangeFilter, ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
 
 pub use snapshots::SnapshotOffer;

@@ -21,17 +21,8 @@ pub fn peek(
     record: &DocumentRecord,
 ) -> Option<Json> {
     record.bytes.filter(|bytes| *bytes <= HISTORY_BYTES_MAX)?;
-    if let [head] = record.heads[..]
-        && (Source { store, space, name }).outline().ok()?.is_none()
-    {
-        let tips = frontier(store, space, name).ok()?;
-        let changes = changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?;
-        if changes.last().is_some_and(|last| last.chunk.hash == head)
-            && let Some(value) =
-                linear_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
-        {
-            return Some(value);
-        }
+    if let Some(value) = peek_linear(Source { store, space, name }, record) {
+        return Some(value);
     }
     let mut view = BuiltView::empty();
     let poison = view.refresh(store, space, name).ok()?;
@@ -39,4 +30,16 @@ pub fn peek(
         .read(None, None)
         .ok()
         .filter(|_| poison.is_empty() && view.document().heads() == record.heads)
+}
+
+/// Like [`peek`], but never builds the document. A result proves that every change is valid and visible.
+pub(crate) fn peek_linear(source: Source<'_>, record: &DocumentRecord) -> Option<Json> {
+    let (Source { store, space, name }, [head]) = (source, &record.heads[..]) else { return None };
+    if record.deleted || record.bytes? > HISTORY_BYTES_MAX || source.outline().ok()?.is_some() {
+        return None;
+    }
+    let tips = frontier(store, space, name).ok()?;
+    let changes = changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?;
+    changes.last().filter(|last| last.chunk.hash == *head && changes.len() as u64 == record.changes)?;
+    linear_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
 }

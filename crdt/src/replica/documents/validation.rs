@@ -6,6 +6,8 @@
 //! is complete, so a restart skips nothing. Changes quarantined under another release's rules are revalidated in the
 //! same way.
 //!
+//! A short, linear history is validated without a build. Its stored signatures are checked again when it is next loaded.
+//!
 //! A document that would exceed the whole memory budget for documents is built only on first use. Otherwise a small
 //! host would run out of memory after every start.
 
@@ -19,12 +21,17 @@ use crate::limits::{
 };
 use crate::replica::core::Core;
 use crate::replica::effect::{Effect, Note, store_error};
+use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::store::StoreError;
-use crate::view::DocumentKey;
+use crate::view::{DocumentKey, peek_linear};
 
-/// Maximum number of documents validated in one step.
-const STEP_DOCUMENTS_MAX: usize = 32;
+/// Maximum number of documents built in one step.
+const STEP_BUILDS_MAX: usize = 32;
+/// Maximum number of documents validated in one step, with or without a build.
+const STEP_DOCUMENTS_MAX: usize = 512;
+/// A longer history is built, and then stays cached, so that each further change is validated alone.
+const LINEAR_CHANGES_MAX: u64 = 32;
 /// Maximum number of changes validated in one step, not counting the last document. Building takes about 10 µs per
 /// change.
 const STEP_CHANGES_MAX: u64 = 2_000;
@@ -58,13 +65,19 @@ impl Core {
 
     fn validate_batch(&mut self, step: &mut Step<'_>) {
         step.attempt(|step| self.documents.validation_queue().refill(&step.transaction, step.commit));
-        let mut validated = 0;
+        let (mut validated, mut builds) = (0, 0);
         for _ in 0..STEP_DOCUMENTS_MAX {
-            let Some(document) =
-                self.documents.validation_queue().next().filter(|_| validated < STEP_CHANGES_MAX)
-            else {
-                break;
-            };
+            let has_budget = validated < STEP_CHANGES_MAX && builds < STEP_BUILDS_MAX;
+            let queue = self.documents.validation_queue();
+            let Some(document) = queue.next().filter(|_| has_budget) else { break };
+            if !queue.is_outdated(&document)
+                && let Some(changes) = validate_linear(step, &self.spaces, &document)
+            {
+                validated += changes;
+                queue.dequeue(&document);
+                continue;
+            }
+            builds += 1;
             match self.validate_document(step, &document) {
                 Ok(Validation::Done { changes }) => validated += changes,
                 Ok(Validation::TakesLong) => {
@@ -147,6 +160,18 @@ impl Core {
         }
         self.quarantine(step, space, document, poison).map_err(store_error)
     }
+}
+
+/// Returns the number of changes if the history is short, linear and valid. In any other case, a build decides.
+fn validate_linear(step: &Step<'_>, spaces: &Spaces, (space, name): &DocumentKey) -> Option<u64> {
+    // The record of a touched document is outdated until the end of the step.
+    if step.touched.contains_key(&(spaces.by_index(*space)?.id, name.clone())) {
+        return None;
+    }
+    let source = Source { store: &step.transaction, space: *space, name };
+    // A partly admitted delta waits for its dependency only once the history is loaded.
+    let record = source.record().ok()?.filter(|record| record.pending.is_none())?;
+    (record.changes <= LINEAR_CHANGES_MAX && peek_linear(source, &record).is_some()).then_some(record.changes)
 }
 
 /// Returns true if building the document takes much time or memory.

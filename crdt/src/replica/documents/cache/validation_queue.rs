@@ -110,7 +110,12 @@ impl ValidationQueue {
         Ok(())
     }
 
-    /// Returns true if another release's rules decided the document's quarantine, and clears that mark.
+    /// Returns true if another release's rules decided the document's quarantine.
+    pub(crate) fn is_outdated(&self, document: &DocumentKey) -> bool {
+        self.outdated.contains(document)
+    }
+
+    /// Like [`Self::is_outdated`], and clears that mark.
     pub(crate) fn take_outdated(&mut self, document: &DocumentKey) -> bool {
         self.outdated.remove(document)
     }
