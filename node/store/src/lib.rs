@@ -37,6 +37,7 @@ mod seen;
 mod store;
 mod tables;
 mod wal;
+mod write;
 
 pub use checkpoint::Takeover;
 pub use open::{OpenError, StoreOptions, WhenMissing};

@@ -13,7 +13,8 @@ use starling_crdt::store::{StoreError, WriteBatch};
 use crate::SCHEMA_VERSION;
 use crate::fault::{OpenFailure, store_error};
 use crate::open::WhenMissing;
-use crate::seen::{ReadView, definition};
+use crate::seen::ReadView;
+use crate::write::write;
 
 /// Name of the identity table, which marks the file as a store. All other tables belong to the `Store` trait.
 pub(crate) const IDENTITY_NAME: &str = "starling";
@@ -245,19 +246,4 @@ impl Identity {
         let checkpointed = checkpointed.map_err(|_| wrong("its last commit number is malformed"))?;
         Ok(Self { id, checkpointed })
     }
-}
-
-/// Writes the rows of a batch.
-fn write(transaction: &redb::WriteTransaction, batch: &WriteBatch) -> Result<(), StoreError> {
-    let mut writes = batch.iter().peekable();
-    while let Some((table, ..)) = writes.peek().copied() {
-        let mut rows = transaction.open_table(definition(table)).map_err(store_error)?;
-        while let Some((_, key, value)) = writes.next_if(|write| write.0 == table) {
-            match value {
-                Some(value) => rows.insert(key, value).map_err(store_error)?,
-                None => rows.remove(key).map_err(store_error)?,
-            };
-        }
-    }
-    Ok(())
 }

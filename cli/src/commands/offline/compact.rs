@@ -92,6 +92,10 @@ fn erase_and_shrink(directory: &Path) -> Result<bool, Failure> {
         rewritten = erasure::finish(&mut store);
     }
     let rewritten = rewritten.map_err(not_rewritten)?;
+    // Only a copy fills half-empty pages. Shrinking alone still returns the free ones.
+    if !rewritten && let Err(error) = store.rewrite() {
+        note(&format!("the store could not be copied, so its pages were not packed: {error}"));
+    }
     store.shrink().map_err(refused)?;
     Ok(rewritten)
 }
