@@ -24,6 +24,9 @@ use crate::service::{Service, ServiceError, refused};
 
 const COMMENT: Bytes = Bytes::from_static(b": still here\n\n");
 
+/// Most events that are sent in one chunk of the body, if they are ready.
+const CHUNK_EVENTS_MAX: usize = 64;
+
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 pub(super) async fn watch(
@@ -54,9 +57,15 @@ pub(super) async fn watch(
             _ => id.filter(|_| markers).map(|id| (marker(SYNCED_EVENT, &positions.text(id)), Some(id))),
         })
     });
-    let events = stream::iter([(start, None)]).chain(events);
+    let events = stream::iter([(start, None)]).chain(events.ready_chunks(CHUNK_EVENTS_MAX).map(concatenate));
     let body = with_comments(events, feed.began, move |sent| feed.progress.beyond(sent));
     Ok((headers, Body::from_stream(body)).into_response())
+}
+
+/// Joins encoded events. The result has the last of their positions.
+fn concatenate(events: Vec<(Bytes, Option<Position>)>) -> (Bytes, Option<Position>) {
+    let bytes = Vec::from_iter(events.iter().map(|(bytes, _)| &bytes[..])).concat();
+    (bytes.into(), events.iter().rev().find_map(|(_, id)| *id))
 }
 
 fn position_header(position: &str) -> Result<HeaderValue, ServiceError> {

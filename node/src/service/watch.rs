@@ -10,6 +10,7 @@ mod current;
 mod entries;
 mod feed;
 mod positions;
+mod prefetch;
 mod selection;
 mod spaces;
 

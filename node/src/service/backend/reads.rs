@@ -68,6 +68,15 @@ impl Backend {
         result.map_err(|problem| self.freshness().note_unfinished_join(space, ServiceError(problem)))
     }
 
+    /// Runs a scan of small documents on a blocking thread, in turn with the listings of `space`.
+    pub(in crate::service) async fn peek_documents<T: Send + 'static>(
+        &self,
+        space: SpaceId,
+        scan: impl FnOnce(&Reader) -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        self.on_a_thread(self.document_permits(ReadTarget::Current(space, None)).await, scan).await
+    }
+
     /// Waits for the caller's allowance, and then for the node's permits.
     async fn document_permits(&self, target: ReadTarget) -> Permits {
         let mut permits = Permits::new();

@@ -29,6 +29,7 @@ use super::{
     entries::EntryWatch,
     log_end,
     positions::Positions,
+    prefetch::Prefetch,
     selection::{Earlier, Selection},
     spaces::Followed,
 };
@@ -121,6 +122,7 @@ impl Service {
             positions,
             marker,
             held: None,
+            prefetch: Prefetch::default(),
             ready: VecDeque::new(),
         };
         let updates = stream::unfold(source, |mut source| async move {
@@ -165,6 +167,7 @@ struct Source {
     marker: Marker,
     /// The latest selected change of the commit in progress. A filter may drop the rest, which makes it the last.
     held: Option<Change>,
+    prefetch: Prefetch,
     /// At most two document events.
     ready: VecDeque<Step>,
 }
@@ -203,6 +206,9 @@ impl Source {
             }
             while self.watch.behind && self.watch.ready.is_empty() {
                 self.watch.read_past().await?;
+            }
+            if self.values || self.selection.is_some() {
+                self.prefetch.advance(&self.watch.node, &self.watch.ready).await?;
             }
             if let Some(event) = self.watch.ready.pop_front() {
                 self.document(event).await?;
@@ -313,12 +319,18 @@ impl Source {
         change: &mut Change,
     ) -> Result<usize, ServiceError> {
         let name = stored.document;
-        let read =
-            self.watch.node.inspect((stored.space, Some(name.clone())), BTreeMap::new(), move |inspector| {
-                inspector.read(&name, None, None).map(|(value, heads)| (value.to_text(), heads))
-            });
+        let read = match self.prefetch.take(stored.space, &name) {
+            Some(value) => Ok(value),
+            None => {
+                let target = (stored.space, Some(name.clone()));
+                let read = self.watch.node.inspect(target, BTreeMap::new(), move |inspector| {
+                    inspector.read(&name, None, None).map(|(value, heads)| (value.to_text(), heads))
+                });
+                read.await
+            }
+        };
         // The document may have changed again. That change follows with its own event.
-        match read.await {
+        match read {
             Ok((text, heads)) => {
                 change.event.heads = report::heads(&heads);
                 let is_needed = text.len() <= VALUE_BYTES_MAX || self.selection.is_some();

@@ -1,0 +1,67 @@
+//! Reads the values of many queued events in one pass, as a listing does. A separate read for each would cost a switch of
+//! threads and a build, and would evict the documents that are in use.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use starling_crdt::{
+    id::{ChangeHash, DocumentName, SpaceId},
+    store::{Table, tables::document_record},
+    view::{Reader, peek},
+};
+
+use super::Event;
+use crate::service::{ServiceError, backend::Backend};
+
+/// Fewer events are live changes, whose documents are best read from the cache.
+const EVENTS_MIN: usize = 8;
+/// Most events in one pass. Only small documents are read, so this also bounds the memory.
+const EVENTS_MAX: usize = 256;
+
+type Key = (SpaceId, DocumentName);
+/// A document's JSON and its heads.
+type Value = (String, Vec<ChangeHash>);
+
+/// Values that were read ahead of their events.
+#[derive(Default)]
+pub(super) struct Prefetch {
+    values: BTreeMap<Key, Value>,
+    /// Number of queued events that the last pass covered.
+    covered: usize,
+}
+
+impl Prefetch {
+    /// Call it before each event is taken from `queue`.
+    pub(super) async fn advance(
+        &mut self,
+        node: &Backend,
+        queue: &VecDeque<Event>,
+    ) -> Result<(), ServiceError> {
+        if self.covered == 0 && queue.len() >= EVENTS_MIN {
+            let changes = queue.iter().take(EVENTS_MAX).map(|event| &event.change);
+            let live = changes.filter(|change| !change.deleted);
+            let keys = Vec::from_iter(live.map(|change| (change.space, change.document.clone())));
+            self.values =
+                node.peek_documents(queue[0].change.space, move |reader| read(reader, keys)).await?;
+            self.covered = queue.len().min(EVENTS_MAX);
+        }
+        self.covered = self.covered.saturating_sub(1);
+        Ok(())
+    }
+
+    /// Gives a value to the document's first event only, so that no later event can carry an older one.
+    pub(super) fn take(&mut self, space: SpaceId, name: &DocumentName) -> Option<Value> {
+        self.values.remove(&(space, name.clone()))
+    }
+}
+
+/// Leaves out the documents that are large, deleted or unreadable. An ordinary read handles those.
+fn read(reader: &Reader, keys: Vec<Key>) -> BTreeMap<Key, Value> {
+    let mut indexes = BTreeMap::new();
+    let mut value = |(space, name): &Key| {
+        let index = (*indexes.entry(*space).or_insert_with(|| Some(reader.space(*space).ok()?.index)))?;
+        let record = reader.store().value(Table::Documents, &index.document(name.as_str())).ok()??;
+        let record = document_record(name, &record).ok().filter(|record| !record.deleted)?;
+        Some((peek(reader.store(), index, name, &record)?.to_text(), record.heads))
+    };
+    keys.into_iter().filter_map(|key| value(&key).map(|value| (key, value))).collect()
+}
