@@ -25,11 +25,18 @@ pub(super) fn author(source: Source<'_>, base: Option<&Base>, actor: Actor) -> R
     Ok(record::<Incarnation>(&row.unwrap_or_default(), "incarnation")?.author)
 }
 
+/// The hash under which a replaced base is listed. It differs from that of its `head`, because writing that one change
+/// again must not count as writing the whole base.
+#[must_use]
+pub fn replaced_base_hash(head: ChangeHash) -> ChangeHash {
+    ChangeHash(codec::Signable::new("starling/replaced-base").bytes(&head.0).hash())
+}
+
 /// Saves the value of a base that another replaces.
 pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Option<OverdueRecord> {
     let (id, tips) = (*base.heads.iter().max_by_key(|id| id.actor)?, base.snapshot.floor().tips);
     Some(OverdueRecord {
-        change: tips.get(&id.actor)?.hash,
+        change: replaced_base_hash(tips.get(&id.actor)?.hash),
         id,
         author: *base.authors.get(&id.actor)?,
         time_seconds: base.snapshot.latest_time,

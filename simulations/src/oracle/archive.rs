@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::chunk::ChangeChunk;
 use starling_crdt::document::{Annotation, Document};
 use starling_crdt::id::ChangeHash;
+use starling_crdt::internal::replaced_base_hash;
 
 use crate::world::queue::Time;
 
@@ -16,6 +17,7 @@ pub(crate) type Changes = BTreeSet<usize>;
 
 #[derive(Default)]
 pub(crate) struct Change {
+    hash: [u8; 32],
     pub(crate) bytes: Vec<u8>,
     pub(crate) dependencies: Vec<usize>,
     /// The node on which it was first seen, and when.
@@ -67,6 +69,25 @@ impl Archive {
         self.numbers.get(hash).copied()
     }
 
+    /// The head of the replaced base that a node lists under this hash.
+    pub(crate) fn base_head(&self, hash: &ChangeHash) -> Option<usize> {
+        self.bases
+            .iter()
+            .flatten()
+            .copied()
+            .find(|head| replaced_base_hash(ChangeHash(self.changes[*head].hash)) == *hash)
+    }
+
+    /// The changes that a listed or repeated hash stands for: one change, or a whole base.
+    pub(crate) fn named_by(&self, hash: &ChangeHash) -> Changes {
+        match self.number(hash) {
+            Some(number) => [number].into(),
+            None => {
+                self.base_head(hash).and_then(|head| self.replaced.get(&head)).cloned().unwrap_or_default()
+            }
+        }
+    }
+
     /// The numbers of these changes. `None` if one is unknown.
     pub(crate) fn numbers(&self, hashes: &[ChangeHash]) -> Option<Changes> {
         hashes.iter().map(|hash| self.number(hash)).collect()
@@ -82,8 +103,8 @@ impl Archive {
         let line = chunk.message.as_deref().and_then(|message| message.lines().next());
         let originals = line.and_then(|line| line.strip_prefix("reissue "));
         let named = originals.into_iter().flat_map(|hashes| hashes.split(' '));
-        let named = Changes::from_iter(named.filter_map(|hash| self.number(&hash.parse().ok()?)));
-        let mut repeats = self.with_replaced(named);
+        let named = named.filter_map(|hash| hash.parse().ok());
+        let mut repeats = Changes::from_iter(named.flat_map(|hash| self.named_by(&hash)));
         let is_rewrite = Annotation::of(&chunk).message() == Some("erased");
         if let Some(erasure) = self.erasures.last_mut().filter(|_| is_rewrite) {
             erasure.rewrite = Some(self.changes.len());
@@ -91,6 +112,7 @@ impl Archive {
         }
         let is_write = originals.is_none() && !is_rewrite && (chunk.ops > 0 || chunk.deletes());
         let mut change = Change {
+            hash: chunk.hash.0,
             bytes: bytes.to_vec(),
             dependencies,
             author,
@@ -117,13 +139,6 @@ impl Archive {
 
     fn creates(&self, change: &Change) -> bool {
         !change.deletes && change.dependencies.iter().all(|below| self.changes[*below].deletes)
-    }
-
-    /// Adds the rest of each replaced base that one of `changes` stands for.
-    pub(crate) fn with_replaced(&self, mut changes: Changes) -> Changes {
-        let bases = Vec::from_iter(changes.iter().filter_map(|head| self.replaced.get(head)));
-        changes.extend(bases.into_iter().flatten());
-        changes
     }
 
     /// Records that a node lists the base with this head as replaced.

@@ -181,8 +181,13 @@ fn write(
     let history = writer.history(name)?;
     let shown = history.reissues().iter().filter(|(hash, _)| history.shows(hash));
     let repeated = BTreeSet::from_iter(shown.flat_map(|(_, originals)| originals));
-    let is_done =
-        |record: &mut OverdueRecord| repeated.contains(&record.change) || history.shows(&record.change);
+    let is_base_shown = |record: &OverdueRecord| {
+        let head = history.tip(record.id.actor).filter(|(_, hash)| history.shows(hash));
+        head.is_some_and(|(_, hash)| crate::retention::replaced_base_hash(hash) == record.change)
+    };
+    let is_done = |record: &mut OverdueRecord| {
+        repeated.contains(&record.change) || history.shows(&record.change) || is_base_shown(record)
+    };
     let mut done = Vec::from_iter(records.extract_if(.., is_done).map(|record| record.change));
     let mut written = Vec::new();
     writer.write_saved(step, name, |document, how| {

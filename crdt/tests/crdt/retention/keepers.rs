@@ -1,6 +1,6 @@
 //! Several keepers, and keepers that are revoked, restored or replaced.
 
-use starling_crdt::replica::Refusal;
+use starling_crdt::replica::{Command, Refusal};
 use starling_testkit::mesh::forged::{Forged, HEADER};
 use starling_testkit::mesh::rogue::{Rogue, altered, put};
 
@@ -264,4 +264,35 @@ fn the_download_of_a_baseline_stops_at_the_quota() {
     mesh.connect_all();
     wait(&mut mesh, PERIOD);
     assert_eq!(mesh.contents(1, space).len(), 60);
+}
+
+#[test]
+fn a_losing_base_stays_listed_after_only_its_last_change_is_written_again() {
+    let (mut mesh, space) = fleet(3, 3, &[0, 1]);
+    mesh.put(0, space, "doc", "{}");
+    wait(&mut mesh, 3 * PERIOD);
+    isolate(&mut mesh, 0);
+    mesh.set(1, space, "doc", "/first", "1");
+    wait(&mut mesh, 1);
+    mesh.set(2, space, "doc", "/last", "1");
+    wait(&mut mesh, 1);
+    // Only keeper 1 prunes these two changes, and keeper 0 has the longer history.
+    isolate(&mut mesh, 2);
+    (0..4).for_each(|_| increment(&mut mesh, 0, space, "doc", 1));
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    for other in [2, 1] {
+        mesh.cut.remove(&(0, other));
+        mesh.connect(0, other);
+        if other == 2 {
+            wait(&mut mesh, 5);
+            let last =
+                mesh.quarantined(2, space, "doc").into_iter().filter(|kept| kept.reason.contains("last"));
+            let changes = last.map(|kept| kept.change).collect();
+            mesh.command(2, space, Command::ReadmitAll { document: name("doc"), changes }).unwrap();
+        }
+        wait(&mut mesh, 4 * PERIOD);
+    }
+    let mut places = Vec::from_iter(mesh.document(0, space, "doc").map(|(value, _)| value));
+    places.extend((0..3).flat_map(|index| mesh.quarantined(index, space, "doc")).map(|kept| kept.reason));
+    assert!(places.iter().any(|text| text.contains("first")), "{places:?}");
 }

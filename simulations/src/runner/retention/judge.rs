@@ -197,7 +197,7 @@ impl Run<'_> {
             .iter()
             .filter(|node| self.warns(**node, document))
             .flat_map(|node| self.listed(*node, document));
-        let listed = archive.with_replaced(listed.collect());
+        let listed = listed.collect();
         let held = archive.select(|change| nodes.iter().any(|node| change.held.contains_key(node)));
         let view = archive.views.get(&node).cloned().unwrap_or_default();
         let lost = retention::lost(archive, &held, &view, &listed);

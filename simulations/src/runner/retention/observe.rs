@@ -13,8 +13,6 @@ use crate::properties::retention::{self, ERASURE, NO_RESURRECTION, UNNOTICED};
 use crate::runner::run::Run;
 use crate::world::queue::Time;
 
-/// Start of the reason that a node gives for a replaced base.
-const REPLACED: &str = "another keeper's version";
 /// The kinds of retention row that a prune writes: the header, the marker of an unfinished one, blobs and bases.
 const PRUNE_ROWS: [u8; 4] = [0, 2, 5, 6];
 
@@ -195,13 +193,10 @@ impl Run<'_> {
         });
         let (archive, now) = (&mut self.retention.archives[document], self.world.now());
         for kept in hidden {
-            let Some(number) = archive.number(&kept.change) else { continue };
-            let mut listed = Changes::from([number]);
-            if kept.reason.starts_with(REPLACED) {
-                archive.replace_base(number);
-                listed = archive.with_replaced(listed);
+            if let Some(head) = archive.base_head(&kept.change) {
+                archive.replace_base(head);
             }
-            for number in listed {
+            for number in archive.named_by(&kept.change) {
                 let change = &mut archive.changes[number];
                 change.listed.get_or_insert(now);
                 change.is_erased |= awaits_erasure && kept.code.as_deref() == Some(OVERDUE);
@@ -213,7 +208,7 @@ impl Run<'_> {
     pub(super) fn listed(&self, node: usize, document: usize) -> Changes {
         let archive = &self.retention.archives[document];
         let hidden = self.stored(node, &self.name_of(document)).map(|stored| stored.hidden);
-        hidden.into_iter().flatten().filter_map(|kept| archive.number(&kept.change)).collect()
+        hidden.into_iter().flatten().flat_map(|kept| archive.named_by(&kept.change)).collect()
     }
 
     /// Counts the changes made by `until` that a node has never had, although an honest node shows them.
