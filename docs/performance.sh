@@ -3,18 +3,18 @@
 #
 #     docs/performance.sh OLD [SECTION...]
 #
-# OLD is a release build of 0.2.0, the baseline. The sections are: fleet metered sites writes scale memory histories revocation
-# simulator. Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
+# OLD is a build of an earlier release, the baseline. The sections are: fleet metered sites writes scale statements memory
+# histories revocation retention simulator. Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
 # Exits 1 if a benchmark fails. Most benchmarks only report figures, and do not check the goals.
 set -uo pipefail
 if (($# == 0)) || [[ ! -x $1 ]]; then
-    echo "usage: docs/performance.sh OLD [SECTION...], where OLD is a release build of starling 0.2.0" >&2
+    echo "usage: docs/performance.sh OLD [SECTION...], where OLD is a build of an earlier release" >&2
     exit 2
 fi
 old=$(realpath "$1")
 shift
-(($#)) || set -- fleet metered sites writes scale memory histories revocation simulator
+(($#)) || set -- fleet metered sites writes scale statements memory histories revocation retention simulator
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -61,12 +61,14 @@ for section in "$@"; do
     sites) run tools/bench/sites.py "$new" --old "$old" ;;
     writes)
         run tools/bench/writes.py "$new" --old "$old"
-        run "$bin/figures" "$new" "$scratch" peers
+        run "$bin/figures" "$new" "$scratch"
         ;;
     scale)
         run tools/bench/scale.py "$new" join 100000 1000000 --old "$old"
         run tools/bench/scale.py "$new" deleted 100000 --old "$old"
         ;;
+    statements) run tools/bench/scale.py "$new" statements 100 10000 ;;
+    retention) run env STARLING_BENCH_DIR="$scratch" cargo bench --locked -p starling-bench -F drivers --bench retention ;;
     memory) run tools/bench/scale.py "$new" churn 1000000 ;;
     histories) run python3 tools/bench/aging.py "$new" status 1000 1000000 ;;
     revocation) run python3 tools/bench/revocation.py "$new" ;;

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import signal
 import socket
 import subprocess
@@ -32,6 +33,21 @@ def until(what: str, condition: Callable[[], bool], timeout: float | None) -> No
         if timeout is not None and time.monotonic() - began > timeout:
             raise TimeoutError(what)
         time.sleep(0.02)
+
+
+def cpu_seconds(pids: Sequence[int]) -> float:
+    ticks = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13] for pid in pids)
+    return sum(int(tick) for pair in ticks for tick in pair) / os.sysconf("SC_CLK_TCK")
+
+
+def cpu_seconds_once_idle(pids: Sequence[int]) -> float:
+    """Waits for the work that follows a load: background validation starts only after five quiet seconds."""
+    after = cpu_seconds(pids)
+    while True:
+        time.sleep(7)
+        before, after = after, cpu_seconds(pids)
+        if after - before < 0.07 * len(pids):
+            return before
 
 
 @dataclass(eq=False)
@@ -146,3 +162,6 @@ class Node:
 
     def peak_memory_kib(self) -> int:
         return int(self.proc("status").split("VmHWM:")[1].split()[0])
+
+    def cpu_seconds(self) -> float:
+        return cpu_seconds([self.pid])

@@ -4,9 +4,11 @@
 join     A new node gets each number of documents, as does a new etcd member. Needs `etcd`.
 deleted  Listings, watches and `status` with 200 documents, before and after many others were created and deleted.
 churn    The memory of a node with 200 documents that are rewritten, and then replaced, with and without a retention.
+statements  The CPU time of a grant, a revocation and an erasure after each number of earlier grants.
 """
 
 import argparse
+import hashlib
 import json
 import os
 import shutil
@@ -23,10 +25,11 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 import etcd
-from nodes import Node, free_loopback_address, until
+from nodes import Node, cpu_seconds, cpu_seconds_once_idle, free_loopback_address, until
 
 BATCH_LINES = 50_000
 LIVE = 200
+STATEMENT_SAMPLES = 40
 TIMEOUT_S = 1_800
 
 Figures = dict[str, object]
@@ -127,7 +130,9 @@ def join(binary: str, loaded: Node, count: int) -> Figures:
             new.run("join", ticket)
             until("the new node syncs", is_synced, TIMEOUT_S)
 
+        before = cpu_seconds([old.pid, new.pid])
         figures["join_s"] = seconds(join_and_sync)
+        figures["join_cpu_s"] = round(cpu_seconds_once_idle([old.pid, new.pid]) - before, 2)
         figures["join_peak_mib"] = new.peak_memory_kib() // 1024
         if new.run("ls", "--count") != str(count) or new.query("get", name(count - 1)) != loaded.query("get", name(count - 1)):
             raise SystemExit("the new node has other documents")
@@ -141,7 +146,26 @@ def join(binary: str, loaded: Node, count: int) -> Figures:
             time.sleep(3)
         for label in ("first_filter_s", "second_filter_s"):
             figures[label] = seconds(lambda: old.run("--space=s", "ls", "--count", "--where", "@.cents == 180"))
+        figures["listing_cpu_s"] = cpu_of(old, lambda: old.run("--space=s", "ls", "--values"))
+        figures["watch_initial_cpu_s"] = cpu_of(old, lambda: current_state(old))
+        new.stop(signal.SIGTERM)
+        figures["disk_mib"] = disk_mib(new)
+        new.run("compact")
+        figures["compacted_mib"] = disk_mib(new)
         return figures
+
+
+def cpu_of(node: Node, action: Callable[[], object]) -> float:
+    """The node's CPU time for an action, with empty caches."""
+    node.stop(signal.SIGTERM)
+    node.start()
+    before = cpu_seconds_once_idle([node.pid])
+    action()
+    return round(node.cpu_seconds() - before, 2)
+
+
+def disk_mib(node: Node) -> float:
+    return round((node.directory / "store.redb").stat().st_blocks / 2048, 1)
 
 
 def etcd_join(count: int) -> Figures:
@@ -233,8 +257,40 @@ def churn(binaries: dict[str, str], counts: list[int]) -> None:
                 report({"load": load, "retention": retention, "writes": count, "heap_mib": heaps})
 
 
+def statement_costs(node: Node, count: int) -> Figures:
+    """Times each kind of statement in a log of `count` grants."""
+    keys = [hashlib.sha256(b"%d" % number).hexdigest() for number in range(count + STATEMENT_SAMPLES)]
+
+    def grant(number: int) -> None:
+        node.call("POST", "/v1/spaces/s/grants", {"member": keys[number], "role": "reader", "force": True})
+
+    def revoke(number: int) -> None:
+        node.call("POST", "/v1/spaces/s/revocations", {"members": [keys[number]], "force": True, "allow_stale": True})
+
+    def erase(number: int) -> None:
+        node.call("POST", "/v1/spaces/s/erasures", {"doc": name(number), "force": True, "allow_stale": True})
+
+    put(node, range(STATEMENT_SAMPLES))
+    for number in range(STATEMENT_SAMPLES, len(keys)):
+        grant(number)
+    figures: Figures = {}
+    for action in (grant, revoke, erase):
+        before = node.cpu_seconds()
+        for number in range(STATEMENT_SAMPLES):
+            action(number)
+        figures[f"{action.__name__}_cpu_ms"] = round((node.cpu_seconds() - before) * 1_000 / STATEMENT_SAMPLES, 1)
+    return figures
+
+
+def statements(binaries: dict[str, str], counts: list[int]) -> None:
+    for count in counts:
+        for system, binary in binaries.items():
+            with ExitStack() as stack:
+                report({"system": system, "statements": count, **statement_costs(founder(stack, binary), count)})
+
+
 def main() -> None:
-    benchmarks = {"join": joins, "deleted": deleted, "churn": churn}
+    benchmarks = {"join": joins, "statements": statements, "deleted": deleted, "churn": churn}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
     parser.add_argument("benchmark", choices=benchmarks)

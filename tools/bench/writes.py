@@ -6,18 +6,17 @@ Needs `wrk` and `etcd`. Prints one JSON line for each system.
 
 import argparse
 import json
-import os
 import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 import etcd
-from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port
+from nodes import ANY_LOOPBACK_PORT, Node, cpu_seconds, cpu_seconds_once_idle, free_loopback_port
 
 CLIENTS = (1, 16, 64)
 SECONDS = 5
@@ -40,17 +39,12 @@ ETCD_REQUEST = {
 }
 
 
-def cpu_seconds(pids: Sequence[int]) -> float:
-    ticks = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13] for pid in pids)
-    return sum(int(tick) for pair in ticks for tick in pair) / os.sysconf("SC_CLK_TCK")
-
-
 def memory_mib(pid: int, field: str) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().split(f"{field}:")[1].split()[0]) // 1024
 
 
-def measure(root: Path, url: str, request: dict[str, str], pids: Sequence[int]) -> dict[str, object]:
-    """Runs wrk against the first process, at each concurrency."""
+def measure(root: Path, url: str, request: dict[str, str], pids: Sequence[int], check: Callable[[], object] = tuple) -> dict[str, object]:
+    """Runs wrk against the first process, at each concurrency. `check` runs right after each load."""
     rates, total, cpu_per_write = [], 0, 0.0
     for clients in CLIENTS:
         script = root / "request.lua"
@@ -61,10 +55,11 @@ def measure(root: Path, url: str, request: dict[str, str], pids: Sequence[int]) 
         done = re.search(r"(\d+) requests in", report)
         if done is None or "Non-2xx" in report or "Socket errors" in report:
             raise RuntimeError(report)
+        check()
         writes = int(done[1])
         rates.append(writes // SECONDS)
         total += writes
-        cpu_per_write = (cpu_seconds(pids) - before) / writes
+        cpu_per_write = (cpu_seconds_once_idle(pids) - before) / writes
     return {
         "writes_per_s": rates,
         "documents": total,
@@ -86,10 +81,9 @@ def starling(binary: str, flags: Sequence[str]) -> dict[str, object]:
             node.run("join", ticket)
         first.run("put", "ready", "{}")
         first.run("wait", "--nodes", "3", "--timeout", "1m")
-        figures = measure(root, f"http://{address}", STARLING_REQUEST, [node.pid for node in (first, *others)])
+        pids = [node.pid for node in (first, *others)]
         # Rates count only if the other nodes kept up.
-        first.run("wait", "--nodes", "3", "--timeout", "5s")
-        return figures
+        return measure(root, f"http://{address}", STARLING_REQUEST, pids, lambda: first.run("wait", "--nodes", "3", "--timeout", "5s"))
 
 
 def etcd_cluster() -> dict[str, object]:

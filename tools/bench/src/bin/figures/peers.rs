@@ -18,14 +18,14 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{GetOptions, WatchOptions};
 use futures::future::{try_join, try_join_all};
-use starling_api::client::{Confirm, WriteOptions};
+use starling_api::Client;
+use starling_api::client::{Confirm, Watch, WriteOptions};
 use starling_api::document::WatchQuery;
 use starling_api::member::Nodes;
 use tokio::time::{sleep, timeout};
 
 use self::etcd::Etcd;
 use self::redis::Redis;
-use super::watch::one_way;
 use super::{DOCUMENTS, Node, Outcome, SPACE, WAIT_TIMEOUT, append, print_latency, value};
 
 const SITES: usize = 3;
@@ -185,4 +185,18 @@ async fn watches(nodes: &[Node], etcd: &Etcd) -> Outcome<()> {
     print_latency("Starling, write to remote watcher", &mut own);
     print_latency("etcd, write to remote watcher", &mut others);
     Ok(())
+}
+
+/// Times one write until its acknowledgement, and until the watcher receives it.
+async fn one_way(writer: &Client, watch: &mut Watch<'_>, sample: u64) -> Outcome<(Duration, Duration)> {
+    let (name, began) = (format!("w/{}", sample % DOCUMENTS), Instant::now());
+    let put = async {
+        writer.put(SPACE, &name, value(sample), &WriteOptions::default()).await?;
+        Ok::<_, Box<dyn Error>>(began.elapsed())
+    };
+    let seen = async {
+        while watch.next().await?.name != name {}
+        Ok::<_, Box<dyn Error>>(began.elapsed())
+    };
+    timeout(WAIT_TIMEOUT, try_join(put, seen)).await?
 }

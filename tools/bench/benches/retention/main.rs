@@ -1,15 +1,16 @@
 //! A hub's disk, memory and joining time over 100 days of virtual time, with a retention of one day and without one.
 //!
-//! Run with `cargo bench --bench retention`. The space has 10,000 live documents and 30 writers. Each day every writer
+//! Run with `docs/performance.sh OLD retention`. The space has 10,000 live documents and 30 writers. Each day every writer
 //! starts, syncs with the hub, writes and stops, and the hub restarts. The writers have their own keys but share one
 //! store in memory, so that the run takes half an hour. Exits with an error unless each figure with a retention is, after 100
 //! days, at most 1.5 times its value after 10.
+
+mod support;
 
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use starling_bench::support::{Bounds, Clock, Node, Outcome, directory, identity, is_smoke_test, name, put};
 use starling_crdt::address::Address;
 use starling_crdt::admin::Planner;
 use starling_crdt::charter::{RetentionPolicy, Role, Ticket};
@@ -20,6 +21,8 @@ use starling_crdt::store::tables::walk_prefix;
 use starling_crdt::store::{MemoryStore, Store, Table};
 use starling_crdt::view::Reader;
 use starling_store::{RedbStore, StoreOptions};
+
+use self::support::{Bounds, Clock, Node, Outcome, directory, identity, is_smoke_test, name, put};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const WRITERS: u8 = 30;

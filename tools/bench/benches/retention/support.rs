@@ -2,7 +2,6 @@
 //! replicas.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
 use std::error::Error;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -10,26 +9,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use starling_crdt::address::Address;
-use starling_crdt::charter::{Label, Role};
+use starling_crdt::charter::Label;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::exchange::{Request, decode_message};
-use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, StoreId, Topic};
+use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
-    Condition, Effect, Input, LocalRequest, MessageToken, Options, Replica, Reply, RequestTicket, Write,
+    Condition, Effect, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write,
 };
-use starling_crdt::seal::{self, EpochKey};
-use starling_crdt::store::tables::walk_prefix;
-use starling_crdt::store::{MemoryStore, Store, StoreError, StoreRead, Table, WriteBatch};
+use starling_crdt::seal::EpochKey;
+use starling_crdt::store::Store;
 use starling_crdt::time::{Moment, Now, WallTime};
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Inputs per step during setup.
 pub const STEP: u64 = 1_024;
-/// Maximum requests in one sync session before the benchmark gives up.
-const REQUESTS_MAX: u32 = 100_000;
 /// The initial monotonic time. It is well above zero, because a replica subtracts from the current time.
 const START_MICROS: u64 = 1_000_000_000;
 
@@ -114,10 +108,6 @@ impl Clock {
     pub fn skip(&self, time: Duration) {
         self.skipped.set(self.skipped.get() + time);
     }
-
-    pub fn skipped(&self) -> Duration {
-        self.skipped.get()
-    }
 }
 
 /// A manually stepped replica.
@@ -180,11 +170,6 @@ impl<S: Store> Node<S> {
         self.local(LocalRequest::Write(Box::new(write)))
     }
 
-    /// Connects the node to a peer. Without one, it publishes nothing.
-    pub fn meet(&mut self, peer: AuthorKey) -> Outcome<()> {
-        self.step(vec![Input::PeerUp { peer, address: Address::new("bench")?, inbound: true }]).map(|_| ())
-    }
-
     /// Applies all the edits, in steps of [`STEP`], and returns the published messages.
     pub fn write_all(
         &mut self,
@@ -207,161 +192,4 @@ impl<S: Store> Node<S> {
         }
         Ok(published)
     }
-
-    /// The input for a gossip payload, validated as in a real node.
-    pub fn gossiped(&mut self, from: AuthorKey, topic: Topic, payload: &[u8]) -> Input {
-        self.tickets += 1;
-        let (space, frame) = self.replica.screener().screen_gossip(topic, payload);
-        Input::Gossip { from, token: MessageToken(self.tickets), space, frame }
-    }
-
-    fn is_member(&mut self, space: SpaceId) -> Outcome<bool> {
-        match self.ask(LocalRequest::Status)? {
-            Reply::Status(status) => {
-                Ok(status.spaces.iter().any(|held| held.id == space && held.membership.is_some()))
-            }
-            other => Err(format!("no status but {other:?}").into()),
-        }
-    }
-}
-
-/// A replica in memory with a space of its own.
-pub fn founder(clock: &Clock) -> Outcome<(Node<MemoryStore>, SpaceId)> {
-    let mut node = Node::open(MemoryStore::new(StoreId([1; 16])), 1, clock)?;
-    let space = node.create_space()?;
-    Ok((node, space))
-}
-
-/// The topic of a bench's space.
-pub fn topic(space: SpaceId) -> Topic {
-    seal::topic(space, &epoch_key())
-}
-
-/// Makes `guest` a member of a space of `host`.
-pub fn join<A: Store, B: Store>(
-    guest: &mut Node<A>,
-    host: &mut Node<B>,
-    space: SpaceId,
-    clock: &Clock,
-) -> Outcome<()> {
-    let secret = identity(255);
-    let invite = LocalRequest::Invite {
-        space,
-        role: Role::Writer,
-        prefix: None,
-        uses: None,
-        expires_in: None,
-        secret,
-    };
-    let ticket = match host.ask(invite)? {
-        Reply::Ticket(ticket) => ticket,
-        other => return Err(format!("no ticket but {other:?}").into()),
-    };
-    guest.ask(LocalRequest::Join { ticket })?;
-    for _ in 0..8 {
-        sync_from(guest, host, clock, |_| false)?;
-        if guest.is_member(space)? {
-            return Ok(());
-        }
-        clock.skip(Duration::from_secs(60));
-    }
-    Err("the guest was not witnessed".into())
-}
-
-/// The cost of one sync session.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct SyncCost {
-    /// Reconciliation requests, and their bytes including responses.
-    pub requests: u32,
-    pub bytes: u64,
-    /// Fetch requests for deltas, and their bytes including responses.
-    pub fetches: u32,
-    pub fetched_bytes: u64,
-    /// Time spent in the responder's steps.
-    pub responding: Duration,
-    /// Time spent validating responses, which a real node does on other threads.
-    pub screening: Duration,
-}
-
-/// Connects `requester` to `responder` and relays its requests one at a time, until `done` returns true or there are no more.
-/// Then disconnects. `responder` sends no requests of its own.
-pub fn sync_from<A: Store, B: Store>(
-    requester: &mut Node<A>,
-    responder: &mut Node<B>,
-    clock: &Clock,
-    done: impl Fn(&Node<A>) -> bool,
-) -> Outcome<SyncCost> {
-    let (peer, own) = (responder.key, requester.key);
-    let address = Address::new("memory")?;
-    let mut sync_cost = SyncCost::default();
-    let mut inputs = VecDeque::from([Input::PeerUp { peer, address, inbound: false }]);
-    while let Some(input) = inputs.pop_front() {
-        for effect in requester.step(vec![input])? {
-            if let Effect::Ask { id, body, .. } = effect {
-                let answer = answered(&mut sync_cost, requester, responder, own, id, &body)?;
-                inputs.push_back(Input::Answered { peer, id, answer: Ok(answer) });
-            }
-        }
-        if done(requester) || sync_cost.requests + sync_cost.fetches > REQUESTS_MAX {
-            break;
-        }
-        if inputs.is_empty() && sync_cost.requests == 0 {
-            // The first request may be scheduled slightly later.
-            let wait = requester.replica.next_wakeup().since(clock.now().monotonic);
-            clock.skip(wait.min(Duration::from_secs(1)));
-            inputs.push_back(Input::Listening { addresses: Vec::new() });
-        }
-    }
-    requester.step(vec![Input::PeerDown { peer }])?;
-    Ok(sync_cost)
-}
-
-fn answered<A: Store, B: Store>(
-    sync_cost: &mut SyncCost,
-    requester: &Node<A>,
-    responder: &mut Node<B>,
-    own: AuthorKey,
-    id: u64,
-    body: &[u8],
-) -> Outcome<starling_crdt::gossip::ScreenedAnswer> {
-    let fetch = matches!(decode_message::<Request>(body), Ok(Request::Fetch { .. }));
-    let began = Instant::now();
-    let request = responder.replica.screener().screen_request(body);
-    let effects = responder.step(vec![Input::Asked { peer: own, id, request }])?;
-    sync_cost.responding += began.elapsed();
-    let answer = effects.into_iter().find_map(|effect| match effect {
-        Effect::Answer { body, .. } => Some(body),
-        _ => None,
-    });
-    let answer = answer.ok_or("no answer")?;
-    let bytes = (body.len() + answer.len()) as u64;
-    if fetch {
-        sync_cost.fetches += 1;
-        sync_cost.fetched_bytes += bytes;
-    } else {
-        sync_cost.requests += 1;
-        sync_cost.bytes += bytes;
-    }
-    let began = Instant::now();
-    let answer = requester.replica.screener().screen_answer(&answer);
-    sync_cost.screening += began.elapsed();
-    Ok(answer)
-}
-
-/// Every row of a store except those about peers, for seeding another node's store.
-pub fn rows(store: &dyn StoreRead) -> Result<WriteBatch, StoreError> {
-    let mut batch = WriteBatch::default();
-    for table in Table::ALL.into_iter().filter(|table| !matches!(table, Table::Peers | Table::Sightings)) {
-        walk_prefix(store, table, &[], |key, value| {
-            batch.put(table, key.to_vec(), value.to_vec());
-            Ok(())
-        })?;
-    }
-    Ok(batch)
-}
-
-/// Sorts `times` and returns the median.
-pub fn median(times: &mut [Duration]) -> Duration {
-    times.sort_unstable();
-    times.get(times.len() / 2).copied().unwrap_or_default()
 }
