@@ -7,7 +7,7 @@
 //! The shell chooses the key file's location and permissions.
 
 mod memo;
-mod tables;
+pub(crate) mod tables;
 
 use std::fmt;
 

@@ -37,6 +37,12 @@ pub(super) fn accepts(key: AuthorKey, message: &[u8], signature: &Signature) -> 
     table.is_some_and(|table| table.accepts(message, signature))
 }
 
+/// The verdict of the table for any key, for comparison with `verify_strict`.
+#[must_use]
+pub fn accepts_with_new_table(key: AuthorKey, message: &[u8], signature: &Signature) -> bool {
+    KeyTable::of(key).is_some_and(|table| table.accepts(message, signature))
+}
+
 /// For each digit position `i`, a point's multiples `d · 2^(i · digit_bits)` for `d` from 1 to half the radix.
 struct Multiples {
     digit_bits: usize,

@@ -10,6 +10,7 @@ pub mod document;
 pub mod life;
 mod patch;
 pub mod seeds;
+mod signature;
 mod signed;
 
 use std::sync::LazyLock;
@@ -37,7 +38,7 @@ use starling_crdt::time::WallTime;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target of this crate.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 13] = [
     ("replica", life::replica),
     ("document", document::document),
     ("message", message),
@@ -50,6 +51,7 @@ pub const TARGETS: [Target; 12] = [
     ("patch", patch::patch),
     ("body", body::body),
     ("baseline", baseline::baseline),
+    ("signature", signature::signature),
 ];
 
 const SPACE: SpaceId = SpaceId([1; 32]);

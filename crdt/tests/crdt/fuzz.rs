@@ -86,6 +86,11 @@ fn frames() {
 }
 
 #[test]
+fn signatures() {
+    fuzz("signature", MUTATIONS);
+}
+
+#[test]
 fn tickets() {
     fuzz("ticket", MUTATIONS);
 }

@@ -1,0 +1,4 @@
+//! `cargo fuzz run signature`
+#![no_main]
+
+starling_fuzz::target!("signature");
