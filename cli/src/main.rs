@@ -18,6 +18,7 @@ mod heads;
 mod help;
 mod import;
 mod output;
+mod replace;
 mod signals;
 mod suggest;
 mod web;

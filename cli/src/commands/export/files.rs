@@ -3,16 +3,16 @@
 //! Two documents never share a file. No document name or symbolic link can cause a write outside the directory. Each
 //! file is replaced atomically. Files of deleted documents are not removed.
 
-use std::fs::File;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, renameat, unlinkat};
+use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 
 use crate::failure::Failure;
 use crate::import::EXPORT_MARKER;
+use crate::replace::replace_file;
 
 /// Maximum length of a path component. File systems allow 255 bytes.
 const COMPONENT_BYTES_MAX: usize = 200;
@@ -72,17 +72,10 @@ impl Directory {
             at = openat(&at, directory.as_str(), inner, Mode::empty())?;
         }
         let part = format!("{PART_PREFIX}{}", std::process::id());
-        let new = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let opened = openat(&at, part.as_str(), new, Mode::from_raw_mode(0o666))?;
-        let written = File::from(opened).write_all(bytes);
-        let done = written
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
-            .and_then(|()| renameat(&at, part.as_str(), &at, file.as_str()));
-        if done.is_err() {
-            // Remove the partial file, since the disk may be full.
-            let _ = unlinkat(&at, part.as_str(), AtFlags::empty());
-        }
-        done
+        replace_file(&at, (part.as_ref(), file.as_ref()), Mode::from_raw_mode(0o666), |file| {
+            file.write_all(bytes)
+        })
+        .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
     }
 }
 

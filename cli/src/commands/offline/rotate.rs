@@ -5,7 +5,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use clap::Args;
@@ -29,6 +28,7 @@ use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::{hint, note};
+use crate::replace::replace_file;
 
 /// Holds the new key until the successions are committed.
 const NEXT_FILE: &str = "identity.pem.next";
@@ -136,13 +136,17 @@ fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<
 
 /// Writes [`NEXT_FILE`] atomically.
 fn write_key(key: &Identity, directory: &Path) -> io::Result<()> {
-    let (partial, current) = (directory.join("identity.pem.partial"), directory.join(IDENTITY_FILE));
-    // If a leftover cannot be removed, creating the file reports it.
-    fs::remove_file(&partial).ok();
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
-    file.write_all(key.to_file().as_bytes())?;
-    give_to_owner(&partial, &current, &current)?;
-    file.sync_all()?;
-    fs::rename(&partial, directory.join(NEXT_FILE))?;
-    File::open(directory)?.sync_all()
+    let (partial, current, parent) =
+        ("identity.pem.partial", directory.join(IDENTITY_FILE), File::open(directory)?);
+    replace_file(
+        &parent,
+        (partial.as_ref(), NEXT_FILE.as_ref()),
+        rustix::fs::Mode::from_raw_mode(0o600),
+        |file| {
+            file.write_all(key.to_file().as_bytes())?;
+            give_to_owner(&directory.join(partial), &current, &current)?;
+            file.sync_all()
+        },
+    )?;
+    parent.sync_all()
 }

@@ -9,13 +9,14 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, statat, unlinkat};
 use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
 
 use crate::commands::counted;
 use crate::failure::Failure;
 use crate::output::note;
+use crate::replace::replace_file;
 
 /// The end of the record's name. No document's file name starts with a dot.
 const RECORD_SUFFIX: &str = ".starling-sync";
@@ -250,23 +251,18 @@ impl Files {
             }
         }
         let ((parent, name), new) = (self.parent(path)?, format!("{}.new", self.record_name));
-        let replace = || {
-            // A crash may have left one.
-            let _ = unlinkat(&parent, &new, AtFlags::empty());
-            let mut file = open(&parent, &new, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        replace_file(&parent, (new.as_ref(), name.as_ref()), Mode::from_raw_mode(0o666), |file| {
             if let Ok(old) = open(&parent, name, OFlags::PATH).and_then(|old| old.metadata())
                 && old.is_file()
             {
                 // Only root can keep another user's ownership.
-                let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+                let _ = fchown(&*file, Some(old.uid()), Some(old.gid()));
                 file.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
             }
             file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            renameat(&parent, &new, &parent, name)?;
-            parent.sync_all()
-        };
-        replace().inspect_err(|_| _ = unlinkat(&parent, &new, AtFlags::empty()))
+            file.sync_all()
+        })?;
+        parent.sync_all()
     }
 
     /// Removes a file, and the directories that the sync made for it once they are empty.

@@ -9,10 +9,12 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::fs::Mode;
 use serde::{Deserialize, Serialize};
 use starling_api::{ExitCode as Exit, Position};
 
 use crate::failure::Failure;
+use crate::replace::replace_file;
 
 /// Maximum name length, short enough for any file system.
 const NAME_LENGTH_MAX: usize = 64;
@@ -123,13 +125,15 @@ impl SavedPosition {
 
 /// Replaces the file atomically.
 fn replace(path: &Path, kept: &Kept) -> io::Result<()> {
-    let directory = path.parent().unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    serde_json::to_writer(&mut file, kept)?;
-    file.write_all(b"\n")?;
-    file.as_file().sync_data()?;
-    file.persist(path).map_err(|error| error.error)?;
-    Ok(())
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+    // Processes in different containers can have the same ID.
+    let temporary = format!(".starling-{:016x}", crate::backoff::random());
+    replace_file(&File::open(directory)?, (temporary.as_ref(), name), Mode::from_raw_mode(0o600), |file| {
+        serde_json::to_writer(&mut *file, kept)?;
+        file.write_all(b"\n")?;
+        file.sync_data()
+    })
 }
 
 fn lock(path: &Path, name: &str) -> Result<File, Failure> {

@@ -1,0 +1,25 @@
+//! Atomic replacement of a file.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+
+use rustix::fs::{AtFlags, Mode, OFlags, openat, renameat, unlinkat};
+
+/// Lets `write` fill the new file `temporary`, and renames that to `name`. It follows no symbolic link. For durability,
+/// `write` must sync the file, and the caller the directory.
+pub(crate) fn replace_file(
+    directory: &impl AsFd,
+    (temporary, name): (&OsStr, &OsStr),
+    mode: Mode,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    // A crash may have left one, and a failure must leave none, because the disk may be full.
+    let remove = || _ = unlinkat(directory, temporary, AtFlags::empty());
+    remove();
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    write(&mut File::from(openat(directory, temporary, flags, mode)?))
+        .and_then(|()| Ok(renameat(directory, temporary, directory, name)?))
+        .inspect_err(|_| remove())
+}
