@@ -12,6 +12,7 @@ mod retention;
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 pub use first_seen::{FirstSeen, first_seen};
 pub use frontier::{LateRun, late_runs};
@@ -126,7 +127,7 @@ pub struct Plan {
 pub struct Planner<'a> {
     store: &'a dyn StoreRead,
     index: SpaceIndex,
-    charter: Charter,
+    charter: Arc<Charter>,
     issuer: AuthorKey,
     time: WallTime,
 }
@@ -142,7 +143,20 @@ impl<'a> Planner<'a> {
         issuer: AuthorKey,
         time: WallTime,
     ) -> Result<Self, StoreError> {
-        Ok(Self { store, index: space.index, charter: Charter::load(store, space)?, issuer, time })
+        Ok(Self::with_charter(store, space.index, Arc::new(Charter::load(store, space)?), issuer, time))
+    }
+
+    /// Uses a charter that was taken from the replica just before the snapshot `store`. A statement that arrived in
+    /// between is concurrent with the plan. The compatibility guarantees do not cover this function.
+    #[doc(hidden)]
+    pub fn with_charter(
+        store: &'a dyn StoreRead,
+        index: SpaceIndex,
+        charter: Arc<Charter>,
+        issuer: AuthorKey,
+        time: WallTime,
+    ) -> Self {
+        Self { store, index, charter, issuer, time }
     }
 
     /// The charter before any plan.

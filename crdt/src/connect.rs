@@ -7,7 +7,7 @@
 //! addresses get a few attempts. Below its target degree, the node dials each at least once a minute. At the target, it
 //! dials only to *bridge* a possible partition: one away member, or one seed that leads to no live member, at a time. A
 //! *stranded* node (one that has lost all or most of its peers) redials within seconds at first. Concurrent dials are
-//! few and jittered, so a heal causes no storm. A *metered* node dials its hubs only.
+//! few and jittered, so a heal causes no storm. A *leaf* dials its hubs only.
 //!
 //! Blocked peers are disconnected and never dialled. Excess connections are *pruned* (closed), but between members only
 //! if both have plenty of others. All state is bounded.
@@ -17,7 +17,7 @@
 mod attempts;
 mod block;
 mod known;
-mod metered;
+mod leaf;
 mod plan;
 mod retry;
 mod wanted;
@@ -159,8 +159,8 @@ pub struct ConnectPolicy {
     closing: BTreeSet<AuthorKey>,
     /// Members of this node's spaces, other than itself.
     wanted: WantedPeers,
-    is_metered: bool,
-    /// Earliest time for the next dial to bridge a partition or, on a metered node, to find a hub.
+    is_leaf: bool,
+    /// Earliest time for the next dial to bridge a partition or, on a leaf, to find a hub.
     bridge_next: Moment,
     /// Earliest time for the next pruning round.
     prune_next: Moment,
@@ -184,7 +184,7 @@ impl ConnectPolicy {
             blocked: BTreeMap::new(),
             closing: BTreeSet::new(),
             wanted: WantedPeers::default(),
-            is_metered: false,
+            is_leaf: false,
             bridge_next: Moment(0),
             prune_next: Moment(0),
             redial_next: Moment(0),
@@ -194,12 +194,12 @@ impl ConnectPolicy {
         }
     }
 
-    pub(crate) fn set_metered(&mut self) {
-        self.is_metered = true;
+    pub(crate) fn set_leaf(&mut self) {
+        self.is_leaf = true;
     }
 
-    pub(crate) fn is_metered(&self) -> bool {
-        self.is_metered
+    pub(crate) fn is_leaf(&self) -> bool {
+        self.is_leaf
     }
 
     /// Returns true if a dial has ever reached the peer.
@@ -207,9 +207,9 @@ impl ConnectPolicy {
         self.known.backoff_if_reached(peer).is_some()
     }
 
-    /// Returns true if this node follows a member's liveness. A metered node follows only that of its neighbours and hubs.
+    /// Returns true if this node follows a member's liveness. A leaf follows only that of its neighbours and hubs.
     pub(crate) fn follows(&self, member: AuthorKey) -> bool {
-        !self.is_metered || self.is_connected(member) || self.has_reached(member)
+        !self.is_leaf || self.is_connected(member) || self.has_reached(member)
     }
 
     /// Adds a seed address from the operator or a ticket. It is dialled immediately and retried indefinitely. Adding it
@@ -443,8 +443,8 @@ impl ConnectPolicy {
         if self.wanted.insert(peer, away) {
             self.wake(now);
         }
-        // On a metered node, the states of other members change whenever it asks for them.
-        if has_changed && !self.is_metered {
+        // On a leaf, the states of other members change whenever it asks for them.
+        if has_changed && !self.is_leaf {
             self.known.renew_attempts(peer);
             self.wake(now);
         }

@@ -19,7 +19,8 @@ impl Feature {
     /// The features of 0.3.0.
     pub const RELEASE_0_3: Self = Self { since: [0, 3, 0] };
 
-    /// The features of 0.4.0: changes that repeat or undo the same edit count once.
+    /// The features of 0.4.0: changes that repeat or undo the same edit count once, and a confirmation request can
+    /// ask everyone.
     pub const RELEASE_0_4: Self = Self { since: [0, 4, 0] };
 
     /// The same as [`Self::RELEASE_0_2`]. It does not follow later releases, because that would switch off the

@@ -1,6 +1,9 @@
 //! Items that only connect Starling's own crates. The compatibility guarantees do not cover them.
 
+pub use crate::backoff::Backoff;
+pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::replica::freshness::{Confirmation, FreshnessReport, Source};
+pub use crate::retention::replaced_base_hash;
 pub use crate::view::preview::{Preview, preview_readmission};
 
 /// Returns true if any run of this store may have issued a position. A run adds a 64-bit offset to the store's ID.

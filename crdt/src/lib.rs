@@ -16,6 +16,7 @@
 pub mod address;
 pub mod admin;
 pub mod admission;
+mod backoff;
 pub mod backup;
 mod bounded;
 mod bucket;

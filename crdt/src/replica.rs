@@ -379,12 +379,18 @@ impl<S: Store> Replica<S> {
         self.core.timeline.begin_run(last_commit, nonce);
     }
 
-    /// Makes this a metered node, which connects to its hubs only and follows no other member's liveness. Call it once
+    /// Makes this a leaf, which connects to its hubs only and follows no other member's liveness. Call it once
     /// after opening.
+    pub fn set_leaf(&mut self) {
+        self.core.peers.set_leaf();
+        self.core.anti_entropy.set_leaf();
+        self.core.waits.set_leaf();
+    }
+
+    /// Like [`Self::set_leaf`], and also starts periodic syncs less often.
     pub fn set_metered(&mut self) {
-        self.core.peers.set_metered();
+        self.set_leaf();
         self.core.anti_entropy.set_metered();
-        self.core.waits.set_metered();
     }
 
     /// Like [`Command::AwaitSync`], for a stored space. Call it after opening, so that it precedes every peer's request.

@@ -50,7 +50,7 @@ groups:
           summary: "{{ $labels.instance }} cannot store writes"
           runbook: docs/monitoring.md#starlingwritesfailing
       - alert: StarlingStorageLow
-        expr: starling_warnings{code=~"low-room|space-filling"} > 0
+        expr: starling_warnings{code=~"low-room|space-filling|log-filling"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, DirBuilder, File},
-    io::{self, Write as _},
+    io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::Path,
 };
@@ -42,13 +42,22 @@ pub(crate) fn free_bytes(directory: &Path) -> Option<u64> {
 }
 
 /// Atomically and durably replaces a file that only its owner may read.
-pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn replace_file(
+    directory: &Path,
+    name: &str,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let temporary = directory.join(format!("{name}.new"));
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(temporary, directory.join(name))?;
-    File::open(directory)?.sync_all()
+    let replace = || {
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        write(&mut file)?;
+        file.sync_all()?;
+        fs::rename(&temporary, directory.join(name))?;
+        File::open(directory)?.sync_all()
+    };
+    // Remove a partial file, because the disk may be full.
+    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 /// Removes the group access that Kubernetes' `fsGroup` adds to every file whenever it mounts a volume.

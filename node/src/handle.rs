@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use starling_crdt::charter::Charter;
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
@@ -120,6 +121,14 @@ impl NodeHandle {
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
     }
 
+    /// The replica's charter of a space. Drop it before adding a statement, or the replica must copy it.
+    pub(crate) async fn charter(&self, space: SpaceId) -> Result<Arc<Charter>, AskError> {
+        let ((reply, replied), (sender, charter)) = (oneshot::channel(), oneshot::channel());
+        self.inbox.command(space, Command::Charter, Caller { charter: Some(sender), ..reply.into() })?;
+        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)?;
+        charter.await.map_err(|_| AskError::Stopped)
+    }
+
     /// Queues a request and returns a receiver for the reply. The receiver fails if the node stops first.
     ///
     /// # Errors
@@ -139,7 +148,7 @@ impl NodeHandle {
         next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
     ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
         let (reply, replied) = oneshot::channel();
-        self.inbox.push_annotated(request, annotation, Caller { reply, next_base })?;
+        self.inbox.push_annotated(request, annotation, Caller { next_base, ..reply.into() })?;
         Ok(replied)
     }
 

@@ -161,6 +161,8 @@ impl NetworkConfig {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Link {
     pub(crate) egress: Egress,
+    /// True also on a metered node.
+    pub(crate) is_leaf: bool,
     pub(crate) is_metered: bool,
     pub(crate) diagnostics: Diagnostics,
 }
@@ -175,10 +177,10 @@ impl Link {
         self.diagnostics.recent_traffic(self.egress.totals.read(), Instant::now())
     }
 
-    /// The addresses for heartbeats and tickets, best first, unless some are advertised. A metered node has none, so
+    /// The addresses for heartbeats and tickets, best first, unless some are advertised. A leaf has none, so
     /// that nobody dials it.
     pub(crate) fn announced(&self, listening: &[String]) -> Vec<String> {
-        if self.is_metered { Vec::new() } else { interfaces::announced(listening) }
+        if self.is_leaf { Vec::new() } else { interfaces::announced(listening) }
     }
 }
 

@@ -288,6 +288,8 @@ impl NodeBuilder {
         replica.begin_run(u32::from_le_bytes(random()?));
         if self.extras.is_metered {
             replica.set_metered();
+        } else if self.extras.is_leaf {
+            replica.set_leaf();
         }
         // Half for the replica thread's document cache, half for the readers' cache.
         let documents_bytes = memory.documents / 2;
@@ -308,6 +310,7 @@ impl NodeBuilder {
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock)
                 .with_link(Link {
                     egress: self.extras.egress(),
+                    is_leaf: self.extras.is_leaf || self.extras.is_metered,
                     is_metered: self.extras.is_metered,
                     ..Link::default()
                 });
@@ -354,7 +357,7 @@ impl NodeBuilder {
             if let Some((_, error)) = failed.into_iter().find(|(path, _)| paths.contains(path)) {
                 return Err(unusable(error.to_string()));
             }
-            if self.extras.proxy.is_none() && !self.extras.is_metered {
+            if self.extras.proxy.is_none() && !self.extras.is_leaf && !self.extras.is_metered {
                 tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), config.join.clone()));
             }
         }

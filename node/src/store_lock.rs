@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use starling_api::address::SOCKET_FILE;
+use starling_crdt::internal::Backoff;
 use starling_store::{OpenError, RedbStore, StoreOptions};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout};
@@ -22,9 +23,7 @@ use crate::systemd::{notify_wait_ended, notify_waiting};
 
 /// Time that another node gets to release the store, in case it is just stopping.
 const OTHER_NODE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The delay between attempts doubles between these bounds.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
-const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
 /// Interval at which the log repeats that the node is waiting.
 const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 
@@ -52,7 +51,7 @@ pub(crate) async fn open(
     mut wait_until: Option<Shutdown>,
 ) -> Result<(RedbStore, DirectoryLock), OpenError> {
     let (directory, mut lock) = (&config.data_dir, DirectoryLock(None));
-    let (began, mut delay) = (Instant::now(), RETRY_DELAY_MIN);
+    let (began, mut delay) = (Instant::now(), RETRY.delay(0));
     let mut next_reminder = began;
     loop {
         lock.acquire(directory);
@@ -79,7 +78,7 @@ pub(crate) async fn open(
         if timeout(delay, shutdown.requested()).await.is_ok() {
             return Err(in_use);
         }
-        delay = (delay * 2).min(RETRY_DELAY_MAX);
+        delay = RETRY.after(delay);
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
     fs::{self, File},
     io::{self, Read as _, Write as _},
     ops::Not,
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, UNIX_EPOCH},
@@ -352,24 +352,11 @@ impl SyncRecord {
         drop(state);
         let Some(directory) = &self.directory else { return Ok(()) };
         let commit = read::position(reader).map_err(io::Error::other)?.commit;
-        let temporary = directory.join(format!("{SYNC_FILE}.new"));
-        let write = || {
-            let mut file =
-                File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            let store = reader.store().store_id().to_string();
-            file.write_all(&serde_json::to_vec(&Contents {
-                file: FileId::of(&file)?,
-                store,
-                commit,
-                spaces,
-                ready,
-                left,
-            })?)?;
-            file.sync_all()?;
-            fs::rename(&temporary, directory.join(SYNC_FILE))?;
-            File::open(directory)?.sync_all()
-        };
-        write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+        let store = reader.store().store_id().to_string();
+        crate::data_dir::replace_file(directory, SYNC_FILE, |file| {
+            let contents = Contents { file: FileId::of(file)?, store, commit, spaces, ready, left };
+            file.write_all(&serde_json::to_vec(&contents)?)
+        })
     }
 }
 

@@ -270,8 +270,9 @@ pub(super) fn describe_progress(progress: &SyncProgress) -> String {
 /// Prints the number of live hosts, and a line for each of the others.
 fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
     let is_metered = full.network.as_ref().is_some_and(|network| network.metered);
+    let is_leaf = is_metered || full.network.as_ref().is_some_and(|network| network.leaf);
     let (ignored, followed): (Vec<_>, Vec<_>) =
-        full.hosts.iter().partition(|host| is_metered && host.state == MemberState::Unknown);
+        full.hosts.iter().partition(|host| is_leaf && host.state == MemberState::Unknown);
     let absent = Vec::from_iter(followed.iter().filter(|host| host.state != MemberState::Alive));
     let mut summary = format!(
         "{} of {} alive",
@@ -279,7 +280,8 @@ fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
         counted(followed.len() as u64, "other host")
     );
     if !ignored.is_empty() {
-        summary += &format!("; this metered node does not follow {} more", ignored.len());
+        let node = if is_metered { "metered node" } else { "leaf" };
+        summary += &format!("; this {node} does not follow {} more", ignored.len());
     }
     out.fields([("hosts", (!full.hosts.is_empty()).then_some(summary))])?;
     for host in absent.iter().take(HOSTS_LISTED_MAX) {

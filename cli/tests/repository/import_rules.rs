@@ -18,11 +18,7 @@ fn lies_in(path: &str, places: &[&str]) -> bool {
 const MEMBERS: [(&str, &str, &[&str]); 9] = [
     ("crdt/Cargo.toml", "starling-crdt", &["starling-testkit"]),
     ("crdt/testkit/Cargo.toml", "starling-testkit", &["starling-crdt"]),
-    (
-        "tools/bench/Cargo.toml",
-        "starling-bench",
-        &["starling-api", "starling-node", "starling-crdt", "starling-store"],
-    ),
+    ("tools/bench/Cargo.toml", "starling-bench", &["starling-api", "starling-crdt", "starling-store"]),
     ("node/api/Cargo.toml", "starling-api", &[]),
     ("node/store/Cargo.toml", "starling-store", &["starling-crdt"]),
     (
@@ -313,7 +309,7 @@ const LAYERS: [&[&str]; 23] = [
     &["incarnation"],
     &["chunk"],
     &["store"],
-    &["identity", "seal", "address", "jitter", "bucket"],
+    &["identity", "seal", "address", "jitter", "bucket", "backoff"],
     &["bounded", "codec"],
     &["id"],
     &["time"],

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Standing;
+use crate::backoff::Backoff;
 use crate::time::Moment;
 
 /// Score at which a peer is disconnected, in thousandths of a point.
@@ -117,11 +118,11 @@ impl Record {
         self.at = now;
         self.offences = self.offences.saturating_add(1);
         if self.score >= BLOCK_AT {
-            let doubled = BLOCK_FIRST.saturating_mul(1 << self.blocks.min(16));
+            let time = Backoff::new(BLOCK_FIRST, BLOCK_MAX).delay(self.blocks);
             self.blocks = self.blocks.saturating_add(1);
             // Reset the score below the thresholds, or the first violation after the block would block the peer again.
             self.score = DISCONNECT_AT - 1;
-            OffenceAction::Block(doubled.min(BLOCK_MAX))
+            OffenceAction::Block(time)
         } else if self.score >= DISCONNECT_AT {
             OffenceAction::Disconnect
         } else {

@@ -139,6 +139,16 @@ impl Charter {
         kind_fits && self.len() < STATEMENTS_MAX
     }
 
+    /// The used share of the ordinary bound that is nearest, in percent.
+    pub(crate) fn used_percent(&self) -> usize {
+        let used = [
+            (self.len(), STATEMENTS_MAX),
+            (self.joins, STATEMENTS_JOINS_MAX),
+            (self.authority.removals().len(), REMOVALS_MAX),
+        ];
+        used.into_iter().map(|(count, max)| count * 100 / max).max().unwrap_or(0)
+    }
+
     /// Returns true if the charter is below `factor` times the bounds on statements and removals.
     fn is_below(&self, factor: usize) -> bool {
         self.len() < factor * STATEMENTS_MAX && self.authority.removals().len() < factor * REMOVALS_MAX

@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{
     BRIDGE_SPACING, ConnectAction, ConnectPolicy, Connection, DIAL_TIMEOUT, DialTarget, DisconnectReason,
-    PRUNE_AGE_MIN, PRUNE_SPACING, PRUNES_MAX, metered,
+    PRUNE_AGE_MIN, PRUNE_SPACING, PRUNES_MAX, leaf,
 };
 use crate::address::Address;
 use crate::id::AuthorKey;
@@ -51,8 +51,8 @@ pub(super) fn tick(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng
     give_up_overdue_dials(policy, now, rng);
     let mut actions = disconnect_blocked(policy, now);
     actions.extend(prune(policy, now, rng));
-    let next_dial = if policy.is_metered {
-        metered::dial(policy, now, rng, &mut actions)
+    let next_dial = if policy.is_leaf {
+        leaf::dial(policy, now, rng, &mut actions)
     } else {
         let next_dial = dial(policy, now, rng, &mut actions);
         next_dial.into_iter().chain(redial(policy, now, rng, &mut actions)).min()
@@ -294,11 +294,11 @@ pub(super) fn dial_some(
 }
 
 /// The addresses at which connected peers were reached. Sites reuse private addresses, so a dial to a peer at another
-/// site could reach a neighbour, which would mistake repeated dials for a cloned key. A metered node also leaves the
+/// site could reach a neighbour, which would mistake repeated dials for a cloned key. A leaf also leaves the
 /// addresses of its seeds to their own dials.
 fn taken_addresses(policy: &ConnectPolicy, now: Moment) -> BTreeSet<&Address> {
     let reached = policy.connected.keys().flat_map(|peer| policy.known.recently_reached_at(now, *peer));
-    reached.chain(policy.seeds.keys().filter(|_| policy.is_metered)).collect()
+    reached.chain(policy.seeds.keys().filter(|_| policy.is_leaf)).collect()
 }
 
 fn action(policy: &mut ConnectPolicy, now: Moment, target: &DialTarget) -> ConnectAction {

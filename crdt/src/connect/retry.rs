@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
+use crate::backoff::Backoff;
 use crate::jitter::between;
 use crate::planted::is_planted;
 use crate::time::Moment;
@@ -49,8 +50,7 @@ impl Retry {
     /// Records a failure and doubles the delay. Jitter subtracts up to half, so that peers that disconnected together
     /// do not redial in lockstep.
     pub(super) fn fail(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
-        let doubled = RETRY_FIRST.saturating_mul(1 << self.failures.min(16));
-        let delay = doubled.min(RETRY_MAX);
+        let delay = Backoff::new(RETRY_FIRST, RETRY_MAX).delay(self.failures);
         if self.failures == 0 {
             self.failing_since = now;
         }

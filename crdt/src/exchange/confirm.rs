@@ -32,6 +32,9 @@ pub struct ConfirmRequest {
     /// The fingerprint of the author's items, if the request covers the whole space.
     #[n(3)]
     pub(crate) items: Option<u64>,
+    /// True if every member on 0.4 or later should respond, named or not.
+    #[n(4)]
+    pub(crate) everyone: Option<bool>,
 }
 
 fn decode_documents<C>(
@@ -142,8 +145,13 @@ mod tests {
     #[test]
     fn bodies_are_encoded_as_the_protocol_says() {
         let to = AuthorKey([9; 32]);
-        let request =
-            ConfirmRequest { number: (1, 2), targets: vec![to.into()], documents: vec![], items: Some(7) };
+        let request = ConfirmRequest {
+            number: (1, 2),
+            targets: vec![to.into()],
+            documents: vec![],
+            items: Some(7),
+            everyone: None,
+        };
         assert_eq!(
             codec::encode(&request),
             [&[0xa4, 0, 0x82, 1, 2, 1, 0x81, 0x1b][..], &[9; 8], &[2, 0x80, 3, 7]].concat()

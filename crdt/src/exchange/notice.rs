@@ -102,7 +102,7 @@ pub(crate) enum Notice {
         #[n(2)]
         limit: u64,
     },
-    /// The sender's roster. It goes only to a metered node whose greeting showed another.
+    /// The sender's roster. It goes only to a leaf whose greeting showed another.
     #[n(42)]
     Roster(#[n(0)] SpaceId, #[n(1)] Roster),
 }

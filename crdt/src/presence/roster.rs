@@ -1,7 +1,7 @@
-//! The parts of membership that a metered node learns without following heartbeats.
+//! The parts of membership that a leaf learns without following heartbeats.
 //!
 //! A member's *summary* is a hash of the name, version and direct addresses in its latest heartbeat. A *roster* lists
-//! the summaries of a space. A metered node compares rosters with its hub, and fetches the heartbeats that differ. It
+//! the summaries of a space. A leaf compares rosters with its hub, and fetches the heartbeats that differ. It
 //! asks for the members' liveness only while it waits for confirmations.
 
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl Presence {
         own.chain(self.members().filter_map(|(key, sighting)| Some((key, sighting.summary?))))
     }
 
-    /// The digest of the roster without the metered node `except`.
+    /// The digest of the roster without the leaf `except`.
     pub(crate) fn roster_digest(&self, except: AuthorKey) -> u64 {
         self.summaries().filter(|(key, _)| *key != except).map(|(_, summary)| u64::from(summary)).sum()
     }
@@ -78,7 +78,7 @@ impl Presence {
         (!entries.is_empty()).then_some(View { entries, is_reply: true })
     }
 
-    /// Returns the heartbeats that a metered node asks for, including this node's own.
+    /// Returns the heartbeats that a leaf asks for, including this node's own.
     pub(crate) fn requested(&self, now: Moment, request: &View) -> Vec<Hearsay> {
         let theirs: BTreeMap<_, _> =
             request.entries.iter().map(|(key, counter, _)| (*key, *counter)).collect();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
+use crate::backoff::Backoff;
 use crate::bucket::Rate;
 use crate::id::AuthorKey;
 use crate::jitter::between;
@@ -157,7 +158,7 @@ impl HeartbeatSchedule {
 
     /// The current heartbeat interval, given the number of other members.
     pub(super) fn period(&self, members: usize) -> Duration {
-        own_beacon_period(members + 1).saturating_mul(1 << self.idle_backoff).min(BEACON_PERIOD_MAX)
+        Backoff::new(own_beacon_period(members + 1), BEACON_PERIOD_MAX).delay(self.idle_backoff)
     }
 
     /// Ends the idle backoff if `holdings` differ from the last heartbeat or a member has returned.

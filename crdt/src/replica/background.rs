@@ -4,25 +4,26 @@ use std::time::Duration;
 
 use super::effect::Note;
 use super::step::Step;
+use crate::backoff::Backoff;
 use crate::id::DocumentName;
 use crate::store::StoreError;
 use crate::time::Moment;
 
 /// Bounds on the delay before a retry.
-const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60 * 60));
+const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60 * 60));
 
 /// A retry timer whose delay doubles. The default has no retry pending.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Backoff {
+pub(crate) struct RetryTimer {
     at: Option<Moment>,
     delay: Duration,
 }
 
-impl Backoff {
+impl RetryTimer {
     /// Schedules a retry, unless one is pending.
     pub(crate) fn fail(&mut self, now: Moment) {
         if self.at.is_none() {
-            self.delay = (self.delay * 2).clamp(RETRY.0, RETRY.1);
+            self.delay = RETRY.after(self.delay);
             self.at = Some(now + self.delay);
         }
     }

@@ -147,7 +147,7 @@ impl Core {
         for (id, space) in &mut spaces {
             if let Some(old) = self.spaces.remove(id) {
                 space.presence.resume(old.presence);
-                (space.views, space.metered, space.routes) = (old.views, old.metered, old.routes);
+                (space.views, space.leaves, space.routes) = (old.views, old.leaves, old.routes);
                 space.views.reload();
                 (space.join_refused, space.freshness) = (old.join_refused, old.freshness.reloaded());
                 space.all_spaces = old.all_spaces;

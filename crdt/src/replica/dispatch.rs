@@ -58,7 +58,7 @@ impl Core {
             Event::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
             Event::Loaded(result) => self.loaded(step, result),
             Event::Command { ticket, space, command } => {
-                let reply = self.command(step, space, command);
+                let reply = self.command(step, ticket, space, command);
                 step.reply(ticket, reply);
             }
             Event::Notice { peer, id, notice } => {
@@ -90,7 +90,7 @@ impl Core {
                 if let (ScreenedFrame::Beacon(heartbeat), Some(held)) =
                     (&frame, space.and_then(|id| self.spaces.get(&id)))
                 {
-                    let except = held.metered.withheld_from(&held.presence, heartbeat);
+                    let except = held.leaves.withheld_from(&held.presence, heartbeat);
                     step.actions.extend((!except.is_empty()).then(|| Action::Withhold(token, except)));
                 }
                 let outcome = self.gossip(step, from, space, frame);
@@ -180,7 +180,13 @@ impl Core {
         step.reply(ticket, reply);
     }
 
-    fn command(&mut self, step: &mut Step<'_>, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
+    fn command(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        space: SpaceId,
+        command: Command,
+    ) -> Result<Reply, Refusal> {
         match command {
             Command::Submit(statements) => self.submit(step, space, statements)?,
             Command::Bootstrap { ticket, statements, awaited } => {
@@ -222,6 +228,9 @@ impl Core {
             }
             Command::AssumeSynced => self.spaces.require_mut(space)?.freshness.finish(),
             Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
+            Command::Charter => {
+                step.actions.push(Action::Charter(ticket, self.space(space)?.charter.clone()))
+            }
             Command::Retention => {
                 let status = self.space(space)?.retention_status(self.now, self.identity.key());
                 step.actions.push(Action::Retention(space, Box::new(status)));

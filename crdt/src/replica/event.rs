@@ -170,7 +170,7 @@ pub enum Action {
         /// Its relayed and direct addresses.
         addresses: Vec<Address>,
     },
-    /// Like [`Effect::Publish`], but not to the metered neighbours in `except`. Only a replica with such neighbours
+    /// Like [`Effect::Publish`], but not to the leaves in `except`. Only a replica with such neighbours
     /// emits it.
     #[non_exhaustive]
     Publish {
@@ -181,7 +181,7 @@ pub enum Action {
         /// The neighbours that do not need it.
         except: Vec<AuthorKey>,
     },
-    /// These metered neighbours do not need the gossip message that the step accepts under this token.
+    /// These leaves do not need the gossip message that the step accepts under this token.
     Withhold(MessageToken, Vec<AuthorKey>),
     /// The number of consecutive failures to sync with a member, across connections, has changed. Zero ends them.
     #[non_exhaustive]
@@ -199,6 +199,9 @@ pub enum Action {
     /// reply in the same step reports success.
     #[doc(hidden)]
     NextBase(RequestTicket, Vec<ChangeHash>),
+    /// The result of [`Command::Charter`]. It is valid if the reply in the same step reports success.
+    #[doc(hidden)]
+    Charter(RequestTicket, std::sync::Arc<crate::charter::Charter>),
     /// The state of a space's copy has changed. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Freshness(SpaceId, super::freshness::FreshnessReport),

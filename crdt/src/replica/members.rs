@@ -1,6 +1,6 @@
 //! Connections and failure detection: dialling, blocking, heartbeats and the exchange of membership views.
 
 pub(super) mod heartbeats;
-pub(super) mod metered;
+pub(super) mod leaves;
 pub(super) mod peers;
 pub(super) mod views;

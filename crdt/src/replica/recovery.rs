@@ -47,6 +47,8 @@ pub struct Recovery {
     pub offline_admins: BTreeSet<AuthorKey>,
     /// The members that are written off, and no longer hold back newer features.
     pub forced_write_offs: BTreeSet<AuthorKey>,
+    /// How full the membership log is, in percent of the nearest of its limits.
+    pub log_used_percent: usize,
 }
 
 /// Hidden work or a reversed decision.

@@ -121,6 +121,7 @@ impl Reporter<'_> {
                 .filter(|key| space.presence.write_off(*key).is_some_and(|write_off| write_off.is_forced))
                 .collect(),
             revoked: space.charter.revoked_keys().collect(),
+            log_used_percent: space.charter.used_percent(),
         })
     }
 

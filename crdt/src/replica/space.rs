@@ -12,7 +12,7 @@ use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
 use super::documents::stale_base::SpareActors;
 use super::freshness::Freshness;
-use super::members::metered::MeteredNeighbours;
+use super::members::leaves::LeafNeighbours;
 use super::members::views::schedule::ViewSchedule;
 use super::retention::Retention;
 use super::retention::report::Usage;
@@ -56,13 +56,14 @@ pub(super) struct Space {
     pub(super) freshness: Freshness,
     pub(super) retention: Retention,
     pub(super) topic: Topic,
-    pub(super) charter: Charter,
+    /// Shared with the requests that plan statements. An insertion copies it only while one of those runs.
+    pub(super) charter: Arc<Charter>,
     pub(super) items: Items,
     /// The failure detector.
     pub(super) presence: Presence,
     /// The schedule for sending membership views.
     pub(super) views: ViewSchedule,
-    pub(super) metered: MeteredNeighbours,
+    pub(super) leaves: LeafNeighbours,
     /// Return routes for write confirmations.
     pub(super) routes: Routes,
     /// Sums over the document records.
@@ -179,11 +180,11 @@ impl Space {
             retention: Retention::default(),
             usage: Usage::default(),
             key: GossipKey::new(key),
-            charter: Charter::new(genesis),
+            charter: Arc::new(Charter::new(genesis)),
             items: Items::new(id),
             presence: Presence::new(id, own, counter, now.monotonic),
             views: ViewSchedule::default(),
-            metered: MeteredNeighbours::default(),
+            leaves: LeafNeighbours::default(),
             routes: Routes::default(),
             totals: Totals::default(),
             has_catalog: true,
@@ -210,7 +211,7 @@ impl Space {
         let ticket = stored.ticket.as_deref().map(|ticket| record(ticket, "ticket")).transpose()?;
         let key = EpochKey::from_bytes(stored.epoch_key);
         let mut space = Self::new(genesis, stored.index, key, ticket.map(Box::new), own, now);
-        space.charter = Charter::load(store, stored)?;
+        space.charter = Arc::new(Charter::load(store, stored)?);
         space.key.load(store, space.index, &space.charter)?;
         space.load_items(store)?;
 

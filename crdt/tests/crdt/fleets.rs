@@ -242,3 +242,31 @@ fn what_a_leaf_wrote_offline_reaches_the_other_leaves_soon_after_it_returns() {
     mesh.run(2 * SECOND);
     assert!((0..8).all(|index| mesh.document(index, space, "offline").is_some()));
 }
+
+#[test]
+fn an_invite_causes_no_heartbeat() {
+    let (mut mesh, space) = star(8);
+    let before = mesh.published.len();
+    mesh.invite(0, space, starling_crdt::charter::Role::Writer);
+    mesh.run(5 * SECOND);
+    assert!(mesh.published.len() - before <= 2, "{} messages", mesh.published.len() - before);
+}
+
+#[test]
+fn a_request_to_many_members_names_only_those_on_an_older_release() {
+    const MEMBERS: u8 = 70;
+    let mut mesh = Mesh::new(MEMBERS, 1);
+    mesh.cut = (1..mesh.nodes.len()).flat_map(|b| (1..b).map(move |a| (a, b))).collect();
+    for index in 0..mesh.nodes.len() {
+        mesh.restart_as(index, if index == 2 { "0.3.0" } else { starling_crdt::feature::VERSION });
+        if index > 1 {
+            mesh.nodes[index].replica.set_leaf();
+        }
+    }
+    let space = mesh.shared_space();
+    mesh.run(10 * SECOND);
+    let before = mesh.published.len();
+    assert_eq!(confirmed_write(&mut mesh, 1, space, SECOND).holders.len(), usize::from(MEMBERS) - 1);
+    let largest = mesh.published[before..].iter().map(|(_, payload)| payload.len()).max();
+    assert!(largest < Some(usize::from(MEMBERS) * 9), "{largest:?}");
+}

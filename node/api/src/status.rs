@@ -104,6 +104,9 @@ pub struct SyncProgress {
 pub struct Network {
     /// True with the profile `metered`.
     pub metered: bool,
+    /// True with the profiles `leaf` and `metered`. Absent before 0.4.
+    #[serde(default)]
+    pub leaf: bool,
     /// The HTTP proxy for peer connections, without its credentials; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub proxy: Option<String>,

@@ -192,6 +192,11 @@ warnings! {
         "At the quota, this node rejects writes to the space and stops receiving its changes. Delete documents, or \
          restart with a larger `--space-quota`.",
         "starling config show";
+    LOG_FILLING "log-filling"
+        "A space's membership log is at least half full.",
+        "The log is never pruned. A full one refuses grants, joins and erasures; revocations have a reserve. Erase \
+         many documents at once with `--prefix`, or plan a move to a new space with `export` and `import`.",
+        "starling charter";
     CERTIFICATE_NOT_RELOADED "certificate-not-reloaded"
         "The last reload of the API's TLS files failed.",
         "The node serves the previous certificate, but cannot start with these files. Fix them and send SIGHUP.",

@@ -35,6 +35,8 @@ macro_rules! extras {
             pub more_bootstrap: Vec<PathBuf>,
             /// True for the profile `metered`. [`Config::profile`](super::Config::profile) is then `Wan`.
             pub is_metered: bool,
+            /// True for the profiles `leaf` and `metered`. `is_metered` implies it.
+            pub is_leaf: bool,
         }
 
         impl Extras {
@@ -165,6 +167,9 @@ mod tests {
             load("profile = 'metered'\nlisten = ['/ip6/::/tcp/1']\ndial_transports = ['tcp', 'quic']", "");
         assert_eq!((changed.config.listen.len(), changed.extras().egress().refusal(quic)), (1, None));
         assert!(!load("profile = 'wan'", "").extras().is_metered);
+        let leaf = load("profile = 'leaf'", "");
+        assert!(leaf.extras().is_leaf && !leaf.extras().is_metered && leaf.config.listen.is_empty());
+        assert!(leaf.extras().egress().refusal(quic).is_none());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::{
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue};
 
-use super::{ByteSize, ConfigError, Extras, HttpAddress, LogFormat, NodeName, PROFILE_METERED, Profile};
+use super::{ByteSize, ConfigError, Extras, HttpAddress, LogFormat, NodeName, Profile};
 
 /// Maximum size of the configuration file. A typical one has a few hundred bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -63,8 +63,9 @@ pub(super) struct ConfigFile {
     /// The values of extra keys, as text.
     #[serde(skip)]
     pub(super) extras: BTreeMap<&'static str, String>,
+    /// The profile as written, because [`Profile`] has no variant for a leaf.
     #[serde(skip)]
-    pub(super) is_metered: bool,
+    pub(super) profile_name: Option<String>,
     /// The line number of each key in the file.
     #[serde(skip)]
     pub(super) lines: BTreeMap<&'static str, usize>,
@@ -115,10 +116,10 @@ impl ConfigFile {
             };
             extras.insert(key.name, text);
         }
-        let is_metered = table.get_ref().get("profile").and_then(|value| value.get_ref().as_str())
-            == Some(PROFILE_METERED);
+        let profile_name =
+            table.get_ref().get("profile").and_then(|value| value.get_ref().as_str()).map(str::to_owned);
         let file = Self::deserialize(toml::de::Deserializer::from(table)).map_err(malformed)?;
-        Ok(Self { extras, lines, is_metered, ..file })
+        Ok(Self { extras, lines, profile_name, ..file })
     }
 }
 

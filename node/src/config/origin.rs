@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use super::extras;
 use super::file::keys;
+use super::profile::LEAF_PROFILES;
 use super::{
     CONFIG_FILE, Config, ConfigError, ConfigOverrides, Extras, LogFormat, PROFILE_METERED, file_and_directory,
 };
@@ -76,7 +77,8 @@ pub struct Explained {
     origins: BTreeMap<&'static str, Origin>,
     /// The values of extra keys, as given.
     extras: BTreeMap<&'static str, String>,
-    is_metered: bool,
+    /// The name of the profile, if it is one for a leaf.
+    leaf_profile: Option<&'static str>,
 }
 
 impl fmt::Debug for Explained {
@@ -129,18 +131,14 @@ impl Explained {
         };
         let origins = keys().map(|key| (key, origin(key))).collect();
         let extras = file.extras.clone();
-        let is_metered = match origin("profile") {
-            Origin::File { .. } => file.is_metered,
-            Origin::Environment(variable) => {
-                environment(&variable).is_some_and(|name| name == PROFILE_METERED)
-            }
-            Origin::Flag(_) | Origin::Default => false,
+        let profile = match origin("profile") {
+            Origin::File { .. } => file.profile_name.clone(),
+            Origin::Environment(variable) => environment(&variable).and_then(|name| name.into_string().ok()),
+            Origin::Flag(_) | Origin::Default => None,
         };
         let config = Config::combine(overrides, file, data_dir)?;
-        let mut explained = Self { config, origins, extras, is_metered: false };
-        if is_metered {
-            explained.set_metered();
-        }
+        let mut explained = Self { config, origins, extras, leaf_profile: None };
+        explained.refine_profile(profile.as_deref().unwrap_or_default());
         for key in Extras::KEYS {
             let Some(value) = environment(key.variable).filter(|value| !value.is_empty()) else { continue };
             let text =
@@ -152,8 +150,13 @@ impl Explained {
 
     /// Turns the profile `wan` into `metered`, for a flag that named it.
     pub fn set_metered(&mut self) {
-        self.is_metered = true;
-        if self.origin("listen") == Origin::Default {
+        self.refine_profile(PROFILE_METERED);
+    }
+
+    /// Turns the profile `wan` into `leaf` or `metered`, if `name` is one of these.
+    pub fn refine_profile(&mut self, name: &str) {
+        self.leaf_profile = LEAF_PROFILES.into_iter().find(|profile| *profile == name);
+        if self.leaf_profile.is_some() && self.origin("listen") == Origin::Default {
             self.config.listen.clear();
         }
     }
@@ -171,7 +174,11 @@ impl Explained {
     }
 
     pub(crate) fn parse_extras(&self, mut invalid: impl FnMut(&'static str, String)) -> Extras {
-        let mut extras = Extras { is_metered: self.is_metered, ..Extras::default() };
+        let mut extras = Extras {
+            is_leaf: self.leaf_profile.is_some(),
+            is_metered: self.leaf_profile == Some(PROFILE_METERED),
+            ..Extras::default()
+        };
         for (key, text) in &self.extras {
             extras.set(key, text).unwrap_or_else(|message| invalid(key, message));
         }
@@ -202,8 +209,7 @@ impl Explained {
             "api_socket" => Some(config.api_socket.display().to_string()),
             "api_socket_group" => config.api_socket_group.clone(),
             "mdns" => Some(config.mdns.to_string()),
-            "profile" if self.is_metered => Some(PROFILE_METERED.to_owned()),
-            "profile" => Some(config.profile.name().to_owned()),
+            "profile" => Some(self.leaf_profile.unwrap_or(config.profile.name()).to_owned()),
             "space_quota" => config.space_quota.map(|size| size.to_string()),
             "documents_memory" => Some(config.documents_memory.to_string()),
             "log_level" => Some(config.log_level.clone()),

@@ -23,6 +23,13 @@ pub const LISTEN_LOCAL: [&str; 2] = ["/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp
 /// [`Extras::is_metered`]: super::Extras::is_metered
 pub const PROFILE_METERED: &str = "metered";
 
+/// The name of the profile for a node that connects to its hubs only. It is [`Profile::Wan`] with [`Extras::is_leaf`].
+///
+/// [`Extras::is_leaf`]: super::Extras::is_leaf
+pub(super) const PROFILE_LEAF: &str = "leaf";
+/// The profiles that [`Profile`] reports as `Wan`.
+pub(super) const LEAF_PROFILES: [&str; 2] = [PROFILE_LEAF, PROFILE_METERED];
+
 /// A network profile. It sets the default listen addresses, mDNS discovery and the liveness timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -31,7 +38,7 @@ pub enum Profile {
     #[default]
     Lan,
     /// Distant hosts or slow links. Tolerates half a minute of silence.
-    #[serde(alias = "metered")]
+    #[serde(alias = "leaf", alias = "metered")]
     Wan,
     /// Processes on one machine, for tests and the demo. Uses the same timeouts as `lan`.
     Local,
@@ -78,8 +85,8 @@ impl FromStr for Profile {
 
     fn from_str(text: &str) -> Result<Self, UnknownWord> {
         let named = Self::ALL.into_iter().find(|profile| profile.name() == text);
-        let named = named.or((text == PROFILE_METERED).then_some(Self::Wan));
-        named.ok_or_else(|| UnknownWord { found: text.to_owned(), known: "lan, wan, local, metered" })
+        let named = named.or(LEAF_PROFILES.contains(&text).then_some(Self::Wan));
+        named.ok_or_else(|| UnknownWord { found: text.to_owned(), known: "lan, wan, local, leaf, metered" })
     }
 }
 
@@ -88,16 +95,16 @@ mod tests {
     use super::*;
 
     /// Formats a row of the guide's table: a setting and its value in each profile.
-    fn row(what: &str, value: impl Fn(Profile) -> String, metered: &str) -> String {
-        format!("| {what} | {} | {metered} |\n", Profile::ALL.map(value).join(" | "))
+    fn row(what: &str, value: impl Fn(Profile) -> String, [leaf, metered]: [&str; 2]) -> String {
+        format!("| {what} | {} | {leaf} | {metered} |\n", Profile::ALL.map(value).join(" | "))
     }
 
     #[test]
     fn the_guide_has_the_table_of_what_each_profile_sets() {
         let seconds = |time: std::time::Duration| format!("{} s", time.as_secs_f64());
         let table = [
-            row("Setting", |profile| format!("`{}`", profile.name()), "`metered`"),
-            row("---", |_| "---".to_owned(), "---"),
+            row("Setting", |profile| format!("`{}`", profile.name()), ["`leaf`", "`metered`"]),
+            row("---", |_| "---".to_owned(), ["---"; 2]),
             row(
                 "Listen addresses (`listen`)",
                 |profile| {
@@ -108,22 +115,28 @@ mod tests {
                         .collect::<Vec<_>>()
                         .join(", ")
                 },
-                "none",
+                ["none"; 2],
             ),
             row(
                 "Local discovery (`mdns`)",
                 |profile| if profile.mdns() { "yes" } else { "no" }.to_owned(),
-                "no",
+                ["no"; 2],
             ),
             row(
                 "Ping interval",
                 |profile| seconds(profile.timeouts().ping_period),
-                &seconds(Patience::TOWARDS_METERED.ping_period),
+                [
+                    &seconds(Profile::Wan.timeouts().ping_period),
+                    &seconds(Patience::TOWARDS_METERED.ping_period),
+                ],
             ),
             row(
                 "Connection timeout",
                 |profile| seconds(profile.timeouts().silence_max),
-                &seconds(Patience::TOWARDS_METERED.silence_max),
+                [
+                    &seconds(Profile::Wan.timeouts().silence_max),
+                    &seconds(Patience::TOWARDS_METERED.silence_max),
+                ],
             ),
         ]
         .concat();

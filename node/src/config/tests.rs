@@ -176,5 +176,8 @@ fn environment_variables_are_equivalent_to_flags() {
     }
     let wrong = |name: &str| (name == "STARLING_PROFILE").then(|| OsString::from("moon"));
     let error = ConfigOverrides::from_environment(wrong).expect_err("no such profile").to_string();
-    assert_eq!(error, "STARLING_PROFILE: invalid value \"moon\": expected one of lan, wan, local, metered");
+    assert_eq!(
+        error,
+        "STARLING_PROFILE: invalid value \"moon\": expected one of lan, wan, local, leaf, metered"
+    );
 }

@@ -86,6 +86,7 @@ impl Outlet {
                 Action::Synced(space) => self.handle.entries().on_synced(space),
                 Action::Freshness(space, report) => self.handle.recovery().set_freshness(space, report),
                 Action::NextBase(ticket, base) => self.inbox.send_next_base(ticket, base),
+                Action::Charter(ticket, charter) => self.inbox.send_charter(ticket, charter),
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
                 Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),
                 Action::Pruned(space, prune) => {

@@ -6,10 +6,12 @@
 //! which anti-entropy recovers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use starling_crdt::charter::Charter;
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::limits::STEP_BYTES_MAX;
@@ -27,11 +29,13 @@ pub(crate) struct Caller {
     pub(crate) reply: ReplySender,
     /// Receives the next base of a put, if there is one, before the reply.
     pub(crate) next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
+    /// Receives the charter, if the command asks for it, before the reply.
+    pub(crate) charter: Option<oneshot::Sender<Arc<Charter>>>,
 }
 
 impl From<ReplySender> for Caller {
     fn from(reply: ReplySender) -> Self {
-        Self { reply, next_base: None }
+        Self { reply, next_base: None, charter: None }
     }
 }
 
@@ -174,7 +178,7 @@ impl Inbox {
         &self,
         space: SpaceId,
         command: Command,
-        reply: ReplySender,
+        reply: impl Into<Caller>,
     ) -> Result<(), AskError> {
         let mut state = self.state();
         if state.closed {
@@ -278,6 +282,14 @@ impl Inbox {
         let waiting = self.state().replies.get_mut(&ticket).and_then(|caller| caller.next_base.take());
         if let Some(waiting) = waiting {
             waiting.send(base).ok();
+        }
+    }
+
+    /// Delivers a charter, if its caller is still waiting.
+    pub(crate) fn send_charter(&self, ticket: RequestTicket, charter: Arc<Charter>) {
+        let waiting = self.state().replies.get_mut(&ticket).and_then(|caller| caller.charter.take());
+        if let Some(waiting) = waiting {
+            waiting.send(charter).ok();
         }
     }
 

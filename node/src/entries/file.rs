@@ -86,7 +86,7 @@ impl EntryFile {
         let bytes = codec::encode(&state.contents);
         state.is_written = true;
         drop(state);
-        data_dir::replace_file(&directory, ENTRIES_FILE, &bytes)
+        data_dir::replace_file(&directory, ENTRIES_FILE, |file| std::io::Write::write_all(file, &bytes))
             .inspect_err(|_| self.state().is_written = false)?;
         Ok(bytes.len())
     }

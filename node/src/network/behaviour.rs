@@ -76,10 +76,7 @@ impl Protocols {
             identify: identify::Behaviour::new(identify),
             ping: Pings::new(config.patience),
             mdns: local_discovery(config.mdns, keypair.public().to_peer_id()).into(),
-            directory: directory(
-                keypair.public().to_peer_id(),
-                !config.listen.is_empty() && !link.is_metered,
-            ),
+            directory: directory(keypair.public().to_peer_id(), !config.listen.is_empty() && !link.is_leaf),
         })
     }
 }

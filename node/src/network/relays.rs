@@ -7,8 +7,9 @@
 //!    lasts as long as the connection.
 //! 2. Unless addresses are configured with `advertise`, this node probes through the relays in use.
 //! 3. If a dial-back fails, this node is behind NAT and announces its addresses at those relays, unless a successful
-//!    dial-back overrides the failure (see `is_reachable`). A metered or proxied node announces them without a probe.
+//!    dial-back overrides the failure (see `is_reachable`). A leaf or a proxied node announces them without a probe.
 
+use starling_crdt::internal::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,9 +26,7 @@ use super::members::Members;
 /// Number of relays that are announced, probed and dialled through. Two tolerate one failure.
 const RELAYS_USED: usize = 2;
 /// Delay after a refused reservation. The relay may not know yet that this node has joined.
-const RESERVE_RETRY: Duration = Duration::from_secs(2);
-/// Maximum number of times the delay doubles.
-const RESERVE_DOUBLINGS_MAX: u32 = 7;
+const RESERVE_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(256));
 
 /// A renewal within this time ends the reservation. The relay runs an earlier release, and its clock is an hour behind.
 const RENEWAL_SPACING_MIN: Duration = Duration::from_secs(60);
@@ -145,8 +144,8 @@ impl Relays {
     pub(super) fn on_closed(&mut self, listener: ListenerId, now: Instant) {
         let slots = [Slot::Requested(listener), Slot::Reserved(listener)];
         for relay in self.dialled.values_mut().filter(|relay| slots.contains(&relay.slot)) {
-            relay.slot = Slot::Due(now + RESERVE_RETRY * (1 << relay.refusals));
-            relay.refusals = RESERVE_DOUBLINGS_MAX.min(relay.refusals + 1);
+            relay.slot = Slot::Due(now + RESERVE_RETRY.delay(relay.refusals));
+            relay.refusals = relay.refusals.saturating_add(1);
         }
     }
 

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use libp2p::multiaddr::Protocol;
+use starling_crdt::internal::Backoff;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
 use super::{Command, NetworkHandle, address};
 
-/// The pause between rounds doubles from the first value to the second.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
+/// The pause between rounds doubles.
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(30));
 /// Maximum addresses tried per round. The rest wait for later rounds.
 const PROBES_MAX: usize = 8;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,10 +28,10 @@ pub(crate) async fn sweep_seeds<F: Future<Output = Vec<String>>>(
     seeds: &[String],
     member_addresses: impl Fn() -> F,
 ) {
-    let (mut pause, mut dialled, mut queue) = (PAUSE.0, BTreeSet::new(), VecDeque::new());
+    let (mut pause, mut dialled, mut queue) = (PAUSE.delay(0), BTreeSet::new(), VecDeque::new());
     loop {
         sleep(pause).await;
-        pause = (pause * 2).min(PAUSE.1);
+        pause = PAUSE.after(pause);
         if queue.is_empty() {
             queue.extend(resolve(seeds).await);
             dialled.retain(|socket| queue.contains(socket));

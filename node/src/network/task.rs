@@ -141,7 +141,7 @@ impl SwarmTask {
             settings,
         );
         let (listeners, failures) = Listeners::start(&mut swarm, addresses, link.diagnostics.clone())?;
-        let reachability = match link.is_metered || link.egress.proxy().is_some() {
+        let reachability = match link.is_leaf || link.egress.proxy().is_some() {
             _ if !external.is_empty() => Reachability::Advertised,
             true => Reachability::AssumedNone,
             false => Reachability::Probed,
@@ -166,7 +166,7 @@ impl SwarmTask {
             dials: Dials::new(link.egress.clone()),
             requests: Requests::new(counters.clone()),
             subscribed,
-            topics: if link.is_metered { Topics::metered() } else { Topics::default() },
+            topics: if link.is_leaf { Topics::leaf() } else { Topics::default() },
             pushes: Pushes::default(),
             agenda: Agenda::default(),
             connections_by_peer: BTreeMap::new(),

@@ -2,7 +2,7 @@
 //!
 //! gossipsub announces every subscription to every neighbour. A node with several spaces therefore subscribes only to a
 //! large space that all members of its other spaces share, and to those with a member that takes no pushes. Each node
-//! chooses alone, because a message is pushed unless both ends subscribe. A metered node subscribes only for the sake of
+//! chooses alone, because a message is pushed unless both ends subscribe. A leaf subscribes only for the sake of
 //! such a member.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,12 +46,12 @@ pub(super) struct Topics {
     old: BTreeSet<AuthorKey>,
     chosen: Choice,
     is_stale: bool,
-    is_metered: bool,
+    is_leaf: bool,
 }
 
 impl Topics {
-    pub(super) fn metered() -> Self {
-        Self { is_metered: true, ..Self::default() }
+    pub(super) fn leaf() -> Self {
+        Self { is_leaf: true, ..Self::default() }
     }
 
     pub(super) fn hold(&mut self, topic: Topic) {
@@ -117,7 +117,7 @@ impl Topics {
                 || self.held.len() == 1
                 || self.members_of(topic).is_some_and(is_shared_by_all)
         };
-        let public = self.held.iter().filter(|_| !self.is_metered).filter(is_public);
+        let public = self.held.iter().filter(|_| !self.is_leaf).filter(is_public);
         let public = Vec::from_iter(public.take(TOPICS_MAX));
         let has_old =
             |topic: &&Topic| self.members_of(topic).is_some_and(|members| !members.is_disjoint(&self.old));
@@ -132,7 +132,7 @@ impl Topics {
             new.unserved += usize::from(!new.subscribed.contains(topic));
         }
         let is_cut_off = |topic: &&Topic| {
-            !self.is_metered
+            !self.is_leaf
                 && self.held.len() <= LISTED_SPACES_MAX
                 && self.members_of(topic).is_some_and(|members| {
                     !members.is_empty() && !members.iter().any(|member| self.neighbours.contains_key(member))

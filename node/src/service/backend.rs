@@ -15,6 +15,7 @@ use std::{
 };
 
 use starling_api::Code;
+use starling_crdt::charter::Charter;
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
@@ -423,6 +424,12 @@ impl Backend {
         let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
         let reply = self.handle.command(space, command).await;
         reply.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
+    }
+
+    pub(super) async fn charter(&self, space: SpaceId) -> Result<Arc<Charter>, ServiceError> {
+        let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
+        let charter = self.handle.charter(space).await;
+        charter.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
     }
 
     pub(super) async fn wait(

@@ -159,12 +159,21 @@ impl Signing {
         space: SpaceId,
         plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned<T> + Send + 'static,
     ) -> Result<(T, Signed), ServiceError> {
-        let roster = Roster::load(node, space).await?;
+        self.run_with(node, space, Roster::load(node, space).await?, plan).await
+    }
+
+    async fn run_with<T: Send + 'static>(
+        self,
+        node: &Backend,
+        space: SpaceId,
+        roster: Roster,
+        plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned<T> + Send + 'static,
+    ) -> Result<(T, Signed), ServiceError> {
         let (issuer, now) = (self.issuer.unwrap_or(node.key()), node.handle.clock().now().wall);
-        let own = node.key();
+        let (own, charter) = (node.key(), node.charter(space).await?);
         let planned = node.run_blocking(move |reader| {
             let store = reader.store().snapshot()?;
-            let planner = Planner::new(&*store, &reader.space(space)?, issuer, now)?;
+            let planner = Planner::with_charter(&*store, reader.space(space)?.index, charter, issuer, now);
             if !planner.charter().is_member(own) {
                 // A revocation planned on this stale copy would quarantine everything that the members have accepted
                 // since.

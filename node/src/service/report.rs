@@ -220,7 +220,7 @@ pub(super) fn network(link: &Link, peers: usize) -> Network {
         (millis(window), bytes.sent, bytes.received);
     let per_day = u128::from(bytes.sent + bytes.received) * 86_400_000 / window.as_millis().max(1);
     network.bytes_per_day = u64::try_from(per_day).unwrap_or(u64::MAX);
-    network.metered = link.is_metered;
+    (network.leaf, network.metered) = (link.is_leaf, link.is_metered);
     network.proxy = link.egress.proxy().map(ToString::to_string);
     network.dial_transports = link.egress.transports().to_string();
     let dials =

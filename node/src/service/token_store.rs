@@ -20,6 +20,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use starling_api::{Code, Problem, token::Token};
+use starling_crdt::internal::Backoff;
 use starling_crdt::{id::SpaceId, limits::REQUEST_ID_BYTES_MAX};
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
@@ -206,7 +207,7 @@ impl TokenStore {
             if is_last || matches!(stored, Ok(Ok(()))) {
                 return;
             }
-            delay = (delay * 2).min(RETRY_DELAY_MAX);
+            delay = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX).after(delay);
         }
     }
 
@@ -229,7 +230,7 @@ impl TokenStore {
         let valid = all.iter().filter(|(_, known)| !known.is_revoked());
         let tokens = valid.map(|(hash, known)| (hash.clone(), stored_form(known.token.clone()))).collect();
         let bytes = serde_json::to_vec_pretty(&Stored { version: FORMAT_VERSION, tokens })?;
-        data_dir::replace_file(&self.directory, FILE, &bytes)?;
+        data_dir::replace_file(&self.directory, FILE, |file| io::Write::write_all(file, &bytes))?;
         self.publish(all);
         Ok(())
     }

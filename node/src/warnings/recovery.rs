@@ -8,8 +8,8 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        HIDDEN_CHANGES, LATE_CHANGES, NO_KEEPER, NOT_SYNCED, PRUNE_INVALID, PRUNE_REFUSED, PRUNE_WITHDRAWN,
-        STRUCK, WarningKind,
+        HIDDEN_CHANGES, LATE_CHANGES, LOG_FILLING, NO_KEEPER, NOT_SYNCED, PRUNE_INVALID, PRUNE_REFUSED,
+        PRUNE_WITHDRAWN, STRUCK, WarningKind,
     },
 };
 use starling_crdt::{
@@ -100,6 +100,7 @@ impl RecoverySnapshot {
             .filter_map(of_kind)
             .chain(self.invalid_prune(space))
             .chain(self.no_keeper(space))
+            .chain(self.log_filling(space))
             .collect()
     }
 
@@ -113,6 +114,11 @@ impl RecoverySnapshot {
             "; unsent writes are now hidden: {} (`starling quarantine` lists them)",
             join_names(lost)?
         ))
+    }
+
+    fn log_filling(&self, space: &SpaceReport) -> Option<Warning> {
+        let used = Some(self.report.log_used_percent).filter(|used| *used >= 50)?;
+        Some(LOG_FILLING.warn(format!("the membership log of {:?} is {used}% full", space.name)))
     }
 
     fn no_keeper(&self, space: &SpaceReport) -> Option<Warning> {

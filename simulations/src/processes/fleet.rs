@@ -100,7 +100,7 @@ impl<'a> Fleet<'a> {
         binary: &Path,
     ) -> Result<Self, ProcessError> {
         let (plans, behind_nat) = (scenario.nodes(), extensions.behind_nat(scenario));
-        let count = plans.len();
+        let (count, leaves) = (plans.len(), extensions.leaves(scenario));
         let perfect = Link::new(&Preset::Lan.link(Region::Europe, Region::Europe));
         let mut reach = Reach::new(count, vec![perfect], vec![0; count * count]);
         reach.put_behind_nat(behind_nat.clone());
@@ -113,7 +113,10 @@ impl<'a> Fleet<'a> {
         let mut fleet = Self { sandbox, network, nodes: Vec::new(), hubs };
         for (node, seeds) in topology(scenario, &behind_nat, &Chance::new(seed)).into_iter().enumerate() {
             let mut arguments = vec![
-                format!("--profile={}", word(extensions.profile(scenario))),
+                format!(
+                    "--profile={}",
+                    if leaves[node] { "leaf".to_owned() } else { word(extensions.profile(scenario)) }
+                ),
                 format!("--advertise={}", addresses[node]),
             ];
             arguments.extend(seeds.into_iter().map(|seed| format!("--join={}", addresses[seed])));

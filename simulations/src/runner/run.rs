@@ -208,6 +208,7 @@ impl<'a> Run<'a> {
         let mut world = World::new(fleet::setup_with(scenario, extensions, founding, further, seed)?);
         spaces.iter().for_each(|space| world.add_space(space.id, space.ticket.epoch_key.clone()));
         world.put_behind_nat(extensions.behind_nat(scenario));
+        world.set_leaves(extensions.leaves(scenario));
         if let Some(log) = log {
             world.log_to(log);
         }

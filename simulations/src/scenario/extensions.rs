@@ -164,6 +164,7 @@ pub(crate) struct Workload {
 #[serde(default)]
 struct Group {
     nat: bool,
+    leaf: bool,
     prefix: Option<String>,
 }
 
@@ -210,8 +211,16 @@ impl Extensions {
 
     /// For each node, whether it can dial but cannot be dialled.
     pub(crate) fn behind_nat(&self, scenario: &Scenario) -> Vec<bool> {
-        let nodes = scenario.nodes();
-        nodes.iter().map(|node| self.groups.get(node.group_index).is_some_and(|group| group.nat)).collect()
+        self.for_each_node(scenario, |group| group.nat || group.leaf)
+    }
+
+    /// For each node, whether it has the profile `leaf`.
+    pub(crate) fn leaves(&self, scenario: &Scenario) -> Vec<bool> {
+        self.for_each_node(scenario, |group| group.leaf)
+    }
+
+    fn for_each_node(&self, scenario: &Scenario, test: fn(&Group) -> bool) -> Vec<bool> {
+        scenario.nodes().iter().map(|node| self.groups.get(node.group_index).is_some_and(test)).collect()
     }
 }
 

@@ -101,6 +101,11 @@ const GROUP: Shape = Shape::Table(&[
         Shape::Flag,
         "Each node is behind its own NAT: it dials, but cannot be dialled. Default false.",
     ),
+    added(
+        "leaf",
+        Shape::Flag,
+        "The nodes have --profile leaf: they connect to hubs only. It implies nat. Default false.",
+    ),
     may("clock", CLOCK, "Clock offset and drift."),
     may("disk", DISK, "Their storage."),
     may("behaviour", Shape::Choice(BEHAVIOURS), "Honest, or a hostile behaviour. Default honest."),

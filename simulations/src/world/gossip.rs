@@ -8,7 +8,8 @@
 //! - lazy gossip: a node offers the messages of its last three heartbeats to up to six neighbours outside its mesh,
 //!   which request those they lack.
 //!
-//! A message and its offers reach only the neighbours that subscribe to its topic.
+//! A message and its offers reach only the neighbours that subscribe to its topic. A leaf is in no mesh, gets no offers
+//! and forwards nothing, and its hub can withhold a message from it.
 //!
 //! It omits scoring, peer exchange, opportunistic grafting, backoff after a prune, and the bytes of grafts and prunes.
 //! Grafts and prunes take effect at both ends immediately. An offer of messages that the receiver already has costs
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::id::{AuthorKey, Topic};
 use starling_crdt::limits::INBOX_INPUTS_MAX;
-use starling_crdt::replica::{self, MessageToken, Verdict};
+use starling_crdt::replica::{self, Action, MessageToken, Verdict};
 
 use super::World;
 use super::chance::Purpose;
@@ -52,11 +53,26 @@ pub(super) struct Neighbourhood {
     beats: bool,
     awaiting_verdict: BTreeMap<u64, (u32, usize)>,
     tokens: u64,
+    /// The leaves that are not sent a received message, by its token, until its verdict is released.
+    withheld: BTreeMap<u64, Vec<AuthorKey>>,
+    /// The same for a message of this node, by its payload.
+    own_withheld: BTreeMap<Vec<u8>, Vec<AuthorKey>>,
 }
 
 impl Neighbourhood {
     pub(super) fn new(phase: Time) -> Self {
         Self { phase, ..Self::default() }
+    }
+
+    /// Records the leaves that an action withholds a message from.
+    pub(super) fn note(&mut self, action: &Action) {
+        match action {
+            Action::Withhold(token, leaves) => self.withheld.insert(token.0, leaves.clone()),
+            Action::Publish { payload, except, .. } => {
+                self.own_withheld.insert(payload.clone(), except.clone())
+            }
+            _ => None,
+        };
     }
 
     /// Expires old messages at a heartbeat, and returns those still on offer.
@@ -83,20 +99,31 @@ impl World {
     }
 
     /// A node's connections that may lead to a subscriber of a message's topic, in the order of the peers' keys.
-    fn connections_for(&self, node: usize, number: u32) -> Vec<u64> {
+    /// `except` is sorted.
+    fn connections_for(&self, node: usize, number: u32, except: &[AuthorKey]) -> Vec<u64> {
         let Some((process, audience)) = self.nodes[node].process.as_ref().zip(self.audience(number)) else {
             return Vec::new();
         };
         // A hub has a thousand connections, and most of its topics have three subscribers.
+        let is_sent = |key: &AuthorKey| except.binary_search(key).is_err();
         if audience.len() < process.links.len() {
-            audience.iter().filter_map(|key| process.links.get(key)).copied().collect()
+            audience
+                .iter()
+                .filter(|key| is_sent(key))
+                .filter_map(|key| process.links.get(key))
+                .copied()
+                .collect()
         } else {
-            process.links.values().copied().collect()
+            process.links.iter().filter(|(key, _)| is_sent(key)).map(|(_, link)| *link).collect()
         }
     }
 
     /// Publishes a message to all neighbours, unless the node has already seen it.
     pub(super) fn publish(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
+        let except = self.nodes[node]
+            .process
+            .as_mut()
+            .and_then(|process| process.gossip.own_withheld.remove(&payload));
         let own =
             self.nodes[node].process.as_ref().filter(|_| self.keys_differ).map(|process| &process.screener);
         let number = self.messages.number(self.now, topic, payload, own.unwrap_or(&self.fleet_screener));
@@ -108,7 +135,7 @@ impl World {
         self.messages.see(number, node);
         process.gossip.recent.push_back((number, now));
         self.beat_soon(node);
-        for connection in self.connections_for(node, number) {
+        for connection in self.connections_for(node, number, &except.unwrap_or_default()) {
             self.send_gossip(node, connection, number);
         }
     }
@@ -177,16 +204,17 @@ impl World {
     pub(super) fn handle_verdict(&mut self, node: usize, token: MessageToken, verdict: Verdict) {
         let now = self.now;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
+        let except = process.gossip.withheld.remove(&token.0).unwrap_or_default();
         let Some((number, from)) = process.gossip.awaiting_verdict.remove(&token.0) else { return };
         if verdict != Verdict::Reject && self.messages.get(number).is_some_and(|message| message.is_data) {
             self.observe(Observation::Taken { node, from, message: number, verdict });
         }
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        if verdict != Verdict::Accept {
+        if verdict != Verdict::Accept || self.reach.is_leaf(node) {
             return;
         }
         process.gossip.recent.push_back((number, now));
-        let links = self.connections_for(node, number);
+        let links = self.connections_for(node, number, &except);
         let source = self.standing(node, self.nodes[from].key);
         self.beat_soon(node);
         for connection in links.into_iter().filter(|connection| Some(*connection) != source) {
@@ -208,7 +236,7 @@ impl World {
         let small = |world: &Self, node: usize| {
             world.nodes[node].process.as_ref().is_some_and(|process| process.gossip.mesh.len() < MESH_LOW)
         };
-        if small(self, a) || small(self, b) {
+        if (small(self, a) || small(self, b)) && !self.is_leaf(a) && !self.is_leaf(b) {
             self.graft(a, b);
         }
         self.beat_soon(a);
@@ -242,6 +270,9 @@ impl World {
         let (now, paused) = (self.now, self.nodes[node].paused);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         let gossip = &mut process.gossip;
+        if self.reach.is_leaf(node) {
+            return gossip.recent.clear();
+        }
         if gossip.beats || paused {
             return;
         }
@@ -272,7 +303,11 @@ impl World {
         let Some(process) = self.nodes[node].process.as_ref() else { return Vec::new() };
         let links = process.links.values();
         let links = links.filter_map(|link| Some((*link, self.connections.way_from(node, *link)?.1)));
-        links.filter(|(_, other)| !process.gossip.mesh.contains(other) && self.nodes[*other].runs()).collect()
+        links
+            .filter(|(_, other)| {
+                !process.gossip.mesh.contains(other) && !self.is_leaf(*other) && self.nodes[*other].runs()
+            })
+            .collect()
     }
 
     /// Grafts neighbours from `outside` if the mesh is too small, or prunes it if it is too large.

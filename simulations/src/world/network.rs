@@ -44,6 +44,16 @@ impl World {
         self.reach.put_behind_nat(nodes);
     }
 
+    /// Sets, for each node, whether it has the profile `leaf`. Call it before the nodes start.
+    pub(crate) fn set_leaves(&mut self, nodes: Vec<bool>) {
+        self.reach.set_leaves(nodes);
+    }
+
+    /// Returns true if a node has the profile `leaf`.
+    pub(crate) fn is_leaf(&self, node: usize) -> bool {
+        self.reach.is_leaf(node)
+    }
+
     /// Returns true if a node drops incoming connections.
     pub(crate) fn is_behind_nat(&self, node: usize) -> bool {
         self.reach.is_behind_nat(node)

@@ -96,8 +96,11 @@ impl World {
         let phase = self.chance.stream(Purpose::Phase, node as u64, starts).below(HEARTBEAT);
         let seed = self.chance.bytes(Purpose::Replica, node as u64, starts);
         let reader = store.reader();
-        let replica = Replica::open(store, here.identity.clone(), options, seed, nonces, at)
+        let mut replica = Replica::open(store, here.identity.clone(), options, seed, nonces, at)
             .map_err(|error| error.to_string())?;
+        if self.is_leaf(node) {
+            replica.set_leaf();
+        }
         Ok(Process {
             number: starts,
             screener: replica.screener(),

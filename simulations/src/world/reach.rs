@@ -16,6 +16,7 @@ pub(crate) struct Reach {
     overlays: Vec<Overlay>,
     handles: u64,
     behind_nat: Vec<bool>,
+    leaves: Vec<bool>,
 }
 
 /// An active impairment of the links of some nodes.
@@ -47,12 +48,30 @@ impl Reach {
     /// Creates a network of `fleet` nodes. `link_of` holds the index into `links` for each ordered pair.
     pub(crate) fn new(fleet: usize, links: Vec<Link>, link_of: Vec<u16>) -> Self {
         let (twins, cuts, overlays) = (Vec::new(), Vec::new(), Vec::new());
-        Self { fleet, twins, links, link_of, cuts, overlays, handles: 0, behind_nat: Vec::new() }
+        Self {
+            fleet,
+            twins,
+            links,
+            link_of,
+            cuts,
+            overlays,
+            handles: 0,
+            behind_nat: Vec::new(),
+            leaves: Vec::new(),
+        }
     }
 
     /// Sets which nodes drop incoming connections.
     pub(crate) fn put_behind_nat(&mut self, nodes: Vec<bool>) {
         self.behind_nat = nodes;
+    }
+
+    pub(super) fn set_leaves(&mut self, nodes: Vec<bool>) {
+        self.leaves = nodes;
+    }
+
+    pub(super) fn is_leaf(&self, node: usize) -> bool {
+        self.leaves.get(self.place(node)) == Some(&true)
     }
 
     pub(crate) fn is_behind_nat(&self, node: usize) -> bool {

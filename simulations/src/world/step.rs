@@ -39,7 +39,11 @@ fn handle<S: Store>(
     run_loads(replica, inbox);
     actions.iter().for_each(note);
     // Every simulated peer is a member, and relays are not modelled.
-    Ok(actions.into_iter().filter_map(Action::into_effect).collect())
+    let effect = |action| match action {
+        Action::Publish { topic, payload, .. } => Some(Effect::Publish { topic, payload }),
+        other => other.into_effect(),
+    };
+    Ok(actions.into_iter().filter_map(effect).collect())
 }
 
 /// Runs pending document loads. They take no virtual time, but their results queue behind earlier inputs.
@@ -107,6 +111,7 @@ impl World {
         let note = |action: &Action| {
             process.entries.note(action);
             process.reports.note(action);
+            process.gossip.note(action);
         };
         let done = catch_unwind(AssertUnwindSafe(|| handle(replica, at, inbox, note)));
         let count = waiting.saturating_sub(process.inbox.len());

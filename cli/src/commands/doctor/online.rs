@@ -66,9 +66,10 @@ pub(super) fn local_checks(status: &Status) -> Vec<Check> {
 
 /// Judges a node that has no listen address. Returns `None` if it has one.
 pub(super) fn without_ports(status: &Status, network: &Network) -> Option<Check> {
-    status.listen.is_empty().then(|| match network.metered {
-        true => PORTS.ok("a metered node opens no port; it dials its hubs"),
-        false => PORTS.failed("the node is not listening: its ports are in use, or it may not bind them"),
+    status.listen.is_empty().then(|| match (network.metered, network.leaf) {
+        (true, _) => PORTS.ok("a metered node opens no port; it dials its hubs"),
+        (_, true) => PORTS.ok("a leaf opens no port; it dials its hubs"),
+        _ => PORTS.failed("the node is not listening: its ports are in use, or it may not bind them"),
     })
 }
 
@@ -289,7 +290,7 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
     let mut seen = BTreeSet::new();
     let mut targets = Vec::new();
     for member in spaces.iter().flat_map(|(_, list)| others(list)).filter(|member| !is_behind_nat(member)) {
-        // A member that has left is not expected to respond, nor is one that a metered node does not follow.
+        // A member that has left is not expected to respond, nor is one that a leaf does not follow.
         let is_expected = ![MemberState::Left, MemberState::Unknown].contains(&member.state);
         if connected(&member.key) || !is_expected || !seen.insert(member.key.as_str()) {
             continue;

@@ -93,8 +93,8 @@ fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
         .overrides(global)
         .and_then(|overrides| Explained::load(overrides, origin_of, |name| std::env::var_os(name)));
     let mut explained = explained.map_err(|error: ConfigError| bad_config().caused_by(&error))?;
-    if settings.is_metered() {
-        explained.set_metered();
+    if let Some(name) = settings.profile() {
+        explained.refine_profile(name);
     }
     for (key, text) in &settings.extras.0 {
         explained.set_extra(key, text, origin(global, key));

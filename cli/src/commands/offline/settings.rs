@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use starling_node::config::{
-    ByteSize, ConfigError, ConfigOverrides, Extras, HttpAddress, LogFormat, NodeName, PROFILE_METERED,
-    Profile,
+    ByteSize, ConfigError, ConfigOverrides, Extras, HttpAddress, LogFormat, NodeName, Profile,
 };
 
 use crate::args::Global;
@@ -32,7 +31,8 @@ pub(crate) struct Settings {
     /// Disable mDNS discovery on the local network.
     #[arg(long)]
     no_mdns: bool,
-    /// Network profile: lan, wan (no mDNS), metered (a leaf that saves traffic) or local (loopback, free ports, no mDNS).
+    /// Network profile: lan, wan (no mDNS), leaf (connects to hubs only), metered (a leaf that saves traffic) or local
+    /// (loopback, free ports, no mDNS).
     #[arg(long, value_name = "PROFILE", value_parser = |name: &str| name.parse::<Profile>().map(|_| name.to_owned()))]
     profile: Option<String>,
     /// Maximum size of each space's history on this node, such as 2GiB (default: unlimited).
@@ -94,8 +94,8 @@ impl FromArgMatches for ExtraFlags {
 }
 
 impl Settings {
-    pub(crate) fn is_metered(&self) -> bool {
-        self.profile.as_deref() == Some(PROFILE_METERED)
+    pub(crate) fn profile(&self) -> Option<&str> {
+        self.profile.as_deref()
     }
 
     /// Returns the overrides from flags, falling back to the environment.

@@ -139,7 +139,7 @@ fn space_section(
             match members.len() + 1 {
                 1 if total == 1 => "no other members".to_owned(),
                 count if count == total => format!("all {total} members {state}"),
-                count => format!("{count} of {total} members {state}; this metered node follows no others"),
+                count => format!("{count} of {total} members {state}; this leaf follows no others"),
             },
         ));
     }
@@ -157,9 +157,10 @@ fn space_section(
     }
 }
 
-/// A metered node hears only from its neighbours.
+/// A leaf hears only from its neighbours.
 fn follows(full: &FullStatus, state: MemberState) -> bool {
-    state != MemberState::Unknown || !full.network.as_ref().is_some_and(|network| network.metered)
+    state != MemberState::Unknown
+        || !full.network.as_ref().is_some_and(|network| network.leaf || network.metered)
 }
 
 /// The reason that this node's copy cannot be relied on, if there is one.

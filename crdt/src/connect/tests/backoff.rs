@@ -1,4 +1,4 @@
-//! The dials to addresses that do not answer, on ordinary and on metered nodes.
+//! The dials to addresses that do not answer, on ordinary and on leaves.
 
 use super::*;
 
@@ -80,17 +80,17 @@ fn every_address_of_a_peer_that_0_2_reached_is_redialled() {
     assert_eq!(encode(&policy.stored(now(0.0), key(1)).unwrap()), reordered);
 }
 
-fn metered() -> ConnectPolicy {
+fn leaf() -> ConnectPolicy {
     let mut leaf = knowing(1..31);
-    leaf.set_metered();
+    leaf.set_leaf();
     leaf.add_seed(at(0.0), address("hub:1")).unwrap();
     (1..31).for_each(|n| leaf.want(at(0.0), key(n), n > 10));
     leaf
 }
 
 #[test]
-fn a_metered_leaf_without_a_hub_dials_it_every_minute_and_one_other_member_at_a_time() {
-    let dials = failed_dials(&mut metered(), 0.0, DAY);
+fn a_leaf_without_a_hub_dials_it_every_minute_and_one_other_member_at_a_time() {
+    let dials = failed_dials(&mut leaf(), 0.0, DAY);
     let (hub, others): (Vec<_>, Vec<_>) =
         dials.iter().partition(|(_, addresses)| addresses[0] == address("hub:1"));
     assert!(hub.windows(2).all(|pair| pair[1].0.since(pair[0].0) <= RETRY_MAX) && hub.len() <= 2_900);
@@ -99,13 +99,13 @@ fn a_metered_leaf_without_a_hub_dials_it_every_minute_and_one_other_member_at_a_
 }
 
 #[test]
-fn a_metered_leaf_with_a_hub_tries_each_live_member_once_and_a_lost_hub_rarely() {
-    let mut leaf = metered();
+fn a_leaf_with_a_hub_tries_each_live_member_once_and_a_lost_hub_rarely() {
+    let mut leaf = self::leaf();
     connect(&mut leaf, 0.0, 1);
     let dials = failed_dials(&mut leaf, 0.0, DAY);
     assert_eq!(dials.len() - times(&dials, "hub:1"), 9);
     assert!((144..=170).contains(&times(&dials, "hub:1")));
-    let mut leaf = metered();
+    let mut leaf = self::leaf();
     [1, 2].into_iter().for_each(|n| connect(&mut leaf, 0.0, n));
     let dials = failed_dials(&mut leaf, 0.0, DAY);
     assert_eq!(dials.len(), times(&dials, "hub:1"), "two hubs are enough");

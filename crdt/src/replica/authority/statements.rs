@@ -3,6 +3,8 @@
 //!
 //! A correctly signed statement is *void* if the charter's rules give it no effect.
 
+use std::sync::Arc;
+
 use super::gossip_key::{KeyMismatch, KeyOffer};
 use crate::admin::FirstSeen;
 use crate::budget::{Offence, Usage};
@@ -150,7 +152,7 @@ impl Core {
         };
         let own = self.identity.key();
         let (revision, titles) = (space.charter.revision(), space.charter.titles_of(own));
-        let inserted = space.charter.insert(statement).map_err(|error| match error {
+        let inserted = Arc::make_mut(&mut space.charter).insert(statement).map_err(|error| match error {
             InsertError::Full(_) => StatementFault::Full,
             InsertError::ForeignSpace(_) => StatementFault::Full,
         })?;
@@ -186,9 +188,8 @@ impl Core {
             space.presence.add_member(step.now.monotonic, *member);
         }
         let is_marker = |statement: &VerifiedStatement| matches!(statement.kind(), StatementKind::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0));
-        if admitted.iter().any(|key| space.charter.is_offline_key(*key))
-            || effective.iter().filter_map(|id| space.charter.statement(*id)).any(is_marker)
-        {
+        let has_marker = effective.iter().filter_map(|id| space.charter.statement(*id)).any(is_marker);
+        if has_marker || admitted.iter().any(|key| space.charter.is_offline_key(*key)) {
             space.members_changed(step.now.monotonic);
         }
         if removes {
@@ -204,9 +205,14 @@ impl Core {
             // Only an incarnation that cites an erasure may write the erased documents.
             space.own = None;
         }
-        // A new member has not received this node's last heartbeat.
-        space.presence.speak_soon(step.now.monotonic, &mut self.rng);
-        space.views.check_soon(step.now.monotonic, &mut self.rng);
+        // A new neighbour has not received this node's last heartbeat. Membership views bring it those of the others.
+        if removes || admitted.iter().any(|key| *key == own || self.anti_entropy.peers().contains_key(key)) {
+            space.presence.speak_soon(step.now.monotonic, &mut self.rng);
+        }
+        if removes || has_marker || !admitted.is_empty() {
+            space.views.check_soon(step.now.monotonic, &mut self.rng);
+            self.peers.members_changed();
+        }
         let joined = space.ticket.as_ref().is_some_and(|ticket| space.charter.has_joined(own, ticket.invite));
         if joined {
             space.ticket = None;
@@ -225,7 +231,6 @@ impl Core {
         for id in effective {
             self.wake_statement(step, space_id, id).map_err(StatementFault::Store)?;
         }
-        self.peers.members_changed();
         Ok(inserted)
     }
 

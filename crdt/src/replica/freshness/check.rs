@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName};
-use crate::replica::background::Backoff;
+use crate::replica::background::RetryTimer;
 use crate::time::Moment;
 
 /// Time that the other members get to connect after the first, when the node starts or an outage ends.
@@ -28,7 +28,7 @@ pub(super) struct Check {
     synced: BTreeSet<AuthorKey>,
     /// Set once a current member has confirmed the copy.
     deadline: Option<Moment>,
-    retry: Backoff,
+    retry: RetryTimer,
     pub(super) wakeup: Option<Moment>,
 }
 
@@ -76,7 +76,7 @@ impl Check {
         }
         let is_due = self.retry.wakeup().is_none() || self.retry.take_due(now);
         if pending.is_empty() {
-            self.retry = Backoff::default();
+            self.retry = RetryTimer::default();
         } else {
             self.retry.fail(now);
         }

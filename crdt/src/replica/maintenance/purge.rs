@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use crate::replica::background::Backoff;
+use crate::replica::background::RetryTimer;
 use crate::replica::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::{
@@ -23,12 +23,12 @@ const ROWS_REMOVED_MAX: usize = 64;
 pub(crate) struct Purge {
     spaces: BTreeSet<SpaceIndex>,
     due: Moment,
-    retry: Backoff,
+    retry: RetryTimer,
 }
 
 impl Purge {
     pub(crate) fn new(now: Moment) -> Self {
-        Self { spaces: BTreeSet::new(), due: now, retry: Backoff::default() }
+        Self { spaces: BTreeSet::new(), due: now, retry: RetryTimer::default() }
     }
 
     pub(crate) fn reload(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
@@ -67,7 +67,7 @@ impl Purge {
                         self.spaces.remove(&index);
                     }
                     self.due = now;
-                    self.retry = Backoff::default();
+                    self.retry = RetryTimer::default();
                     return Ok(());
                 }
                 Err(error) => outcome = Err(error),

@@ -94,7 +94,7 @@ impl Membership<'_> {
         };
         let payload = Frame::Beacon(beacon.to_bytes().into()).seal(space.key.current());
         let except =
-            space.metered.own_withheld_from(step.now.monotonic, &beacon, space.presence.members().count());
+            space.leaves.own_withheld_from(step.now.monotonic, &beacon, space.presence.members().count());
         if except.is_empty() {
             step.effects.push(Effect::Publish { topic: space.topic, payload });
         } else {
@@ -212,7 +212,7 @@ impl Membership<'_> {
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             let Some(space_state) = self.spaces.get_mut(&space) else { continue };
             space_state.views.on_peer_down(peer);
-            space_state.metered.on_peer_down(peer);
+            space_state.leaves.on_peer_down(peer);
             // Closing an unused connection changes no state. Often it only lost the race between TCP and QUIC.
             if space_state.presence.is_connected(peer) {
                 let change = space_state.presence.on_peer_down(step.now.monotonic, self.rng, peer);

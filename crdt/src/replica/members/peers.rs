@@ -56,8 +56,8 @@ impl Peers {
         &self.connect
     }
 
-    pub(crate) fn set_metered(&mut self) {
-        self.connect.set_metered();
+    pub(crate) fn set_leaf(&mut self) {
+        self.connect.set_leaf();
     }
 
     pub(crate) fn budget(&self) -> &Budget {

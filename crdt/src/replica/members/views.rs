@@ -18,25 +18,25 @@ impl Membership<'_> {
     pub(crate) fn send_membership_views(&mut self, step: &Step<'_>) {
         self.spaces.each_awake(|space| {
             if let Some(neighbours) = space.views.take_fetched(step.now.monotonic) {
-                let all = neighbours.into_iter().chain(space.metered.keys());
+                let all = neighbours.into_iter().chain(space.leaves.keys());
                 for peer in all.filter(|peer| space.charter.is_member(*peer)) {
                     self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
                 }
             }
             let due = space.views.take_due(step.now.monotonic, self.rng, &space.presence);
-            let due = due.filter(|_| !self.peers.policy().is_metered());
+            let due = due.filter(|_| !self.peers.policy().is_leaf());
             if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
                 self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
             }
         });
     }
 
-    /// Records that a neighbour has accepted this node as a member. A metered node sends no membership view by which
+    /// Records that a neighbour has accepted this node as a member. A leaf sends no membership view by which
     /// the neighbour could notice a missed heartbeat, so it sends one on each connection.
     pub(crate) fn on_accepted(&mut self, now: Moment, space: SpaceId, peer: AuthorKey) {
-        if let Some(held) = self.spaces.get_mut(&space).filter(|held| !held.metered.contains(peer))
+        if let Some(held) = self.spaces.get_mut(&space).filter(|held| !held.leaves.contains(peer))
             && held.views.on_greeting(now, peer)
-            && self.peers.policy().is_metered()
+            && self.peers.policy().is_leaf()
         {
             held.presence.speak_soon(now, self.rng);
         }
@@ -50,11 +50,11 @@ impl Membership<'_> {
         view: &View,
     ) {
         let Some(space_state) = self.spaces.get_mut(&space) else { return };
-        if self.peers.policy().is_metered() {
+        if self.peers.policy().is_leaf() {
             return self.adopt_view(step, space, peer, view);
         }
-        if space_state.metered.contains(peer) {
-            return self.answer_metered(step.now.monotonic, space, peer, view);
+        if space_state.leaves.contains(peer) {
+            return self.answer_leaf(step.now.monotonic, space, peer, view);
         }
         let merged = space_state.presence.merge(step.now.monotonic, peer, view);
         self.send_heartbeats(space, peer, &merged.newer);

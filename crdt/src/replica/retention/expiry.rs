@@ -13,7 +13,7 @@ use crate::document::{Annotation, Edit};
 use crate::history::Source;
 use crate::id::{AuthorKey, DocumentName};
 use crate::planted::is_planted;
-use crate::replica::background::{Backoff, run_page};
+use crate::replica::background::{RetryTimer, run_page};
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::effect::store_error;
@@ -37,7 +37,7 @@ pub(super) struct Expiry {
     /// For each rule, the last key of the change feed that was examined.
     cursors: BTreeMap<String, Vec<u8>>,
     /// Makes a pass start from the beginning, for the documents that were skipped.
-    retry: Backoff,
+    retry: RetryTimer,
 }
 
 impl Expiry {
@@ -45,7 +45,7 @@ impl Expiry {
     pub(super) fn start(&mut self, now: Moment, old: BTreeMap<String, u64>) {
         if self.pass.is_empty() {
             if self.retry.wakeup().is_none() {
-                self.retry = Backoff::default();
+                self.retry = RetryTimer::default();
             } else if self.retry.take_due(now) {
                 self.cursors.clear();
             }

@@ -17,7 +17,7 @@ use crate::exchange::retention::{ABSENT_MAX, ERASED_MAX, Receipt, Summary};
 use crate::id::AuthorKey;
 use crate::identity::Identity;
 use crate::presence::ShortKey;
-use crate::replica::background::Backoff;
+use crate::replica::background::RetryTimer;
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::Note;
 use crate::replica::space::Space;
@@ -39,7 +39,7 @@ pub(super) struct Schedule {
     is_dirty: bool,
     /// Set when the charter changed.
     has_new_terms: bool,
-    retry: Backoff,
+    retry: RetryTimer,
     /// The state that peers were last told about, and the earliest time to tell them again.
     announced: Summary,
     announce_at: Moment,
@@ -61,7 +61,7 @@ impl Schedule {
 
     pub(super) fn restart(&mut self) {
         (self.is_dirty, self.has_new_terms) = (true, true);
-        self.retry = Backoff::default();
+        self.retry = RetryTimer::default();
     }
 }
 

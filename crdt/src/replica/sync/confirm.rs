@@ -39,7 +39,7 @@ impl Core {
         if !are_members || !space.routes.learn(now, from, &request) {
             return Verdict::Ignore;
         }
-        if request.targets.contains(&self.identity.key().into()) {
+        if request.everyone == Some(true) || request.targets.contains(&self.identity.key().into()) {
             space.routes.answer_later(request);
         }
         Verdict::Accept

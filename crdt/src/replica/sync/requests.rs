@@ -226,9 +226,9 @@ impl Core {
         if may_confirm {
             self.sessions().sync_soon(step.now.monotonic, peer);
         }
-        let (own, is_metered) = (self.identity.key(), self.peers.policy().is_metered());
+        let (own, is_leaf) = (self.identity.key(), self.peers.policy().is_leaf());
         let spaces = common.iter().filter_map(|(space, theirs)| Some((self.spaces.get(space)?, theirs)));
-        let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space), is_metered);
+        let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space), is_leaf);
         let differing = spaces.filter(|(space, theirs)| {
             space.items.fingerprint() != theirs.items && space.charter.is_member(own) && space.serves(peer)
         });

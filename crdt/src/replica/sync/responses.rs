@@ -231,7 +231,7 @@ impl Core {
                 let charter = |core: &Self| core.spaces.get(&space).map(|space| space.charter.fingerprint());
                 let before = charter(self);
                 self.receive_statements(step, space, key, statements);
-                if self.peers.policy().is_metered() && charter(self) != before {
+                if self.peers.policy().is_leaf() && charter(self) != before {
                     // The next greeting gets this node the heartbeats of new members.
                     self.sessions().sync_soon(step.now.monotonic, key);
                 }

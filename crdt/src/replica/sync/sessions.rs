@@ -36,6 +36,7 @@ use self::peer::Peer;
 use self::rounds::Round;
 use self::stall::Fingerprints;
 use crate::address::Address;
+use crate::backoff::Backoff;
 use crate::charter::Charter;
 use crate::exchange::{OfferedItem, Reconciliation};
 use crate::history::ItemKey;
@@ -155,6 +156,7 @@ pub(crate) struct AntiEntropy {
     /// Backoff while commits fail.
     backoff: StoreBackoff,
     failures: SyncFailures,
+    is_leaf: bool,
     is_metered: bool,
     /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
     last_fingerprint: u64,
@@ -186,6 +188,10 @@ impl AntiEntropy {
         self.is_metered = true;
     }
 
+    pub(crate) fn set_leaf(&mut self) {
+        self.is_leaf = true;
+    }
+
     /// Discards state that may derive from a failed commit, and records the peers whose data was lost with it.
     pub(crate) fn reload(&mut self, lost_from: impl Iterator<Item = AuthorKey>) {
         // Every field is named, so that a new one cannot be missed. Requests in flight still get their responses.
@@ -194,6 +200,7 @@ impl AntiEntropy {
             backoff,
             completed,
             failures: _,
+            is_leaf: _,
             is_metered: _,
             fetching: _,
             listings: _,
@@ -558,7 +565,7 @@ impl<'a> Sessions<'a> {
         }
         let pause = self.sync_interval();
         if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| peer.running) {
-            let pause = pause.saturating_mul(1 << peer.idle_sessions).min(SYNC_INTERVAL_MAX);
+            let pause = Backoff::new(pause, SYNC_INTERVAL_MAX).delay(peer.idle_sessions);
             let found_work = std::mem::take(&mut peer.found_work);
             peer.idle_sessions = if found_work { 0 } else { IDLE_DOUBLINGS_MAX.min(peer.idle_sessions + 1) };
             peer.running = false;

@@ -54,7 +54,7 @@ const BUSY_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Waits {
     waiters: Vec<Waiter>,
     polls: Polls,
-    is_metered: bool,
+    is_leaf: bool,
 }
 
 /// A request to wait for confirmation.
@@ -107,7 +107,7 @@ impl Waits {
             }
             waiter.document = Some(DocumentHeads { document, heads });
         }
-        if self.is_metered {
+        if self.is_leaf {
             liveness::plan(&mut waiter);
         }
         self.waiters.push(waiter);
@@ -219,7 +219,7 @@ impl Waits {
         let reply = match waiter.on_confirmed {
             OnConfirmed::Reply => {
                 let missing = waiter.missing.iter().copied().collect();
-                // A metered node that did not need to ask does not know who is away.
+                // A leaf that did not need to ask does not know who is away.
                 let not_waited_for =
                     if satisfied && waiter.awaits_liveness { Vec::new() } else { not_waited_for };
                 Ok(Reply::Waited(Waited { satisfied, holders, missing, not_waited_for }))

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use starling_crdt::id::Topic;
+use starling_crdt::internal::Backoff;
 use tokio::time::Instant;
 
 use crate::network::limits::REGISTRATION_LIFETIME;
@@ -108,7 +109,7 @@ impl Agenda {
                 return true;
             }
             times.search_at = jittered(times.search_interval);
-            times.search_interval = (times.search_interval * 2).min(SEARCH_MAX);
+            times.search_interval = Backoff::new(SEARCH_FIRST, SEARCH_MAX).after(times.search_interval);
             needs_subscribers(topic)
         });
         due.into_iter().map(|(_, due_task)| due_task).collect()

@@ -294,7 +294,7 @@ impl SwarmTask {
         if let (Some(canaries), Some(dialled)) = (&mut self.canaries, self.relays.address(peer_id)) {
             canaries.plan(peer, dialled, &info.listen_addrs, Instant::now());
         }
-        if info.protocols.contains(&DIRECTORY_PROTOCOL) && !self.link.is_metered {
+        if info.protocols.contains(&DIRECTORY_PROTOCOL) && !self.link.is_leaf {
             self.swarm.behaviour_mut().directory.set_addresses(peer_id, &info.listen_addrs);
             if introduction == IdentifyKind::First {
                 self.agenda.bring_forward(Instant::now());

@@ -111,9 +111,9 @@ impl SwarmTask {
         }
         let mut route = self.topics.route(topic, Some(*from));
         withhold(&mut route.pushed_to, withheld_from);
-        // A metered node does not carry gossip from one of its hubs to another.
+        // A leaf does not carry gossip from one of its hubs to another.
         let is_hub = |peer: &AuthorKey| self.relays.address(&peer::peer_id(peer)).is_some();
-        if self.link.is_metered && is_hub(from) {
+        if self.link.is_leaf && is_hub(from) {
             route.pushed_to.retain(|peer| !is_hub(peer));
             route.uses_gossipsub = false;
         }

@@ -1,5 +1,7 @@
 //! The membership log and the list of invites.
 
+use std::sync::Arc;
+
 use starling_api::{
     charter::{CharterEntry, CharterPage, CharterQuery, InviteItem, InviteList},
     duration::exact,
@@ -49,12 +51,9 @@ impl Service {
         Ok(list)
     }
 
-    async fn load_charter(&self, space: &str) -> Result<(Charter, Roster, WallTime), ServiceError> {
+    async fn load_charter(&self, space: &str) -> Result<(Arc<Charter>, Roster, WallTime), ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
-        let charter = node.run_blocking(move |reader| -> Result<_, ServiceError> {
-            Ok(Charter::load(&*reader.store().snapshot()?, &reader.space(space)?)?)
-        });
-        Ok((charter.await??, Roster::load(node, space).await?, node.handle.clock().now().wall))
+        Ok((node.charter(space).await?, Roster::load(node, space).await?, node.handle.clock().now().wall))
     }
 }
 

@@ -13,7 +13,6 @@ use starling_api::{
     undo::{DocumentDiff, Effect},
 };
 use starling_crdt::{
-    charter::Charter,
     id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     replica::Command,
     store::{Table, tables::walk_prefix},
@@ -129,10 +128,7 @@ async fn find_authors(
     roster: &Roster,
     text: &str,
 ) -> Result<BTreeSet<AuthorKey>, ServiceError> {
-    let charter = node.run_blocking(move |reader| -> Result<_, ServiceError> {
-        Ok(Charter::load(&*reader.store().snapshot()?, &reader.space(space)?)?)
-    });
-    let charter = charter.await??;
+    let charter = node.charter(space).await?;
     let error = match roster.resolve_unique(&charter, text, |_| false) {
         Ok(key) => return Ok([key].into()),
         Err(error) => error,

@@ -91,13 +91,17 @@ impl Service {
                 .await?;
         }
         let own = node.key();
-        let planned = signing.run(node, space, move |planner, roster| {
+        // Only a space's first erasure depends on the releases of its members.
+        let has_opted_in = node.charter(space).await?.has_retention_formats();
+        let roster = if has_opted_in { Roster::new([]) } else { Roster::load(node, space).await? };
+        let planned = signing.run_with(node, space, roster, move |planner, roster| {
             let (plan, mut erasure) = (planner.erase(&erased, own)?, Erasure::default());
             if plan.documents == 0 && !request.force {
-return Err(Problem::new(Code::UnknownDocument, "this node has no such document").with_hint(
-"check the name; if it was deleted and pruned, pass --force to erase its overdue edits and leftover bytes").into());
-}
-erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
+                let hint = "check the name; if it was deleted and pruned, pass --force to erase its overdue edits \
+                            and leftover bytes";
+                return Err(Problem::new(Code::UnknownDocument, "this node has no such document").with_hint(hint).into());
+            }
+            erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
             (erasure.documents, erasure.changes) = (plan.documents, plan.changes);
             erasure.names =
                 request.issuer.map(|_| plan.erased.iter().map(|name| name.as_str().to_owned()).collect());
@@ -219,9 +223,11 @@ pub fn requested_policy(
 
 /// Returns true if a policy or an erasure would be the space's first, with the members that could not read it.
 fn opt_in(planner: &Planner<'_>, roster: &Roster) -> (bool, Vec<Holder>) {
-    let opts_in = !planner.charter().has_retention_formats();
+    if planner.charter().has_retention_formats() {
+        return (false, Vec::new());
+    }
     let nodes = planner.charter().nodes().map(|member| member.key);
-    (opts_in, roster.holders(nodes.filter(|key| opts_in && !roster.supports(*key, Feature::RELEASE_0_3))))
+    (true, roster.holders(nodes.filter(|key| !roster.supports(*key, Feature::RELEASE_0_3))))
 }
 
 fn refuse_outdated(members: &[Holder]) -> Result<(), ServiceError> {

@@ -10,7 +10,7 @@ use super::findings::Findings;
 use crate::charter::Warrant;
 use crate::history::ItemKey;
 use crate::id::{Actor, DocumentName};
-use crate::replica::background::Backoff;
+use crate::replica::background::RetryTimer;
 use crate::time::Moment;
 
 /// Maximum number of cached warrants. The cache is cleared when full.
@@ -33,7 +33,7 @@ pub(crate) struct Review {
     pub(super) cursor: Option<Cursor>,
     /// Documents found by the last page of the sweep and not yet reviewed.
     pub(super) queue: BTreeSet<DocumentName>,
-    retry: Backoff,
+    retry: RetryTimer,
     pub(crate) findings: Findings,
 }
 
@@ -44,7 +44,7 @@ impl Review {
         // The sweep would miss a document whose late changes are no longer late.
         self.queue.extend(self.findings.documents().cloned());
         self.cursor = Some(Cursor::Items(ItemKey::LOWEST));
-        self.retry = Backoff::default();
+        self.retry = RetryTimer::default();
     }
 
     /// Starts the sweep again after a failure.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::entry::{Digest, SlotKey, Table};
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
@@ -110,7 +111,8 @@ impl Neighbour {
     fn digest(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Notice> {
         let is_due = self.digest_at <= now && !table.is_empty();
         if is_due {
-            (self.digest_at, self.period) = (now + self.period, (self.period * 2).min(PERIOD_MAX));
+            (self.digest_at, self.period) =
+                (now + self.period, Backoff::new(PERIOD_MIN, PERIOD_MAX).after(self.period));
         }
         let is_reply = std::mem::take(&mut self.wants_reply);
         (is_due || is_reply).then(|| Notice::EntryDigest {

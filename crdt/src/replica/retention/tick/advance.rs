@@ -9,7 +9,7 @@ use super::super::job::Output;
 use super::super::work::{Candidate, Cutting, Stage, Work};
 use crate::exchange::Signed;
 use crate::id::{AuthorKey, StatementId};
-use crate::replica::background::{Backoff, run_page};
+use crate::replica::background::{RetryTimer, run_page};
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::effect::store_error;
 use crate::replica::event::Action;
@@ -105,7 +105,7 @@ impl Space {
             retention.schedule.retry.fail(step.now.monotonic);
         } else {
             retention.progress = Progress::Complete;
-            retention.schedule.retry = Backoff::default();
+            retention.schedule.retry = RetryTimer::default();
             step.transaction.remove(Table::Meta, Kind::Unfinished.key(self.index, &[]));
         }
         retention.overdue.clear_applied(step, self.index, &rules.baseline.ledger)?;

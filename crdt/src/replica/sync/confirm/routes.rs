@@ -64,8 +64,13 @@ mod tests {
     fn replayed_and_excess_requests_change_no_route() {
         let (author, mut routes) = (Identity::from_seed(&[1; 32]), Routes::default());
         let mut learn = |via, serial| {
-            let request =
-                ConfirmRequest { number: (1, serial), targets: vec![], documents: vec![], items: None };
+            let request = ConfirmRequest {
+                number: (1, serial),
+                targets: vec![],
+                documents: vec![],
+                items: None,
+                everyone: None,
+            };
             routes.learn(Moment(0), AuthorKey([via; 32]), &Signed::sign(&author, SpaceId([1; 32]), request))
         };
         assert!(learn(1, 1) && !learn(2, 1));

@@ -11,13 +11,14 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 use super::Sessions;
+use crate::backoff::Backoff;
 use crate::id::AuthorKey;
 use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
 use crate::time::Moment;
 
-/// Initial delay. It doubles with each failure that follows a completed delay.
-const DELAY_FIRST: Duration = Duration::from_secs(1);
+/// The delay doubles with each failure that follows a completed delay.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::MAX);
 /// Maximum doublings, giving a longest delay of 16 to 24 s. With more, a node without writes or gossip would be slow to
 /// notice that its disk has recovered.
 const DOUBLINGS_MAX: u32 = 4;
@@ -46,7 +47,7 @@ impl StoreBackoff {
             return;
         }
         let further = self.failures.saturating_sub(PERSISTENT_FAILURES).min(PERSISTENT_DOUBLINGS_MAX);
-        let backoff = DELAY_FIRST * 2_u32.pow(self.failures.min(DOUBLINGS_MAX) + further);
+        let backoff = RETRY.delay(self.failures.min(DOUBLINGS_MAX) + further);
         self.failures = self.failures.saturating_add(1);
         if self.is_unwritable() {
             self.failures = self.failures.min(DOUBLINGS_MAX);
@@ -96,7 +97,7 @@ impl Sessions<'_> {
 
     pub(crate) fn on_probe_failed(&mut self, now: Moment) {
         let backoff = &mut self.state.backoff;
-        backoff.probe_at = Some(now + DELAY_FIRST * 2_u32.pow(backoff.failed_probes.min(DOUBLINGS_MAX)));
+        backoff.probe_at = Some(now + RETRY.delay(backoff.failed_probes.min(DOUBLINGS_MAX)));
         backoff.failed_probes = backoff.failed_probes.saturating_add(1);
     }
 

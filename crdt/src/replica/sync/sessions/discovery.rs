@@ -128,18 +128,18 @@ impl Sessions<'_> {
 
     /// Builds the greetings that open a session.
     pub(super) fn hello(&mut self, key: AuthorKey) -> Vec<Greeting> {
-        let (spaces, own, is_metered) = (self.spaces(), self.own_key(), self.state.is_metered);
+        let (spaces, own, is_leaf) = (self.spaces(), self.own_key(), self.state.is_leaf);
         let Some(Peer { discovery, .. }) =
             self.state.peers.get_mut(&key).filter(|_| spaces.len() > FEW_SPACES_MAX)
         else {
-            return greetings_for(own, key, spaces.values(), is_metered);
+            return greetings_for(own, key, spaces.values(), is_leaf);
         };
         let greeted = spaces.values().filter(|space| {
             space.charter.is_member(key)
                 || discovery.named.contains(&space.id)
                 || (discovery.has_many && space.charter.is_member(own) && discovery.probed.insert(space.id))
         });
-        let mut greetings = greetings_for(own, key, greeted, is_metered);
+        let mut greetings = greetings_for(own, key, greeted, is_leaf);
         greetings.push(HAS_MANY);
         greetings
     }

@@ -7,6 +7,7 @@ use rand_chacha::rand_core::Rng;
 use super::listing::BEHIND_OFFERS_MAX;
 use super::stall::Fingerprints;
 use super::{BUSY_DELAY, Goal, Goals, RETRY_DELAY, RETRY_DOUBLINGS_MAX, Sessions, Task};
+use crate::backoff::Backoff;
 use crate::exchange::Reconciliation;
 use crate::history::ItemKey;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
@@ -21,7 +22,7 @@ impl Sessions<'_> {
         peer.running = false;
         peer.tasks.clear();
         peer.covered.clear();
-        let doubled = RETRY_DELAY * 2_u32.pow(peer.failures.min(RETRY_DOUBLINGS_MAX));
+        let doubled = Backoff::new(RETRY_DELAY, Duration::MAX).delay(peer.failures.min(RETRY_DOUBLINGS_MAX));
         peer.failures = peer.failures.saturating_add(1);
         let delay = retry.map_or(doubled, |retry| retry.clamp(BUSY_DELAY.0, BUSY_DELAY.1));
         peer.due = now + between(self.context.rng, delay, delay * 3 / 2);

@@ -12,7 +12,7 @@ use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::jitter::between;
 use crate::replica::freshness::{Claim, Coverage};
-use crate::replica::members::metered;
+use crate::replica::members::leaves;
 use crate::replica::space::Space;
 use crate::time::Moment;
 
@@ -190,12 +190,12 @@ impl Sessions<'_> {
 }
 
 /// Builds the greetings for `peer`: one for each of `spaces` in which this node is a member, and then one for each of
-/// those that awaits a sync. A metered node adds its marks.
+/// those that awaits a sync. A leaf adds its marks.
 pub(crate) fn greetings_for<'s>(
     own: AuthorKey,
     peer: AuthorKey,
     spaces: impl Iterator<Item = &'s Space>,
-    is_metered: bool,
+    is_leaf: bool,
 ) -> Vec<Greeting> {
     let (mut greetings, mut extra) = (Vec::new(), Vec::new());
     for space in spaces.filter(|space| space.charter.is_member(own)) {
@@ -206,7 +206,7 @@ pub(crate) fn greetings_for<'s>(
             items: space.items.fingerprint(),
         });
         extra.extend(space.freshness.claim().greeting(tag));
-        extra.extend((is_metered && space.charter.is_member(peer)).then(|| metered::mark(tag, space, own)));
+        extra.extend((is_leaf && space.charter.is_member(peer)).then(|| leaves::mark(tag, space, own)));
     }
     greetings.append(&mut extra);
     greetings

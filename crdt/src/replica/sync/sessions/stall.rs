@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use super::Sessions;
+use crate::backoff::Backoff;
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::space::QuotaState;
 use crate::time::Moment;
@@ -74,8 +75,8 @@ impl Stall {
             Change::Nothing => self.repeated,
             Change::Unproductive => self.unproductive,
         };
-        let doubled = times.checked_sub(1).map(|doublings| WAIT_FIRST.saturating_mul(1 << doublings.min(16)));
-        doubled.is_some_and(|wait| now.since(self.at) < wait.min(WAIT_MAX))
+        let wait = times.checked_sub(1).map(|doublings| Backoff::new(WAIT_FIRST, WAIT_MAX).delay(doublings));
+        wait.is_some_and(|wait| now.since(self.at) < wait)
     }
 
     /// Returns the state after another reconciliation that left nothing to fetch.

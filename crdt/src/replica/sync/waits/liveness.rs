@@ -1,4 +1,4 @@
-//! A metered node does not follow which members are up, so it asks a hub for as long as it waits for confirmations.
+//! A leaf does not follow which members are up, so it asks a hub for as long as it waits for confirmations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub(super) fn plan(waiter: &mut Waiter) {
 }
 
 impl Waits {
-    pub(crate) fn set_metered(&mut self) {
-        self.is_metered = true;
+    pub(crate) fn set_leaf(&mut self) {
+        self.is_leaf = true;
     }
 
     pub(crate) fn next_liveness_request(&self) -> Option<Moment> {

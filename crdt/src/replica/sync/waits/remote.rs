@@ -7,6 +7,7 @@ use super::Waits;
 use super::waiter::{OnConfirmed, PendingRequest, Waiter};
 use crate::codec;
 use crate::exchange::confirm::{Ack, ConfirmRequest, REQUEST_DOCUMENTS_MAX, Signed};
+use crate::feature::Feature;
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
@@ -24,6 +25,9 @@ const REPEAT: (Duration, Duration) = (Duration::from_millis(250), Duration::from
 const PROMPT_AFTER: Duration = Duration::from_secs(1);
 /// Maximum number of members named in one request. The rest are named once these have confirmed.
 const TARGETS_MAX: usize = 1_024;
+/// If more members are missing, a request asks everyone. Each member receives it, so their names would cost more than the
+/// needless acknowledgements, and would make the traffic quadratic.
+const NAMED_MAX: usize = 64;
 /// Maximum bytes of document names and heads per request, so that it fits in a gossip message with its targets.
 const DOCUMENTS_BYTES_MAX: usize = 36 * 1024;
 
@@ -86,9 +90,13 @@ impl Waits {
             }
             self.waiters[index].poll_at = Some(now + (waited / 2).clamp(REPEAT.0, REPEAT.1));
         }
+        let outdated = || BTreeSet::from_iter(space.presence.lacking(Feature::RELEASE_0_4));
+        let named = (targets.len() > NAMED_MAX).then(|| &targets & &outdated());
+        let named = named.filter(|named| targets.len() - named.len() > NAMED_MAX);
         let request = ConfirmRequest {
+            everyone: named.is_some().then_some(true),
             number: (space.presence.own_counter(), serial),
-            targets: targets.into_iter().take(TARGETS_MAX).map(Into::into).collect(),
+            targets: named.unwrap_or(targets).into_iter().take(TARGETS_MAX).map(Into::into).collect(),
             documents,
             items: (!pending.whole_space.is_empty()).then_some(pending.items),
         };

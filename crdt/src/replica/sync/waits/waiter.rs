@@ -32,7 +32,7 @@ pub(super) struct Waiter {
     pub(super) poll_at: Option<Moment>,
     /// Members that have responded, whether or not they confirmed.
     pub(super) acknowledged: BTreeSet<AuthorKey>,
-    /// On a metered node, the time of the next request for the members' liveness.
+    /// On a leaf, the time of the next request for the members' liveness.
     pub(super) liveness_at: Option<Moment>,
     /// The number of such requests so far.
     pub(super) liveness_requests: usize,

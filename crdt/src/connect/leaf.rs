@@ -1,4 +1,4 @@
-//! The dials of a metered node, which wants connections to its *hubs* only: its seeds, and the peers that it has
+//! The dials of a leaf, which wants connections to its *hubs* only: its seeds, and the peers that it has
 //! reached before.
 //!
 //! With fewer than two connections it also looks for another hub, by trying one member at a time.

@@ -1,6 +1,6 @@
-//! Membership between a hub and its *metered* neighbours, which pay for every byte and follow no member's liveness.
+//! Membership between a hub and its *leaves*: neighbours that connect to hubs only, and follow no member's liveness.
 //!
-//! A metered node marks its greetings with the digest of its roster (see `presence::roster`). The hub then withholds
+//! A leaf marks its greetings with the digest of its roster (see `presence::roster`). The hub then withholds
 //! the heartbeats that would tell it nothing else, and sends its own roster if the digests differ. Older releases
 //! ignore the mark and forward everything.
 
@@ -18,7 +18,7 @@ use crate::replica::step::Step;
 use crate::replica::sync::sessions::discovery::Tagged;
 use crate::time::Moment;
 
-/// Interval at which a hub's own heartbeats reach its metered neighbours if they report no change.
+/// Interval at which a hub's own heartbeats reach its leaves if they report no change.
 const UNCHANGED_SPACING: Duration = Duration::from_secs(10 * 60);
 
 fn mark_tag(tag: [u8; 16]) -> [u8; 16] {
@@ -26,21 +26,21 @@ fn mark_tag(tag: [u8; 16]) -> [u8; 16] {
     std::array::from_fn(|at| hash[at])
 }
 
-/// The extra greeting by which the metered node `own` marks the greeting with this `tag`.
+/// The extra greeting by which the leaf `own` marks the greeting with this `tag`.
 pub(crate) fn mark(tag: [u8; 16], space: &Space, own: AuthorKey) -> Greeting {
     Greeting { tag: mark_tag(tag), statements: [0; 8], items: space.presence.roster_digest(own) }
 }
 
-/// The connected metered members of one space.
+/// The connected leaves of one space.
 #[derive(Default)]
-pub(crate) struct MeteredNeighbours {
+pub(crate) struct LeafNeighbours {
     /// Each with both roster digests at the time when it was last sent the roster.
     neighbours: BTreeMap<AuthorKey, Option<(u64, u64)>>,
     /// The time and fingerprints of the last heartbeat of this node that they were sent.
     last_sent: Option<(Moment, Holdings)>,
 }
 
-impl MeteredNeighbours {
+impl LeafNeighbours {
     pub(crate) fn contains(&self, peer: AuthorKey) -> bool {
         self.neighbours.contains_key(&peer)
     }
@@ -90,15 +90,15 @@ impl MeteredNeighbours {
 }
 
 impl Membership<'_> {
-    /// Handles the mark of a metered member's greeting, if it has one.
+    /// Handles the mark of a leaf's greeting, if it has one.
     pub(crate) fn on_mark(&mut self, space: SpaceId, peer: AuthorKey, greeting: &Greeting, all: &Tagged) {
         let Some(theirs) = all.get(&mark_tag(greeting.tag)).map(|mark| mark.items) else { return };
         let Some(held) = self.spaces.get_mut(&space).filter(|held| held.charter.is_member(peer)) else {
             return;
         };
-        let sent = held.metered.neighbours.entry(peer).or_default();
+        let sent = held.leaves.neighbours.entry(peer).or_default();
         // With different charters the rosters differ anyway. The peer greets again once it has the statements.
-        if self.peers.policy().is_metered() || greeting.statements != held.charter.fingerprint() {
+        if self.peers.policy().is_leaf() || greeting.statements != held.charter.fingerprint() {
             return;
         }
         let own = held.presence.roster_digest(peer);
@@ -118,7 +118,7 @@ impl Membership<'_> {
     pub(crate) fn request_liveness(&mut self, space: SpaceId, turn: usize) -> bool {
         let Some(held) = self.spaces.get(&space) else { return true };
         let members = held.presence.members().map(|(key, _)| key);
-        let hubs = members.filter(|key| held.presence.is_connected(*key) && !held.metered.contains(*key));
+        let hubs = members.filter(|key| held.presence.is_connected(*key) && !held.leaves.contains(*key));
         let hubs = Vec::from_iter(hubs);
         let able = Vec::from_iter(hubs.iter().filter(|hub| self.notices.queued(**hub).is_some()));
         let Some(hub) = turn.checked_rem(able.len()).map(|at| able[at]) else { return hubs.is_empty() };
@@ -126,8 +126,8 @@ impl Membership<'_> {
         true
     }
 
-    /// Answers a metered neighbour's request, for heartbeats or for liveness.
-    pub(super) fn answer_metered(&mut self, now: Moment, space: SpaceId, peer: AuthorKey, request: &View) {
+    /// Answers a leaf's request, for heartbeats or for liveness.
+    pub(super) fn answer_leaf(&mut self, now: Moment, space: SpaceId, peer: AuthorKey, request: &View) {
         let Some(held) = self.spaces.get(&space) else { return };
         if request.is_reply() {
             self.send_heartbeats(space, peer, &held.presence.requested(now, request));
@@ -136,7 +136,7 @@ impl Membership<'_> {
         }
     }
 
-    /// Handles a hub's membership view on a metered node. Only a hub on 0.2 sends one unasked.
+    /// Handles a hub's membership view on a leaf. Only a hub on 0.2 sends one unasked.
     pub(super) fn adopt_view(&mut self, step: &mut Step<'_>, space: SpaceId, hub: AuthorKey, view: &View) {
         let Some(held) = self.spaces.get_mut(&space) else { return };
         let changes = held.presence.adopt_liveness(step.now.monotonic, hub, view);
