@@ -220,6 +220,11 @@ impl KnownPeers {
         self.peers.iter().filter(|(_, known)| known.reached).map(|(peer, _)| *peer)
     }
 
+    /// The peers that have a direct address.
+    pub(super) fn with_address(&self) -> impl Iterator<Item = AuthorKey> {
+        self.peers.iter().filter(|(_, known)| !known.addresses.is_empty()).map(|(peer, _)| *peer)
+    }
+
     pub(super) fn restore_reached(&mut self, peer: AuthorKey) {
         self.peers.entry(peer).and_modify(|known| known.reached = true);
     }

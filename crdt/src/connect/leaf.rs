@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
-use super::plan::{Candidate, Need, candidates, dial_some};
+use super::plan::{Candidate, Need, candidates_among, dial_some};
 use super::{ConnectAction, ConnectPolicy, DialTarget};
 use crate::limits::DIALS_MAX;
 use crate::time::Moment;
@@ -31,7 +31,9 @@ pub(super) fn dial(
     actions: &mut Vec<ConnectAction>,
 ) -> Option<Moment> {
     let degree = policy.degree();
-    let mut all = candidates(policy, now, Need::Connections);
+    // Most members are leaves without an address, and this runs after every change of a member's state.
+    let dialable = policy.known.with_address().filter(|peer| policy.wanted.contains(*peer));
+    let mut all = candidates_among(policy, now, Need::Connections, dialable);
     all.retain_mut(|candidate| {
         let steps = candidate.failures.saturating_sub(FAILURES_AT_MAX).min(SPARE_PAUSE_STEPS_MAX);
         match candidate.target {

@@ -133,6 +133,19 @@ fn excess(policy: &ConnectPolicy) -> usize {
 
 /// Returns every target that could meet the need, whether or not its dial is due.
 pub(super) fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidate> {
+    match needed {
+        Need::Connections => candidates_among(policy, now, needed, policy.wanted.peers()),
+        Need::Bridges => candidates_among(policy, now, needed, policy.wanted.away()),
+    }
+}
+
+/// Like [`candidates`], with only these of the wanted peers.
+pub(super) fn candidates_among(
+    policy: &ConnectPolicy,
+    now: Moment,
+    needed: Need,
+    wanted: impl Iterator<Item = AuthorKey>,
+) -> Vec<Candidate> {
     let is_dialable = |peer: AuthorKey| {
         !policy.connected.contains_key(&peer)
             && !policy.is_blocked(now, peer)
@@ -161,10 +174,7 @@ pub(super) fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> V
             found.push(Candidate { target: DialTarget::Peer(peer), due, failures });
         }
     };
-    match needed {
-        Need::Connections => policy.wanted.peers().for_each(&mut add),
-        Need::Bridges => policy.wanted.away().for_each(&mut add),
-    }
+    wanted.for_each(&mut add);
     if needed == Need::Connections && may_lack_a_hub(policy) {
         // Also dial the non-members that were reached before. One may be a revoked hub whose address now leads to its
         // replacement, or the replacement itself, whose admission has not reached this node yet.

@@ -70,7 +70,8 @@ impl World {
         self.observe(Observation::Started { node });
         self.release(node, starts, standing);
         self.beat_soon(node);
-        self.deliver(node, Input::Listening { addresses: vec![address(node)] }, 0);
+        let addresses = Vec::from_iter((!self.is_leaf(node)).then(|| address(node)));
+        self.deliver(node, Input::Listening { addresses }, 0);
         true
     }
 

@@ -10,6 +10,7 @@ mod fleets;
 mod fuzz;
 mod fuzzed;
 mod guide;
+mod leaves;
 mod membership;
 mod regressions;
 mod retention;
