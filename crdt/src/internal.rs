@@ -6,6 +6,9 @@ pub use crate::replica::freshness::{Confirmation, FreshnessReport, Source};
 pub use crate::retention::replaced_base_hash;
 pub use crate::view::preview::{Preview, preview_readmission};
 
+/// The `what` of the `Refusal::TooMany` for an erasure that must be planned again.
+pub const OUTDATED_ERASURE: &str = crate::retention::OUTDATED_ERASURE;
+
 /// Returns true if any run of this store may have issued a position. A run adds a 64-bit offset to the store's ID.
 #[must_use]
 pub fn is_of_store(position: crate::id::Position, store: crate::id::StoreId) -> bool {

@@ -188,7 +188,10 @@ impl Core {
         command: Command,
     ) -> Result<Reply, Refusal> {
         match command {
-            Command::Submit(statements) => self.submit(step, space, statements)?,
+            Command::Submit(statements) => {
+                self.space(space)?.check_erasures(self.identity.key(), &statements)?;
+                self.submit(step, space, statements)?;
+            }
             Command::Bootstrap { ticket, statements, awaited } => {
                 if ticket.genesis.space_id() != space {
                     return Err(Refusal::UnknownSpace(space));
@@ -200,9 +203,9 @@ impl Core {
                 self.submit(step, space, statements)?;
             }
             Command::Issue(drafts) => {
-                let signed: Result<_, _> =
+                let signed: Result<Vec<_>, _> =
                     drafts.into_iter().map(|draft| draft.sign(&self.identity)).collect();
-                self.submit(step, space, signed.map_err(IssueError::from)?)?;
+                self.command(step, ticket, space, Command::Submit(signed.map_err(IssueError::from)?))?;
             }
             Command::Readmit { document, change } => {
                 readmit(&mut self.document_writer(space)?, step, &document, change)?

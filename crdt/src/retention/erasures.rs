@@ -61,6 +61,11 @@ impl Erasures {
         self.all.iter().map(|(id, _)| *id)
     }
 
+    /// Returns true if an item's document has been erased.
+    pub(crate) fn covers(&self, item: ItemKey) -> bool {
+        self.documents.contains_key(&item.document())
+    }
+
     /// A document's last erasure.
     pub(crate) fn last(&self, name: &DocumentName) -> Option<StatementId> {
         self.find(name).map(|(id, _)| id)

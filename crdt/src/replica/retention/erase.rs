@@ -20,7 +20,7 @@ use crate::replica::effect::store_error;
 use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::retention::check_rewrite;
-use crate::retention::{Coverage, Deleted, Manifest, Names, Page, of_missed};
+use crate::retention::{Coverage, Deleted, Manifest, Names, OUTDATED_ERASURE, Page, of_missed};
 use crate::store::retention::OverdueRecord;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::WallTime;
@@ -80,6 +80,36 @@ impl Retention {
 }
 
 impl Space {
+    /// Refuses a plan of the node `own` that erases a document whose history another erasure has replaced since. It lists
+    /// none of the present changes, so it would hide the value and write no new one.
+    pub(crate) fn check_erasures(&self, own: AuthorKey, plan: &[VerifiedStatement]) -> Result<(), Refusal> {
+        let is_outdated = |statement: &VerifiedStatement| match statement.kind() {
+            StatementKind::Erasure(erasure) if erasure.writer == own => {
+                self.charter.statement(statement.id()).is_none() && self.is_replaced(erasure.frontier, plan)
+            }
+            _ => false,
+        };
+        if plan.iter().any(is_outdated) { Err(Refusal::TooMany { what: OUTDATED_ERASURE }) } else { Ok(()) }
+    }
+
+    /// Returns true if an erased document has changes, but none by the actors that a frontier lists for it.
+    fn is_replaced(&self, frontier: StatementId, plan: &[VerifiedStatement]) -> bool {
+        let find =
+            |id| plan.iter().find(|statement| statement.id() == id).or_else(|| self.charter.statement(id));
+        let part = |id| match find(id)?.kind() {
+            StatementKind::Frontier(part) => Some(part),
+            _ => None,
+        };
+        let parts = std::iter::successors(part(frontier), |later| part(later.previous?));
+        let listed = BTreeSet::from_iter(parts.flat_map(|part| &part.entries).map(|entry| entry.item));
+        let documents = BTreeSet::from_iter(listed.iter().map(|item| item.first_of_document()));
+        documents.into_iter().filter(|first| self.retention.terms.erasures.covers(*first)).any(|first| {
+            let held = self.items.range(first, None).map(|(item, _)| item);
+            let held = BTreeSet::from_iter(held.take_while(|item| item.document() == first.document()));
+            !held.is_empty() && held.is_disjoint(&listed)
+        })
+    }
+
     /// The pending erasure of a document that still has history from before it.
     fn unapplied_erasure(
         &self,

@@ -244,3 +244,27 @@ fn finishing_an_erasure_without_its_latest_changes_is_reported() {
         mesh.assert_shown(&[0, 2], space, "config/new", Some(r#"{"n":7}"#));
     }
 }
+
+#[test]
+fn an_erasure_that_was_planned_before_another_rewrote_the_document_is_refused() {
+    use starling_crdt::admin::{Erased, Planner};
+    use starling_crdt::replica::{Command, Refusal};
+    for first in [0, 1] {
+        let (mut mesh, space) = fleet(2, 2, &[]);
+        mesh.grant(0, space, 1, Role::Admin);
+        mesh.put(0, space, "config", CLEAN);
+        wait(&mut mesh, 1);
+        let node = &mesh.nodes[0];
+        let planner =
+            Planner::new(node.store(), &node.reader.space(space).unwrap(), node.key, mesh.clock().wall);
+        let plan = planner.unwrap().erase(&Erased::Document(name("config")), node.key).unwrap();
+        wait(&mut mesh, 1);
+        mesh.erase(first, space, "config");
+        wait(&mut mesh, 5);
+        let issued = mesh.command(0, space, Command::Issue(plan.drafts));
+        assert!(matches!(issued, Err(Refusal::TooMany { .. })), "{issued:?}");
+        mesh.erase(0, space, "config");
+        wait(&mut mesh, 5);
+        mesh.assert_shown(&[0, 1], space, "config", Some(CLEAN));
+    }
+}

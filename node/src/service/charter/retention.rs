@@ -16,8 +16,10 @@ use starling_crdt::{
     charter::{Charter, Prefix, RetentionPolicy},
     feature::Feature,
     id::{AuthorKey, SpaceId},
+    internal::{Backoff, OUTDATED_ERASURE},
     replica::{Command, RetentionStatus},
 };
+use tokio::time::sleep;
 
 use super::{Signed, Signing, key, malformed};
 use crate::service::freshness::{ALLOW_STALE, Need};
@@ -28,6 +30,8 @@ use std::collections::BTreeMap;
 /// The effect of ending a keeper's role on an old copy.
 pub(super) const UNDOES_PRUNES: &str =
     "it may lack a keeper's latest prunes, which would stop counting on every member";
+const ERASE_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+const ERASE_RETRIES: u32 = 8;
 /// Documents that one read lists for a count.
 const COUNT_PAGE: usize = 1_000;
 
@@ -76,6 +80,19 @@ impl Service {
     /// Erases the history of documents on every member. It returns once the statement is durable, and this node then
     /// writes the present values again. Drafts must therefore be submitted to this node.
     pub async fn erase(&self, space: &str, request: Erase) -> Result<Erasure, ServiceError> {
+        for attempt in 0..ERASE_RETRIES {
+            match self.try_erase(space, request.clone()).await {
+                // The replica refuses a plan if another erasure has replaced one of its documents meanwhile.
+                Err(error) if error.code() == Code::Busy && error.0.detail.contains(OUTDATED_ERASURE) => {
+                    sleep(ERASE_RETRY.delay(attempt)).await
+                }
+                outcome => return outcome,
+            }
+        }
+        self.try_erase(space, request).await
+    }
+
+    async fn try_erase(&self, space: &str, request: Erase) -> Result<Erasure, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let erased = match (&request.doc, request.prefix) {
             (Some(doc), None) => Erased::Document(read::document_name(doc)?),
