@@ -86,7 +86,7 @@ async fn live_members(session: &Session, space: &str) -> Result<Vec<String>, Fai
     }
     if !absent.is_empty() {
         let absent = Vec::from_iter(absent.into_iter().map(|Member { key, name, .. }| Holder { key, name }));
-        note(&format!("not alive, so not compared: {}", write::few_names(&absent)));
+        note(&format!("not known to be alive, so not compared: {}", write::few_names(&absent)));
     }
     Ok(alive.into_iter().map(|member| member.key).collect())
 }

@@ -1,5 +1,6 @@
 //! Connections and failure detection: dialling, blocking, heartbeats and the exchange of membership views.
 
+pub(super) mod earlier_charters;
 pub(super) mod heartbeats;
 pub(super) mod leaves;
 pub(super) mod peers;

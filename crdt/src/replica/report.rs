@@ -251,7 +251,8 @@ fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord
         own_documents: space.totals.documents,
         own_changes: space.totals.changes,
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
-            && facts.statements == space.charter.fingerprint(),
+            && (facts.statements == space.charter.fingerprint()
+                || space.earlier_charters.contains(facts.statements)),
     };
     let word = match sighting.confirmed {
         Some((progress, at)) => {

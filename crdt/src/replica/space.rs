@@ -12,6 +12,7 @@ use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
 use super::documents::stale_base::SpareActors;
 use super::freshness::Freshness;
+use super::members::earlier_charters::EarlierCharters;
 use super::members::leaves::LeafNeighbours;
 use super::members::views::schedule::ViewSchedule;
 use super::retention::Retention;
@@ -58,6 +59,7 @@ pub(super) struct Space {
     pub(super) topic: Topic,
     /// Shared with the requests that plan statements. An insertion copies it only while one of those runs.
     pub(super) charter: Arc<Charter>,
+    pub(super) earlier_charters: EarlierCharters,
     pub(super) items: Items,
     /// The failure detector.
     pub(super) presence: Presence,
@@ -181,6 +183,7 @@ impl Space {
             usage: Usage::default(),
             key: GossipKey::new(key),
             charter: Arc::new(Charter::new(genesis)),
+            earlier_charters: EarlierCharters::default(),
             items: Items::new(id),
             presence: Presence::new(id, own, counter, now.monotonic),
             views: ViewSchedule::default(),

@@ -250,6 +250,11 @@ fn an_invite_causes_no_heartbeat() {
     mesh.invite(0, space, starling_crdt::charter::Role::Writer);
     mesh.run(5 * SECOND);
     assert!(mesh.published.len() - before <= 2, "{} messages", mesh.published.len() - before);
+    assert!(
+        others(&mut mesh, 1, space)
+            .iter()
+            .all(|member| member.last_word.as_ref().is_some_and(|word| word.in_sync))
+    );
 }
 
 #[test]

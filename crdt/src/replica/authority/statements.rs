@@ -152,6 +152,7 @@ impl Core {
         };
         let own = self.identity.key();
         let (revision, titles) = (space.charter.revision(), space.charter.titles_of(own));
+        let fingerprint = space.charter.fingerprint();
         let inserted = Arc::make_mut(&mut space.charter).insert(statement).map_err(|error| match error {
             InsertError::Full(_) => StatementFault::Full,
             InsertError::ForeignSpace(_) => StatementFault::Full,
@@ -192,6 +193,7 @@ impl Core {
         if has_marker || admitted.iter().any(|key| space.charter.is_offline_key(*key)) {
             space.members_changed(step.now.monotonic);
         }
+        space.earlier_charters.note(fingerprint, removes);
         if removes {
             space.members_changed(step.now.monotonic);
             space.refresh_key(&mut self.rng, &self.screener);
