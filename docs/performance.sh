@@ -75,6 +75,7 @@ for section in "$@"; do
     simulator)
         run "$new" sim run simulations/figures/two-hundred-shops.toml
         run "$new" sim run simulations/figures/thousand-shops.toml
+        run "$new" sim run simulations/figures/thousand-leaves.toml
         ;;
     *)
         echo "unknown section: $section" >&2
