@@ -5,6 +5,7 @@ Needs `wrk` and `etcd`. Prints one JSON line for each system.
 """
 
 import argparse
+import functools
 import json
 import re
 import subprocess
@@ -43,7 +44,9 @@ def memory_mib(pid: int, field: str) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().split(f"{field}:")[1].split()[0]) // 1024
 
 
-def measure(root: Path, url: str, request: dict[str, str], pids: Sequence[int], check: Callable[[], object] = tuple) -> dict[str, object]:
+def measure(
+    root: Path, url: str, request: dict[str, str], pids: Sequence[int], check: Callable[[], object] = lambda: None
+) -> dict[str, object]:
     """Runs wrk against the first process, at each concurrency. `check` runs right after each load."""
     rates, total, cpu_per_write = [], 0, 0.0
     for clients in CLIENTS:
@@ -83,7 +86,8 @@ def starling(binary: str, flags: Sequence[str]) -> dict[str, object]:
         first.run("wait", "--nodes", "3", "--timeout", "1m")
         pids = [node.pid for node in (first, *others)]
         # Rates count only if the other nodes kept up.
-        return measure(root, f"http://{address}", STARLING_REQUEST, pids, lambda: first.run("wait", "--nodes", "3", "--timeout", "5s"))
+        kept_up = functools.partial(first.run, "wait", "--nodes", "3", "--timeout", "5s")
+        return measure(root, f"http://{address}", STARLING_REQUEST, pids, kept_up)
 
 
 def etcd_cluster() -> dict[str, object]:

@@ -14,8 +14,10 @@ use crate::service::{ServiceError, backend::Backend};
 
 /// Fewer events are live changes, whose documents are best read from the cache.
 const EVENTS_MIN: usize = 8;
-/// Most events in one pass. Only small documents are read, so this also bounds the memory.
+/// Most events in one pass.
 const EVENTS_MAX: usize = 256;
+/// A pass ends at this many bytes of values. A small history can compress a large value.
+const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 type Key = (SpaceId, DocumentName);
 /// A document's JSON and its heads.
@@ -63,5 +65,14 @@ fn read(reader: &Reader, keys: Vec<Key>) -> BTreeMap<Key, Value> {
         let record = document_record(name, &record).ok().filter(|record| !record.deleted)?;
         Some((peek(reader.store(), index, name, &record)?.to_text(), record.heads))
     };
-    keys.into_iter().filter_map(|key| value(&key).map(|value| (key, value))).collect()
+    let (mut values, mut bytes) = (BTreeMap::new(), 0);
+    for key in keys {
+        if bytes < BYTES_MAX
+            && let Some(value) = value(&key)
+        {
+            bytes += value.0.len();
+            values.insert(key, value);
+        }
+    }
+    values
 }
