@@ -49,7 +49,7 @@ pub(super) async fn run(node: &Backend) {
             let pass = node.inspect((space, None), BTreeMap::new(), move |inspector| {
                 let began = Instant::now();
                 inspector.update_census(&mut census, began + PASS_TIME_MAX)?;
-                Ok((census, began.elapsed()))
+                Ok((std::mem::take(&mut census), began.elapsed()))
             });
             // After a failure the space is counted from the start.
             if let Ok((census, took)) = pass.await {
