@@ -30,7 +30,9 @@ fn hosts_on_one_link_find_each_other_and_a_ticket_is_enough() {
         let node = link.start(host, directory.path(), &[]);
         node.run(&["join", ticket.line()]).expect(0);
         until_joined(&node);
-        assert!(connected(&node, &key(&nodes[0])));
+        // Another member can admit the node before it reaches the founder.
+        let founder = key(&nodes[0]);
+        until("the founder is found", TIMEOUT, || connected(&node, &founder));
         nodes.push(node);
     }
     nodes[2].run(&["put", "doc", "{}"]).expect(0);
