@@ -36,8 +36,8 @@ def until(what: str, condition: Callable[[], bool], timeout: float | None) -> No
 
 
 def cpu_seconds(pids: Sequence[int]) -> float:
-    ticks = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13] for pid in pids)
-    return sum(int(tick) for pair in ticks for tick in pair) / os.sysconf("SC_CLK_TCK")
+    # The ID of a process's CPU clock on Linux, as from clock_getcpuclockid(3).
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
 
 
 def cpu_seconds_once_idle(pids: Sequence[int]) -> float:

@@ -280,7 +280,7 @@ impl<'a> Planner<'a> {
         // Try the statements without a frontier first, to find out whose changes the frontier must list.
         let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NotAdmin)?;
         self.check(removal, &after)?;
-        let is_reusable = |state: &&InviteState| self.is_usable(state) && state.invite().uses != Some(1);
+        let is_reusable = |state: &&InviteState| state.invite().uses != Some(1) && self.is_usable(state);
         let left_open = after.invites().filter(is_reusable).filter(|_| !removal.members.is_empty());
         let is_equal =
             |key: &AuthorKey| *key != self.issuer && self.charter.are_equal_admins(self.issuer, *key);
@@ -343,11 +343,7 @@ impl<'a> Planner<'a> {
         {
             return Err(PlanError::Senior(open.issuer()));
         }
-        if after.members().any(|member| after.is_admin(member.key)) {
-            Ok(())
-        } else {
-            Err(PlanError::LastAdmin)
-        }
+        if after.admins().next().is_some() { Ok(()) } else { Err(PlanError::LastAdmin) }
     }
 
     /// Builds the plan. `after` is the charter with the plan applied, and `draft` builds the statements for a given
@@ -358,15 +354,18 @@ impl<'a> Planner<'a> {
         reduced: Option<&Charter>,
         draft: impl Fn(Vec<Accepted>) -> Vec<Draft>,
     ) -> Result<Plan, PlanError> {
-        let removed = with_more_rights(&self.charter, after);
+        let removed = self.charter.with_more_rights_than(after);
         let frontier =
             frontier::accepted(self.store, self.index, after, reduced, self.charter.len(), &removed)?;
-        let closed = self.charter.invites().filter(|state| self.is_usable(state)).map(InviteState::statement);
+        let closed = after
+            .closed_since(&self.charter)
+            .filter(|state| self.is_usable(state))
+            .map(InviteState::statement);
         Ok(Plan {
             drafts: draft(frontier.entries),
             removed,
-            granted: with_more_rights(after, &self.charter),
-            closed: closed.filter(|id| after.invite(*id).is_some_and(InviteState::is_closed)).collect(),
+            granted: after.with_more_rights_than(&self.charter),
+            closed: closed.collect(),
             changes: frontier.changes,
             documents: frontier.documents,
             ..Plan::default()
@@ -382,11 +381,11 @@ impl<'a> Planner<'a> {
     fn invites_to_close(&self, base: &Charter, removal: &Removal) -> BTreeSet<StatementId> {
         let keys: BTreeSet<AuthorKey> =
             removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
-        let invites = self.charter.invites().filter(|state| !state.joined().is_disjoint(&keys));
+        let invites = keys.iter().flat_map(|key| self.charter.invites_used_by(*key));
         let is_live =
             |state: &&InviteState| self.is_usable(state) || base.is_member(state.invite().invite_key);
         invites
-            .filter_map(|state| base.invite(state.statement()))
+            .filter_map(|id| base.invite(id))
             .filter(is_live)
             .filter(|state| !removal.keep_invites && removal.covers(state.invite().prefix.as_ref()))
             .map(InviteState::statement)
@@ -420,13 +419,4 @@ impl<'a> Planner<'a> {
         }
         Ok((charter, unordered))
     }
-}
-
-/// The keys that have a right in `one` that they lack in `other`.
-fn with_more_rights(one: &Charter, other: &Charter) -> Vec<AuthorKey> {
-    let members = one.members().filter(|member| {
-        let others = other.rights_of(member.key);
-        member.rights.iter().any(|right| !crate::charter::covers(&others, right.role, right.prefix.as_ref()))
-    });
-    members.map(|member| member.key).collect()
 }

@@ -30,6 +30,7 @@ mod members;
 mod offline;
 mod retention;
 mod right;
+mod shared;
 mod standing;
 mod statement;
 mod stored;
@@ -45,7 +46,7 @@ pub use genesis::{Genesis, GenesisError, Policy};
 pub use invite::{InviteState, JoinRefused, JoinRequest};
 pub use kind::StatementKind;
 pub use label::{Label, LabelError};
-pub(crate) use markers::{Revocation, WriteOff};
+pub(crate) use markers::{Revocation, WriteOff, WriteOffs};
 pub use members::{Admitted, Member};
 pub use offline::OFFLINE_KEY_NAME;
 pub use retention::{AcceptBaseline, Erasure, RetentionError, RetentionPolicy};
@@ -61,6 +62,7 @@ pub use verdict::VoidReason;
 use authority::{Authorised, Authority, TitleId};
 use graph::Graph;
 pub(crate) use graph::causal_order;
+use shared::{SharedMap, SharedVec};
 pub(crate) use statement::decode_tips;
 
 use crate::codec::Signable;
@@ -129,13 +131,19 @@ pub struct Charter {
     graph: Graph,
     authority: Authority,
     /// For the position of each revocation, succession and erasure, the positions of its frontier parts, last first.
-    frontiers: BTreeMap<usize, Vec<usize>>,
+    frontiers: SharedMap<usize, Vec<usize>>,
     /// The positions of the statements about retention, by rank.
-    retention: BTreeMap<(u32, StatementId), usize>,
+    retention: SharedMap<(u32, StatementId), usize>,
+    /// The same for the policies alone.
+    policies: BTreeMap<(u32, StatementId), usize>,
+    /// The positions of the frontier parts that hold markers.
+    markers: Vec<usize>,
+    /// The positions of the grants and joins by each issuer. A join also counts for the issuer of its invite.
+    admissions: SharedMap<AuthorKey, SharedVec<usize>>,
     /// Number of statements that each issuer has added beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
     needed: capacity::ReservedIds,
-    invites: BTreeMap<StatementId, InviteState>,
+    invites: SharedMap<StatementId, InviteState>,
     offline_keys: BTreeSet<(AuthorKey, StatementId)>,
     /// Number of statements that count towards the bound on joins.
     joins: usize,
@@ -151,11 +159,14 @@ impl Charter {
             genesis,
             space,
             graph: Graph::default(),
-            frontiers: BTreeMap::new(),
-            retention: BTreeMap::new(),
+            frontiers: SharedMap::default(),
+            retention: SharedMap::default(),
+            policies: BTreeMap::new(),
+            markers: Vec::new(),
+            admissions: SharedMap::default(),
             reserve_used: BTreeMap::new(),
             needed: capacity::ReservedIds::default(),
-            invites: BTreeMap::new(),
+            invites: SharedMap::default(),
             offline_keys: BTreeSet::new(),
             joins: 0,
             fingerprint: 0,
@@ -436,17 +447,38 @@ impl Charter {
         self.fingerprint = self.fingerprint.wrapping_add(term);
         self.offline_keys.extend(offline::marked_by(&statement).map(|key| (key, id)));
         self.charge(&statement);
-        let (position, revision) = (self.graph.push(statement), self.revision());
+        let (position, evaluations) = (self.graph.push(statement), self.evaluations());
         self.authority.push(&self.graph, authorised);
         self.index_frontier(position);
-        if let StatementKind::Retention(_) | StatementKind::Erasure(_) | StatementKind::AcceptBaseline(_) =
-            self.graph.statement(position).kind()
-        {
-            self.retention.insert(self.graph.rank(position), position);
-        }
+        self.index(position);
         invite::apply(self, position);
-        if self.revision() != revision {
+        if self.evaluations() != evaluations {
             invite::update_closed(self);
+        }
+    }
+
+    fn index(&mut self, at: usize) {
+        let (statement, rank) = (self.graph.statement(at), self.graph.rank(at));
+        match statement.kind() {
+            StatementKind::Grant(_) => self.admissions.get_or_default(statement.issuer).push(at),
+            StatementKind::Join(join) => {
+                let inviter = self.invites.get(&join.invite).map(InviteState::issuer);
+                for key in inviter.into_iter().chain([statement.issuer]) {
+                    self.admissions.get_or_default(key).push(at);
+                }
+            }
+            StatementKind::Frontier(part) => {
+                self.markers.extend(part.entries.first().is_some_and(|entry| entry.seq == 0).then_some(at));
+            }
+            StatementKind::Retention(_) => {
+                self.policies.insert(rank, at);
+                self.retention.insert(rank, at);
+            }
+            StatementKind::Erasure(_) | StatementKind::AcceptBaseline(_) => self.retention.insert(rank, at),
+            StatementKind::Invite(_)
+            | StatementKind::CloseInvite(_)
+            | StatementKind::Revoke(_)
+            | StatementKind::Succession(_) => {}
         }
     }
 }

@@ -3,6 +3,7 @@
 pub use crate::backoff::Backoff;
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::replica::freshness::{Confirmation, FreshnessReport, Source};
+pub use crate::replica::selection::{Selected, Selection};
 pub use crate::retention::replaced_base_hash;
 pub use crate::view::preview::{Preview, preview_readmission};
 
@@ -19,6 +20,26 @@ pub fn is_of_store(position: crate::id::Position, store: crate::id::StoreId) -> 
 #[must_use]
 pub fn has_had_name(charter: &crate::charter::Charter, key: crate::id::AuthorKey, name: &str) -> bool {
     charter.names_of(key).any(|known| known.as_str() == name)
+}
+
+/// Returns true if `key` has no right left, and a succession by it stands.
+#[must_use]
+pub fn is_superseded(charter: &crate::charter::Charter, key: crate::id::AuthorKey) -> bool {
+    !charter.is_member(key) && charter.has_rotated(key)
+}
+
+/// Returns the members whose first admission one of `keys` granted, invited or witnessed, sorted.
+#[must_use]
+pub fn admitted_through(
+    charter: &crate::charter::Charter,
+    keys: &std::collections::BTreeSet<crate::id::AuthorKey>,
+) -> Vec<crate::id::AuthorKey> {
+    charter.admitted_through(keys)
+}
+
+/// Makes a replica report a change of one member as `Action::Member`, in place of the lists of all members.
+pub fn report_single_members<S: crate::store::Store>(replica: &mut crate::replica::Replica<S>) {
+    replica.report_single_members();
 }
 
 /// Returns the name of each space by its ID, and of each current member by its key.

@@ -48,7 +48,7 @@ pub(crate) use view::{Liveness, ShortKey};
 use self::deadlines::Deadlines;
 use self::health::Health;
 use self::schedule::{HEARTBEAT_RATE, HeartbeatSchedule, REPORT_JITTER};
-use crate::charter::WriteOff;
+use crate::charter::{WriteOff, WriteOffs};
 use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::{Identity, Signature};
@@ -82,7 +82,7 @@ pub struct Presence {
     /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
-    write_offs: BTreeMap<AuthorKey, WriteOff>,
+    write_offs: WriteOffs,
     connected: BTreeSet<AuthorKey>,
     /// Time at which a connection last closed, even to a non-member: the peer may have just been revoked.
     last_loss: Option<Moment>,
@@ -106,7 +106,7 @@ impl Presence {
             last_sent: None,
             belongs: false,
             members: BTreeMap::new(),
-            write_offs: BTreeMap::new(),
+            write_offs: WriteOffs::default(),
             connected: BTreeSet::new(),
             last_loss: None,
             deadlines: Deadlines::default(),
@@ -117,14 +117,20 @@ impl Presence {
 
     /// Replaces the set of members. New members are away unless they are connected.
     pub fn set_members(&mut self, now: Moment, members: impl IntoIterator<Item = AuthorKey>) {
-        let mut members: BTreeSet<AuthorKey> = members.into_iter().collect();
-        self.belongs = members.remove(&self.own);
-        let gone = self.members.keys().filter(|author| !members.contains(author));
-        self.dirty.extend(gone);
-        self.members.retain(|author, _| members.contains(author));
-        self.deadlines.keep_only(&members);
-        self.schedule.retain_reports(|author| members.contains(author));
+        let members: BTreeSet<AuthorKey> = members.into_iter().collect();
+        let gone = self.members.keys().copied().chain([self.own]).filter(|author| !members.contains(author));
+        Vec::from_iter(gone).into_iter().for_each(|author| self.remove_member(author));
         members.into_iter().for_each(|author| self.add_member(now, author));
+    }
+
+    /// Removes a member, which may be this node itself.
+    pub(crate) fn remove_member(&mut self, author: AuthorKey) {
+        self.belongs &= author != self.own;
+        if let Some(sighting) = self.members.remove(&author) {
+            self.dirty.insert(author);
+            self.deadlines.cancel(author, &sighting);
+            self.schedule.cancel_report(author);
+        }
     }
 
     /// Adds a member, which may be this node itself.
@@ -365,13 +371,13 @@ impl Presence {
             .filter(|key| !self.write_off(*key).is_some_and(|write_off| write_off.is_forced))
     }
 
-    pub(crate) fn set_write_offs(&mut self, write_offs: BTreeMap<AuthorKey, WriteOff>) {
+    pub(crate) fn set_write_offs(&mut self, write_offs: WriteOffs) {
         self.write_offs = write_offs;
     }
 
     /// A member's write-off, unless it has been heard from since. The admin's node may have missed its last heartbeats.
     pub(crate) fn write_off(&self, member: AuthorKey) -> Option<&WriteOff> {
-        let (write_off, seen) = (self.write_offs.get(&member)?, self.members.get(&member)?);
+        let (write_off, seen) = (self.write_offs.of(member)?, self.members.get(&member)?);
         let is_heard = seen
             .beacon
             .as_ref()

@@ -50,6 +50,7 @@ mod options;
 mod recovery;
 mod report;
 mod retention;
+pub(crate) mod selection;
 mod space;
 mod spaces;
 mod status;
@@ -385,6 +386,10 @@ impl<S: Store> Replica<S> {
         self.core.peers.set_leaf();
         self.core.anti_entropy.set_leaf();
         self.core.waits.set_leaf();
+    }
+
+    pub(crate) fn report_single_members(&mut self) {
+        self.core.peers.report_single_members();
     }
 
     /// Like [`Self::set_leaf`], and also starts periodic syncs less often.

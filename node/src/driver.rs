@@ -66,6 +66,7 @@ struct Driver<S: Store> {
 
 impl<S: Store> Driver<S> {
     fn run(mut self) {
+        starling_crdt::internal::report_single_members(&mut self.replica);
         self.read_names();
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use starling_crdt::charter::Charter;
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
+use starling_crdt::internal::{Selected, Selection};
 use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
@@ -122,9 +122,13 @@ impl NodeHandle {
     }
 
     /// The replica's charter of a space. Drop it before adding a statement, or the replica must copy it.
-    pub(crate) async fn charter(&self, space: SpaceId) -> Result<Arc<Charter>, AskError> {
+    pub(crate) async fn charter(&self, space: SpaceId, selection: Selection) -> Result<Selected, AskError> {
         let ((reply, replied), (sender, charter)) = (oneshot::channel(), oneshot::channel());
-        self.inbox.command(space, Command::Charter, Caller { charter: Some(sender), ..reply.into() })?;
+        self.inbox.command(
+            space,
+            Command::Charter(selection),
+            Caller { charter: Some(sender), ..reply.into() },
+        )?;
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)?;
         charter.await.map_err(|_| AskError::Stopped)
     }

@@ -15,7 +15,7 @@ use tracing_subscriber::{
 
 use crate::config::LogFormat;
 use names::{Named, Style};
-pub(crate) use names::{knows_name, remember_names};
+pub(crate) use names::{knows_name, remember_first_name, remember_names};
 use queue::LogQueue;
 pub(crate) use queue::dropped_lines;
 

@@ -4,11 +4,12 @@
 join     A new node gets each number of documents, as does a new etcd member. Needs `etcd`.
 deleted  Listings, watches and `status` with 200 documents, before and after many others were created and deleted.
 churn    The memory of a node with 200 documents that are rewritten, and then replaced, with and without a retention.
-statements  The CPU time of a grant, a revocation and an erasure after each number of earlier grants.
+statements  The CPU time of a grant, a revocation and an erasure after each number of earlier statements.
 """
 
 import argparse
 import hashlib
+import itertools
 import json
 import os
 import shutil
@@ -257,36 +258,40 @@ def churn(binaries: dict[str, str], counts: list[int]) -> None:
                 report({"load": load, "retention": retention, "writes": count, "heap_mib": heaps})
 
 
-def statement_costs(node: Node, count: int) -> Figures:
-    """Times each kind of statement in a log of `count` grants."""
-    keys = [hashlib.sha256(b"%d" % number).hexdigest() for number in range(count + STATEMENT_SAMPLES)]
+def statement_costs(node: Node, count: int, earlier: str) -> Figures:
+    """Times each kind of statement in a log that has `count` statements of the `earlier` kind."""
 
     def grant(number: int) -> None:
-        node.call("POST", "/v1/spaces/s/grants", {"member": keys[number], "role": "reader", "force": True})
+        key = hashlib.sha256(b"%d" % number).hexdigest()
+        node.call("POST", "/v1/spaces/s/grants", {"member": key, "name": f"shop-{number}", "role": "reader", "force": True})
+
+    def invite(_: int) -> None:
+        node.call("POST", "/v1/spaces/s/invites", {"role": "reader", "uses": 1})
 
     def revoke(number: int) -> None:
-        node.call("POST", "/v1/spaces/s/revocations", {"members": [keys[number]], "force": True, "allow_stale": True})
+        node.call("POST", "/v1/spaces/s/revocations", {"members": [f"shop-{number}"], "force": True, "allow_stale": True})
 
     def erase(number: int) -> None:
         node.call("POST", "/v1/spaces/s/erasures", {"doc": name(number), "force": True, "allow_stale": True})
 
     put(node, range(STATEMENT_SAMPLES))
-    for number in range(STATEMENT_SAMPLES, len(keys)):
-        grant(number)
+    # An erasure takes two statements.
+    fill, times = {"grants": (grant, count), "invites": (invite, count), "erasures": (erase, count // 2)}[earlier]
+    for number in range(times):
+        fill(0 if fill is erase else STATEMENT_SAMPLES + number)
     figures: Figures = {}
     for action in (grant, revoke, erase):
         before = node.cpu_seconds()
         for number in range(STATEMENT_SAMPLES):
             action(number)
-        figures[f"{action.__name__}_cpu_ms"] = round((node.cpu_seconds() - before) * 1_000 / STATEMENT_SAMPLES, 1)
+        figures[f"{action.__name__}_cpu_ms"] = round((node.cpu_seconds() - before) * 1_000 / STATEMENT_SAMPLES, 2)
     return figures
 
 
 def statements(binaries: dict[str, str], counts: list[int]) -> None:
-    for count in counts:
-        for system, binary in binaries.items():
-            with ExitStack() as stack:
-                report({"system": system, "statements": count, **statement_costs(founder(stack, binary), count)})
+    for earlier, count, (system, binary) in itertools.product(["grants", "invites", "erasures"], counts, binaries.items()):
+        with ExitStack() as stack:
+            report({"system": system, earlier: count, **statement_costs(founder(stack, binary), count, earlier)})
 
 
 def main() -> None:

@@ -24,6 +24,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::graph::{Bits, Closure, Graph};
+use super::shared::{SharedMap, SharedVec};
 use super::{Prefix, Right, Role};
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::SUPPORT_TITLES_MAX;
@@ -118,7 +119,7 @@ struct Outcome {
     /// Statements that stand as removals.
     removals: BTreeMap<usize, Level>,
     /// Statements that stand in any other capacity: links of titles, invites and frontier parts.
-    links: BTreeMap<usize, Level>,
+    links: SharedMap<usize, Level>,
     /// One past the highest admin level at which anything stands.
     depth: Level,
 }
@@ -126,22 +127,26 @@ struct Outcome {
 /// The titles of all keys and the set of standing statements.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Authority {
-    statements: Vec<Authorised>,
-    titles: Vec<Title>,
+    statements: SharedVec<Authorised>,
+    titles: SharedVec<Title>,
     /// Every title that a key was ever given.
-    given: BTreeMap<AuthorKey, Vec<TitleId>>,
-    /// The live titles of each key. Keys without any are absent.
-    live: BTreeMap<AuthorKey, Vec<TitleId>>,
+    given: SharedMap<AuthorKey, Vec<TitleId>>,
+    /// The live titles of each key.
+    live: SharedMap<AuthorKey, Vec<TitleId>>,
+    /// The keys that were ever given a title as an admin.
+    admins: SharedMap<AuthorKey, ()>,
     /// The revocations and successions that name a key.
-    removals_naming: BTreeMap<AuthorKey, Vec<usize>>,
+    removals_naming: SharedMap<AuthorKey, Vec<usize>>,
     /// The closes of each invite.
-    closes: BTreeMap<usize, Vec<usize>>,
-    /// For each removal, its ancestors and descendants. All other statements are concurrent with it.
-    ordered: BTreeMap<usize, Bits>,
+    closes: SharedMap<usize, Vec<usize>>,
+    /// For each removal, the statements that are neither its ancestors nor its descendants.
+    concurrent: BTreeMap<usize, Bits>,
     /// The statements that can retroactively change whether another stands: removals, and the links of every title
     /// given to a key that has issued a succession.
     pivots: BTreeSet<usize>,
     outcome: Outcome,
+    /// Number of times that the outcome was computed from scratch.
+    evaluations: usize,
 }
 
 impl Authority {
@@ -150,6 +155,7 @@ impl Authority {
         for &key in founders {
             let chain = vec![Holder { key, link: None }];
             authority.add_title(key, Title { chain, right: Right::FOUNDER, level_min: 0, rank: None });
+            authority.update_live(key);
         }
         authority
     }
@@ -159,32 +165,56 @@ impl Authority {
         let (at, revision) = (self.statements.len(), self.revision());
         let act = statement.act.clone();
         self.statements.push(statement);
-        // The new statement descends from a removal if it cites the removal or one of its descendants.
-        for (removal, ordered) in &mut self.ordered {
-            let cites = |parent: &usize| parent == removal || (parent > removal && ordered.contains(*parent));
-            if graph.parents(at).iter().any(cites) {
-                ordered.insert(at);
+        if !graph.cites_all(at) {
+            // The new statement descends from a removal if it cites the removal or one of its descendants.
+            for (removal, concurrent) in &mut self.concurrent {
+                let descends = |parent: &usize| parent >= removal && !concurrent.contains(*parent);
+                if !graph.parents(at).iter().any(descends) {
+                    concurrent.insert(at);
+                }
             }
         }
         let removals = match act {
-            Act::Close { invite } => Some(self.closes.entry(invite).or_default()),
+            Act::Close { invite } => Some(self.closes.get_or_default(invite)),
             Act::Revoke { member: key, .. } | Act::Succession { from: key, .. } => {
-                Some(self.removals_naming.entry(key).or_default())
+                Some(self.removals_naming.get_or_default(key))
             }
             _ => None,
         };
         if let Some(removals) = removals {
             removals.push(at);
-            self.ordered.insert(at, graph.closure_bits(graph.parents(at)));
+            self.concurrent.insert(at, graph.closure_bits(&[at]).complement(at));
             self.pivots.insert(at);
-        } else {
-            // Extend the outcome. If the statement turns out to be a pivot, everything is evaluated again below.
-            let outcome = std::mem::take(&mut self.outcome);
-            self.outcome = strata::decide(self, outcome, [at]);
         }
         self.give_titles(at, graph.rank(at), act);
-        if self.revision() != revision {
-            self.evaluate();
+        // A removal that cites everything strikes nothing. Unless its key was rotated, it ends no other key's title.
+        let keeps_outcome = match self.statements[at].act {
+            Act::Close { .. } => graph.cites_all(at),
+            Act::Revoke { member, .. } => graph.cites_all(at) && self.successions_of(member) == 0,
+            _ => self.revision() == revision,
+        };
+        if keeps_outcome { self.extend(at) } else { self.evaluate() }
+    }
+
+    /// Decides a statement that affects no earlier one, and updates the live titles of the key that it names.
+    fn extend(&mut self, at: usize) {
+        let outcome = std::mem::take(&mut self.outcome);
+        self.outcome = strata::decide(self, outcome, [at]);
+        match self.statements[at].act {
+            Act::Revoke { member, .. } => self.update_live(member),
+            Act::Grant { member, .. } | Act::Join { member, .. } => {
+                let newest = self.given(member).last().copied().filter(|id| self.is_live(&self.outcome, *id));
+                self.live.get_or_default(member).extend(newest);
+            }
+            _ => {}
+        }
+    }
+
+    fn update_live(&mut self, key: AuthorKey) {
+        let live =
+            Vec::from_iter(self.given(key).iter().copied().filter(|id| self.is_live(&self.outcome, *id)));
+        if live != self.live(key) {
+            self.live.insert(key, live);
         }
     }
 
@@ -215,22 +245,23 @@ impl Authority {
         if self.successions_of(key) > 0 {
             self.pivots.extend(title.links());
         }
-        self.titles.push(title);
-        self.given.entry(key).or_default().push(id);
-        if self.is_live(&self.outcome, id) {
-            self.live.entry(key).or_default().push(id);
+        if title.right.role == Role::Admin {
+            self.admins.insert(key, ());
         }
+        self.titles.push(title);
+        self.given.get_or_default(key).push(id);
     }
 
     /// Recomputes the outcome and the live titles from scratch.
     fn evaluate(&mut self) {
         self.outcome = strata::decide(self, Outcome::default(), 0..self.statements.len());
-        let mut live = self.given.clone();
-        live.retain(|_, titles| {
-            titles.retain(|title| self.is_live(&self.outcome, *title));
-            !titles.is_empty()
-        });
-        self.live = live;
+        self.given.clone().keys().for_each(|key| self.update_live(key));
+        self.evaluations += 1;
+    }
+
+    /// A counter that increases unless the new statements affected only the keys and invites that they name.
+    pub(super) fn evaluations(&self) -> usize {
+        self.evaluations
     }
 
     /// A counter that increases whenever the set of standing statements may have changed retroactively. Zero until the
@@ -253,7 +284,34 @@ impl Authority {
 
     /// Every key that was ever given a title, sorted.
     pub(super) fn keys(&self) -> impl Iterator<Item = AuthorKey> {
-        self.given.keys().copied()
+        self.given.keys()
+    }
+
+    /// Like [`Self::keys`], from `first` on.
+    pub(super) fn keys_from(&self, first: AuthorKey) -> impl Iterator<Item = AuthorKey> {
+        self.given.keys_from(first)
+    }
+
+    /// Every key that was ever given a title as an admin, sorted.
+    pub(super) fn admin_keys(&self) -> impl Iterator<Item = AuthorKey> {
+        self.admins.keys()
+    }
+
+    pub(super) fn was_admin(&self, key: AuthorKey) -> bool {
+        self.admins.contains_key(&key)
+    }
+
+    /// The keys with live titles that differ from those in `other`, sorted. One must be a copy of the other.
+    pub(super) fn keys_changed_from(&self, other: &Self) -> impl Iterator<Item = AuthorKey> {
+        self.live.unshared(&other.live).filter(|(key, live)| *live != other.live(**key)).map(|(key, _)| *key)
+    }
+
+    /// The successions by `key`, standing or not, each with its new key.
+    pub(super) fn successors(&self, key: AuthorKey) -> impl Iterator<Item = (usize, AuthorKey)> {
+        self.removals_naming(key).filter_map(|at| match self.statements[at].act {
+            Act::Succession { to, .. } => Some((at, to)),
+            _ => None,
+        })
     }
 
     pub(super) fn stands(&self, at: usize) -> bool {
@@ -274,13 +332,11 @@ impl Authority {
 
     /// Every removal, standing or not.
     pub(super) fn removals(&self) -> impl ExactSizeIterator<Item = usize> {
-        self.ordered.keys().copied()
+        self.concurrent.keys().copied()
     }
 
     pub(super) fn successions_of(&self, key: AuthorKey) -> usize {
-        self.removals_naming(key)
-            .filter(|at| matches!(self.statements[*at].act, Act::Succession { .. }))
-            .count()
+        self.successors(key).count()
     }
 
     /// Returns true if a standing removal would end this right, were `key` to gain it by a join.
@@ -338,7 +394,7 @@ impl Authority {
     /// Evaluates the statements in `past`. The outcome is only guaranteed to be correct for `wanted`, because only the
     /// statements on which those depend are evaluated.
     fn outcome_within(&self, wanted: impl IntoIterator<Item = usize>, past: &Closure) -> Cow<'_, Outcome> {
-        if self.pivots.iter().all(|pivot| past.contains(*pivot)) {
+        if matches!(past, Closure::All) || self.pivots.iter().all(|pivot| past.contains(*pivot)) {
             return Cow::Borrowed(&self.outcome);
         }
         let (mut open, mut relevant) = (Vec::from_iter(wanted), BTreeSet::new());
@@ -391,7 +447,8 @@ impl Authority {
 
     /// Returns true if either statement is in the causal past of the other.
     fn is_ordered(&self, removal: usize, other: usize) -> bool {
-        self.ordered.get(&removal).is_some_and(|ordered| ordered.contains(other))
+        other != removal
+            && self.concurrent.get(&removal).is_some_and(|concurrent| !concurrent.contains(other))
     }
 
     fn is_live(&self, outcome: &Outcome, id: TitleId) -> bool {

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::shared::{SharedMap, SharedVec};
 use super::{VerifiedStatement, VoidReason};
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::{STATEMENTS_VOID_MAX, STATEMENTS_WAITING_MAX};
@@ -36,6 +37,8 @@ struct Entry {
     parents: Vec<usize>,
     /// Length of the longest path to the genesis: the same on every node.
     generation: u32,
+    /// True if every earlier position is in the statement's causal past.
+    cites_all: bool,
 }
 
 /// A set of statements and everything they cite, transitively.
@@ -48,18 +51,30 @@ pub(super) enum Closure {
 
 /// A set of positions.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Bits(Vec<u64>);
+pub(super) struct Bits {
+    /// Every position below this one is in the set.
+    below: usize,
+    words: Vec<u64>,
+}
 
 impl Bits {
     pub(super) fn contains(&self, position: usize) -> bool {
-        self.0.get(position / 64).is_some_and(|word| word >> (position % 64) & 1 == 1)
+        position < self.below
+            || self.words.get(position / 64).is_some_and(|word| word >> (position % 64) & 1 == 1)
     }
 
     pub(super) fn insert(&mut self, position: usize) {
-        if self.0.len() <= position / 64 {
-            self.0.resize(position / 64 + 1, 0);
+        if self.words.len() <= position / 64 {
+            self.words.resize(position / 64 + 1, 0);
         }
-        self.0[position / 64] |= 1 << (position % 64);
+        self.words[position / 64] |= 1 << (position % 64);
+    }
+
+    /// The positions below `end` that are not in the set.
+    pub(super) fn complement(&self, end: usize) -> Self {
+        let mut others = Self::default();
+        (self.below..end).filter(|at| !self.contains(*at)).for_each(|at| others.insert(at));
+        others
     }
 }
 
@@ -82,8 +97,8 @@ struct Waiting {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Graph {
-    entries: Vec<Entry>,
-    positions: BTreeMap<StatementId, usize>,
+    entries: SharedVec<Entry>,
+    positions: SharedMap<StatementId, usize>,
     /// Positions that no other statement in effect cites.
     tips: BTreeSet<usize>,
     waiting: BTreeMap<StatementId, Waiting>,
@@ -130,7 +145,7 @@ impl Graph {
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = StatementId> + '_ {
-        self.positions.keys().copied()
+        self.positions.keys()
     }
 
     pub(super) fn void(&self) -> impl Iterator<Item = (StatementId, VoidReason)> + '_ {
@@ -145,9 +160,10 @@ impl Graph {
         parents.iter().for_each(|parent| {
             self.tips.remove(parent);
         });
+        let cites_all = self.tips.is_empty();
         self.tips.insert(position);
         self.positions.insert(statement.id(), position);
-        self.entries.push(Entry { statement, parents, generation: generation.unwrap_or(0) });
+        self.entries.push(Entry { statement, parents, generation: generation.unwrap_or(0), cites_all });
         position
     }
 
@@ -213,12 +229,22 @@ impl Graph {
     pub(super) fn closure_bits(&self, positions: &[usize]) -> Bits {
         let (mut bits, mut open) = (Bits::default(), positions.to_vec());
         while let Some(position) = open.pop() {
-            if !bits.contains(position) {
+            if bits.contains(position) {
+                continue;
+            }
+            if self.cites_all(position) {
+                bits.below = position + 1;
+            } else {
                 bits.insert(position);
                 open.extend(self.parents(position));
             }
         }
         bits
+    }
+
+    /// Returns true if every earlier position is in the statement's causal past.
+    pub(super) fn cites_all(&self, position: usize) -> bool {
+        self.entries[position].cites_all
     }
 
     pub(super) fn parents(&self, position: usize) -> &[usize] {

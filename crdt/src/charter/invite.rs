@@ -99,8 +99,9 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
                 state.joins.push((position, join.member));
             }
         }
+        StatementKind::CloseInvite(close) => update_invite(charter, close.invite),
+        StatementKind::Revoke(revoke) if charter.authority.was_admin(revoke.member) => update_closed(charter),
         StatementKind::Grant(_)
-        | StatementKind::CloseInvite(_)
         | StatementKind::Revoke(_)
         | StatementKind::Succession(_)
         | StatementKind::Frontier(_)
@@ -112,9 +113,16 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
 
 /// Updates which invites are closed, after a removal.
 pub(super) fn update_closed(charter: &mut Charter) {
-    for (id, state) in &mut charter.invites {
-        let is_closed = |at| charter.authority.invite_support(at, &Closure::All).is_empty();
-        state.closed = charter.graph.position(*id).is_none_or(is_closed);
+    charter.invites.clone().keys().for_each(|id| update_invite(charter, id));
+}
+
+fn update_invite(charter: &mut Charter, id: StatementId) {
+    let is_closed = |at| charter.authority.invite_support(at, &Closure::All).is_empty();
+    let closed = charter.graph.position(id).is_none_or(is_closed);
+    if charter.invite(id).is_some_and(|state| state.closed != closed)
+        && let Some(state) = charter.invites.get_mut(&id)
+    {
+        state.closed = closed;
     }
 }
 
@@ -211,6 +219,20 @@ impl JoinRefused {
 }
 
 impl Charter {
+    /// The invites that are closed here and open in `before`, of which this charter is an extended copy.
+    pub(crate) fn closed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a InviteState> {
+        let closed = self.invites.unshared(&before.invites).filter(|(_, state)| state.closed);
+        closed.filter_map(|(id, _)| before.invite(*id)).filter(|state| !state.closed)
+    }
+
+    /// The invites by which `key` has joined, including by joins that are struck.
+    pub(crate) fn invites_used_by(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
+        self.authority.links_of(key).filter_map(|at| match self.graph.statement(at).kind() {
+            StatementKind::Join(join) => Some(join.invite),
+            _ => None,
+        })
+    }
+
     /// Returns true if `member` has the right that this invite gives. False while the invite is unknown.
     pub fn has_joined(&self, member: AuthorKey, invite: StatementId) -> bool {
         self.invite(invite).is_some_and(|state| {

@@ -36,6 +36,16 @@ pub(crate) struct WriteOff {
     pub(crate) is_forced: bool,
 }
 
+/// The admins' markers by ID, each read as a write-off. An ID is a hash, so only a lookup shows which ones are.
+#[derive(Debug, Default)]
+pub(crate) struct WriteOffs(BTreeMap<[u8; 16], WriteOff>);
+
+impl WriteOffs {
+    pub(crate) fn of(&self, member: AuthorKey) -> Option<&WriteOff> {
+        if self.0.is_empty() { None } else { self.0.get(&marker_id(WRITE_OFF, member)) }
+    }
+}
+
 /// A revocation from all spaces.
 pub(crate) struct Revocation {
     pub(crate) member: AuthorKey,
@@ -85,37 +95,28 @@ impl Charter {
 
     /// The standing markers, each with the position of its statement.
     fn markers(&self) -> impl Iterator<Item = (usize, &Accepted)> {
-        let has_markers = |at: &usize| {
-            self.entries(*at).first().is_some_and(|entry| entry.seq == 0) && self.authority.stands(*at)
-        };
-        (0..self.len())
-            .filter(has_markers)
-            .flat_map(|at| self.entries(at).iter().map(move |entry| (at, entry)))
+        let standing = self.markers.iter().copied().filter(|at| self.authority.stands(*at));
+        standing.flat_map(|at| self.entries(at).iter().map(move |entry| (at, entry)))
     }
 
     /// The last write-off of each member.
-    pub(crate) fn write_offs(&self) -> BTreeMap<AuthorKey, WriteOff> {
+    pub(crate) fn write_offs(&self) -> WriteOffs {
         let mut markers = Vec::from_iter(self.markers().filter(|(at, _)| self.authority.is_by_admin(*at)));
-        if markers.is_empty() {
-            return BTreeMap::new();
-        }
         markers.sort_by_key(|(at, _)| self.graph.rank(*at));
-        let members =
-            BTreeMap::from_iter(self.nodes().map(|member| (marker_id(WRITE_OFF, member.key), member.key)));
         let read = |(at, entry): (usize, &Accepted)| {
             let (fields, time) = (u128::from_be_bytes(entry.hash), self.graph.statement(at).time);
-            Some((
-                *members.get(&entry.item.0)?,
-                WriteOff { counter: fields as u64, time, is_forced: fields >> 64 == 1 },
-            ))
+            (entry.item.0, WriteOff { counter: fields as u64, time, is_forced: fields >> 64 == 1 })
         };
-        markers.into_iter().filter_map(read).collect()
+        WriteOffs(markers.into_iter().map(read).collect())
     }
 
     pub(crate) fn revocations_from_all_spaces(&self) -> Vec<Revocation> {
         // The statements of one plan have the same issuer and time.
         let plan = |at| (self.graph.statement(at).issuer, self.graph.statement(at).time);
         let marked = BTreeSet::from_iter(self.markers().map(|(at, entry)| (plan(at), entry.item.0)));
+        if marked.is_empty() {
+            return Vec::new();
+        }
         let read = |at| {
             let StatementKind::Revoke(revoke) = self.graph.statement(at).kind() else { return None };
             let (issuer, time) = plan(at);
@@ -131,10 +132,7 @@ impl Charter {
     /// Returns true if another space's revocation applies here: its issuer is an admin, and the member was not granted since.
     /// It never applies to an admin, who may be the more senior here.
     pub(crate) fn is_subject_to(&self, revocation: &Revocation) -> bool {
-        let mut admins = self
-            .members()
-            .filter(|member| self.is_admin(member.key))
-            .flat_map(|member| self.lineage(member.key));
+        let mut admins = self.admins().flat_map(|key| self.lineage(key));
         let mut later = self
             .statements()
             .filter(|statement| statement.time > revocation.time && self.stands(statement.id()));

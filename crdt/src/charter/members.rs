@@ -1,9 +1,10 @@
 //! The members of a space and the statements that admitted them.
 
 use super::authority::TitleId;
-use super::{Charter, Label, Right, StatementKind};
+use super::{Charter, Label, Right, StatementKind, covers};
 use crate::id::{AuthorKey, StatementId};
 use crate::time::WallTime;
+use std::collections::BTreeSet;
 
 /// The way in which a member was first admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,9 +55,79 @@ impl Charter {
 
     /// `key` and the keys whose titles it inherited.
     #[must_use]
-    pub fn lineage(&self, key: AuthorKey) -> std::collections::BTreeSet<AuthorKey> {
+    pub fn lineage(&self, key: AuthorKey) -> BTreeSet<AuthorKey> {
         let chains = self.authority.given(key).iter().flat_map(|title| &self.authority.title(*title).chain);
         chains.map(|holder| holder.key).collect()
+    }
+
+    /// Looks up a key that runs a node, or was admitted once and has no right left.
+    pub(crate) fn node_or_former(&self, key: AuthorKey) -> Option<Member> {
+        match self.member(key) {
+            Some(member) => Some(member).filter(|_| !self.is_offline_key(key)),
+            None => member(self, key, self.authority.given(key)),
+        }
+    }
+
+    /// These keys, and all that any chain of successions leads to from them.
+    pub(super) fn with_successors(&self, keys: impl IntoIterator<Item = AuthorKey>) -> BTreeSet<AuthorKey> {
+        let (mut open, mut found) = (Vec::from_iter(keys), BTreeSet::new());
+        while let Some(key) = open.pop() {
+            if found.insert(key) {
+                open.extend(self.authority.successors(key).map(|(_, successor)| successor));
+            }
+        }
+        found
+    }
+
+    /// Returns true if a succession by `key` stands.
+    pub(crate) fn has_rotated(&self, key: AuthorKey) -> bool {
+        self.authority.successors(key).any(|(at, _)| self.authority.stands(at))
+    }
+
+    /// The members whose first admission one of `keys` granted, invited or witnessed, sorted.
+    pub(crate) fn admitted_through(&self, keys: &BTreeSet<AuthorKey>) -> Vec<AuthorKey> {
+        let statements = keys.iter().filter_map(|key| self.admissions.get(key)).flat_map(|own| own.iter());
+        let admitted = statements.filter_map(|at| self.admitted_by(self.graph.statement(*at).id()));
+        let members = self.with_successors(admitted).into_iter().filter_map(|key| self.member(key));
+        let is_through = |member: &Member| match member.admitted {
+            Admitted::Founder => false,
+            Admitted::Granted { by, .. } => keys.contains(&by),
+            Admitted::Joined { invited_by, witness, .. } => {
+                keys.contains(&invited_by) || keys.contains(&witness)
+            }
+        };
+        members.filter(is_through).map(|member| member.key).collect()
+    }
+
+    /// The keys that a grant or join admitted under this name, and their successors.
+    pub(crate) fn keys_named(&self, name: &str) -> BTreeSet<AuthorKey> {
+        self.with_successors(self.graph.statements().filter_map(|statement| match statement.kind() {
+            StatementKind::Grant(grant) => (grant.name.as_ref()?.as_str() == name).then_some(grant.member),
+            StatementKind::Join(join) => (join.name.as_str() == name).then_some(join.member),
+            _ => None,
+        }))
+    }
+
+    /// The keys that were ever admitted and start with these hexadecimal digits.
+    pub(crate) fn keys_starting_with(&self, digits: &str) -> impl Iterator<Item = AuthorKey> {
+        let keys =
+            format!("{digits:0<64}").parse().into_iter().flat_map(|first| self.authority.keys_from(first));
+        keys.take_while(move |key| key.to_string().starts_with(digits))
+    }
+
+    /// The admins of the whole space, sorted.
+    pub(crate) fn admins(&self) -> impl Iterator<Item = AuthorKey> {
+        self.authority.admin_keys().filter(|key| self.is_admin(*key))
+    }
+
+    /// The keys that have a right here that they lack in `other`, sorted. One charter must be an extended copy of the
+    /// other.
+    pub(crate) fn with_more_rights_than(&self, other: &Self) -> Vec<AuthorKey> {
+        let has_more = |key: &AuthorKey| {
+            let others = other.rights_of(*key);
+            self.rights_of(*key).iter().any(|right| !covers(&others, right.role, right.prefix.as_ref()))
+        };
+        self.authority.keys_changed_from(&other.authority).filter(has_more).collect()
     }
 
     /// The name in each statement that admitted `key` or its predecessors.

@@ -161,7 +161,7 @@ impl Charter {
     /// Returns true if the space has a retention policy or an erasure, or ever had. Releases before 0.3.0 cannot read it.
     #[must_use]
     pub fn has_retention_formats(&self) -> bool {
-        !self.retention.is_empty()
+        self.retention.values().next().is_some()
     }
 
     /// The standing statements about retention, in the order of [`Charter::log`].
@@ -173,7 +173,12 @@ impl Charter {
     /// The latest standing policy.
     #[must_use]
     pub fn retention_policy(&self) -> Option<&RetentionPolicy> {
-        self.retention_log().rev().find_map(|(_, kind)| match kind {
+        self.standing_policies().next_back()
+    }
+
+    fn standing_policies(&self) -> impl DoubleEndedIterator<Item = &RetentionPolicy> {
+        let standing = self.policies.values().filter(|at| self.authority.stands(**at));
+        standing.filter_map(|at| match self.graph.statement(*at).kind() {
             StatementKind::Retention(policy) => Some(policy),
             _ => None,
         })
@@ -187,7 +192,8 @@ impl Charter {
         let holder = |named: &AuthorKey| match self.is_member(*named) {
             true => Some(*named),
             false => {
-                self.authority.keys().find(|key| self.is_member(*key) && self.lineage(*key).contains(named))
+                let mut heirs = self.with_successors([*named]).into_iter();
+                heirs.find(|key| self.is_member(*key) && self.lineage(*key).contains(named))
             }
         };
         named
@@ -199,14 +205,8 @@ impl Charter {
 
     /// The keys that have been keepers under an expiry rule.
     pub(crate) fn expiring_keepers(&self) -> BTreeSet<AuthorKey> {
-        let mut keys = BTreeSet::new();
-        for (_, kind) in self.retention_log() {
-            if let StatementKind::Retention(policy) = kind
-                && !policy.expiry.is_empty()
-            {
-                keys.extend(&policy.keepers);
-            }
-        }
+        let expiring = self.standing_policies().filter(|policy| !policy.expiry.is_empty());
+        let mut keys = BTreeSet::from_iter(expiring.flat_map(|policy| &policy.keepers).copied());
         if !keys.is_empty() {
             keys.extend(self.keepers().into_iter().flat_map(|keeper| self.lineage(keeper)));
         }
@@ -230,7 +230,7 @@ impl Charter {
     /// The standing erasures, oldest first, each with the changes that it lists.
     pub(crate) fn erasures(
         &self,
-    ) -> impl Iterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {
+    ) -> impl DoubleEndedIterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {
         self.retention_log().filter_map(|(at, kind)| {
             let StatementKind::Erasure(erasure) = kind else { return None };
             let entries = self.frontiers.get(&at)?.iter().flat_map(|part| self.entries(*part));

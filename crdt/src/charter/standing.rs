@@ -113,6 +113,11 @@ impl Charter {
         self.authority.revision()
     }
 
+    /// A counter that increases unless the new statements affected only the keys and invites that they name.
+    pub(crate) fn evaluations(&self) -> usize {
+        self.authority.evaluations()
+    }
+
     /// The standing revocations, closes and successions.
     #[must_use]
     pub fn removals(&self) -> BTreeSet<StatementId> {

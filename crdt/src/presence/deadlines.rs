@@ -42,8 +42,10 @@ impl Deadlines {
         }
     }
 
-    /// Drops the checks of all keys not in `members`.
-    pub(super) fn keep_only(&mut self, members: &BTreeSet<AuthorKey>) {
-        self.0.retain(|(_, author)| members.contains(author));
+    /// Drops the check of a member.
+    pub(super) fn cancel(&mut self, author: AuthorKey, sighting: &Sighting) {
+        if let Some(at) = sighting.check_at {
+            self.0.remove(&(at, author));
+        }
     }
 }

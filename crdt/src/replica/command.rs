@@ -72,8 +72,8 @@ pub enum Command {
     /// Syncs with every connected member now. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     CheckFreshness,
-    /// Shares the charter, in [`Action::Charter`](super::Action::Charter).
+    /// Shares the charter and reports on some members, in [`Action::Charter`](super::Action::Charter).
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Charter,
+    Charter(super::selection::Selection),
 }

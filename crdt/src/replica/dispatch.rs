@@ -231,9 +231,9 @@ impl Core {
             }
             Command::AssumeSynced => self.spaces.require_mut(space)?.freshness.finish(),
             Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
-            Command::Charter => {
-                step.actions.push(Action::Charter(ticket, self.space(space)?.charter.clone()))
-            }
+            Command::Charter(selection) => step
+                .actions
+                .push(Action::Charter(ticket, self.reporter().select(self.now, space, selection)?)),
             Command::Retention => {
                 let status = self.space(space)?.retention_status(self.now, self.identity.key());
                 step.actions.push(Action::Retention(space, Box::new(status)));

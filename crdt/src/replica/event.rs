@@ -201,7 +201,21 @@ pub enum Action {
     NextBase(RequestTicket, Vec<ChangeHash>),
     /// The result of [`Command::Charter`]. It is valid if the reply in the same step reports success.
     #[doc(hidden)]
-    Charter(RequestTicket, std::sync::Arc<crate::charter::Charter>),
+    Charter(RequestTicket, super::selection::Selected),
+    /// A key has become a member of one space, or is one no longer. Only a replica that was asked to emits it.
+    #[doc(hidden)]
+    Member {
+        /// The space's topic.
+        topic: Topic,
+        /// The key.
+        key: AuthorKey,
+        /// Its name in the charter.
+        name: Option<crate::charter::Label>,
+        /// It is now a member of this space.
+        is_here: bool,
+        /// It is now a member of any of this node's spaces.
+        is_anywhere: bool,
+    },
     /// The state of a space's copy has changed. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Freshness(SpaceId, super::freshness::FreshnessReport),

@@ -7,6 +7,7 @@ use super::effect::Refusal;
 use super::members::peers::Peers;
 use super::options::Options;
 use super::recovery::{Incident, IncidentKind, Recovery};
+use super::selection::{Selected, Selection};
 use super::space::Space;
 use super::spaces::Spaces;
 use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
@@ -134,6 +135,17 @@ impl Reporter<'_> {
     pub(super) fn former_members(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.spaces.require(id)?;
         Ok(space.charter.former_members().map(|member| self.member_report(now, space, member)).collect())
+    }
+
+    pub(super) fn select(&self, now: Moment, id: SpaceId, selection: Selection) -> Result<Selected, Refusal> {
+        let space = self.spaces.require(id)?;
+        let keys = selection.keys_in(space, self.spaces);
+        let members = keys.into_iter().filter_map(|key| space.charter.node_or_former(key));
+        Ok(Selected {
+            charter: space.charter.clone(),
+            reports: members.map(|member| self.member_report(now, space, member)).collect(),
+            refused: space.all_spaces.refused().clone(),
+        })
     }
 
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {

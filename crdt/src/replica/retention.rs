@@ -38,7 +38,7 @@ use self::receipts::Receipts;
 pub(super) use self::tick::tick;
 use self::work::{Candidate, Work};
 use super::step::Step;
-use crate::charter::{Charter, RetentionPolicy};
+use crate::charter::{Charter, RetentionPolicy, StatementKind};
 use crate::codec::Signable;
 use crate::exchange::Signed;
 use crate::exchange::retention::BaselineId;
@@ -133,7 +133,8 @@ impl Retention {
         if !charter.has_retention_formats() {
             return Ok(retention);
         }
-        retention.read_terms(charter);
+        retention.read_erasures(charter);
+        retention.read_policy(charter);
         retention.state = readable(Kind::State.read(store, index, &[]), faults)?.unwrap_or_default();
         retention.installed = readable(Signed::installed(store, charter.space(), index), faults)?;
         if let Some(header) = &retention.installed {
@@ -158,11 +159,18 @@ impl Retention {
         self.terms.is_enabled
     }
 
-    fn read_terms(&mut self, charter: &Charter) {
-        let terms = &mut self.terms;
-        if !terms.erasures.ids().eq(charter.erasures().map(|(id, ..)| id)) {
-            terms.erasures = Arc::new(Erasures::of(charter));
+    /// Indexes all erasures again if they have changed, and returns true if so.
+    fn read_erasures(&mut self, charter: &Charter) -> bool {
+        let is_changed = !self.terms.erasures.ids().eq(charter.erasures().map(|(id, ..)| id));
+        if is_changed {
+            self.terms.erasures = Arc::new(Erasures::of(charter));
         }
+        is_changed
+    }
+
+    /// Reads the terms other than the erasures.
+    fn read_policy(&mut self, charter: &Charter) {
+        let terms = &mut self.terms;
         (terms.is_enabled, terms.keepers) = (true, charter.keepers());
         if terms.policy.as_ref() != charter.retention_policy() {
             self.expiry = expiry::Expiry::default();
@@ -173,20 +181,34 @@ impl Retention {
             digest(fields.fold(Signable::new("starling/retention-context"), |all, field| all.bytes(&field)));
     }
 
-    /// Handles new statements. `has_data` is true if the store holds documents. Returns true if there is a new erasure.
+    /// Handles new statements. `added` lists them, unless they may have affected earlier ones. `has_data` is true if
+    /// the store holds documents. Returns true if there is a new erasure.
     pub(super) fn on_statements(
         &mut self,
         step: &mut Step<'_>,
         index: SpaceIndex,
         charter: &Charter,
+        added: Option<&[StatementId]>,
         has_data: bool,
     ) -> bool {
         if !charter.has_retention_formats() {
             return false;
         }
-        let (context, erasures) = (self.terms.context, self.terms.erasures.clone());
-        self.read_terms(charter);
-        let is_erasure = !erasures.ids().eq(self.terms.erasures.ids());
+        let context = self.terms.context;
+        let is_standing_erasure = |id: &&StatementId| {
+            charter.statement(**id).is_some_and(|new| matches!(new.kind(), StatementKind::Erasure(_)))
+                && charter.stands(**id)
+        };
+        let added = added.map(|added| Vec::from_iter(added.iter().filter(is_standing_erasure).copied()));
+        let is_erasure = match (added.as_deref(), charter.erasures().next_back()) {
+            (Some([]), _) => false,
+            (Some([new]), Some((last, erasure, entries))) if *new == last => {
+                Arc::make_mut(&mut self.terms.erasures).push(last, erasure, entries);
+                true
+            }
+            _ => self.read_erasures(charter),
+        };
+        self.read_policy(charter);
         self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
         self.take_over_erasures(charter);
         self.save(step, index);

@@ -425,6 +425,20 @@ impl Space {
     pub(super) fn members_changed(&mut self, now: Moment) {
         let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
         self.presence.set_members(now, members);
+        self.read_markers();
+    }
+
+    /// Like [`Self::members_changed`], if no other key is affected.
+    pub(super) fn member_changed(&mut self, now: Moment, key: AuthorKey) {
+        if self.charter.is_member(key) && !self.charter.is_offline_key(key) {
+            self.presence.add_member(now, key);
+        } else {
+            self.presence.remove_member(key);
+        }
+    }
+
+    /// Reads the write-offs and the revocations from all spaces.
+    pub(super) fn read_markers(&mut self) {
         self.presence.set_write_offs(self.charter.write_offs());
         self.all_spaces.read(&self.charter);
     }

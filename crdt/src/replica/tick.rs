@@ -21,11 +21,9 @@ impl Core {
         self.rekey_tick(step);
         step.attempt(|step| self.forks_tick(step));
         self.membership().tick(step);
-        if let Some(memberships) = self.peers.update_members(step, &self.spaces) {
+        if let Some(memberships) = self.peers.update_members(step, &self.spaces, self.anti_entropy.peers()) {
             super::authority::all_spaces::update(&mut self.spaces);
-            for peer in Vec::from_iter(self.anti_entropy.peers().keys().copied()) {
-                self.set_memberships(peer, memberships.get(&peer).copied().unwrap_or(0));
-            }
+            memberships.into_iter().for_each(|(peer, count)| self.set_memberships(peer, count));
         }
         self.peers.tick(step, &mut self.rng);
         self.server.tick(step, &self.spaces, &mut self.peers);

@@ -5,8 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::charter::Accepted;
-use crate::charter::Charter;
+use crate::charter::{Accepted, Charter, Erasure};
 use crate::document::{Annotation, Commit, Document, Edit, EditError, Json};
 use crate::history::{Frontier, ItemKey};
 use crate::id::ChangeHash;
@@ -46,15 +45,23 @@ pub(crate) struct Erasures {
 impl Erasures {
     pub(crate) fn of(charter: &Charter) -> Self {
         let mut index = Self::default();
-        for (id, erasure, entries) in charter.erasures() {
-            for entry in entries {
-                index.documents.insert(entry.item.document(), index.all.len());
-                let last = index.items.entry((entry.item, index.all.len())).or_default();
-                *last = entry.seq.max(*last);
-            }
-            index.all.push((id, erasure.height));
-        }
+        charter.erasures().for_each(|(id, erasure, entries)| index.push(id, erasure, entries));
         index
+    }
+
+    /// Adds an erasure that is later than all others.
+    pub(crate) fn push<'a>(
+        &mut self,
+        id: StatementId,
+        erasure: &Erasure,
+        entries: impl Iterator<Item = &'a Accepted>,
+    ) {
+        for entry in entries {
+            self.documents.insert(entry.item.document(), self.all.len());
+            let last = self.items.entry((entry.item, self.all.len())).or_default();
+            *last = entry.seq.max(*last);
+        }
+        self.all.push((id, erasure.height));
     }
 
     pub(crate) fn ids(&self) -> impl DoubleEndedIterator<Item = StatementId> {

@@ -81,6 +81,15 @@ impl Outlet {
                     self.network.set_members(&members);
                 }
                 Action::TopicMembers(members) => self.network.set_topic_members(members),
+                Action::Member { topic, key, name, is_here, is_anywhere } => {
+                    if let Some(name) = name {
+                        crate::telemetry::remember_first_name(key, name);
+                    }
+                    if !is_anywhere {
+                        self.shared.state().logged_states.remove(&key);
+                    }
+                    self.network.set_member(topic, key, is_here, is_anywhere);
+                }
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
                 Action::SavedEntries(space, saved) => self.handle.entries().file().set(space, saved),
                 Action::Synced(space) => self.handle.entries().on_synced(space),

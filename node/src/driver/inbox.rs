@@ -6,14 +6,13 @@
 //! which anti-entropy recovers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use starling_crdt::charter::Charter;
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, SpaceId};
+use starling_crdt::internal::Selected;
 use starling_crdt::limits::STEP_BYTES_MAX;
 use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
@@ -30,7 +29,7 @@ pub(crate) struct Caller {
     /// Receives the next base of a put, if there is one, before the reply.
     pub(crate) next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
     /// Receives the charter, if the command asks for it, before the reply.
-    pub(crate) charter: Option<oneshot::Sender<Arc<Charter>>>,
+    pub(crate) charter: Option<oneshot::Sender<Selected>>,
 }
 
 impl From<ReplySender> for Caller {
@@ -286,7 +285,7 @@ impl Inbox {
     }
 
     /// Delivers a charter, if its caller is still waiting.
-    pub(crate) fn send_charter(&self, ticket: RequestTicket, charter: Arc<Charter>) {
+    pub(crate) fn send_charter(&self, ticket: RequestTicket, charter: Selected) {
         let waiting = self.state().replies.get_mut(&ticket).and_then(|caller| caller.charter.take());
         if let Some(waiting) = waiting {
             waiting.send(charter).ok();

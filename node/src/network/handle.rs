@@ -135,6 +135,11 @@ impl NetworkHandle {
         self.members.replace_by_topic(members);
     }
 
+    /// Updates one key in both kinds of list: it is a member of the topic's space or not, and of any space or none.
+    pub(crate) fn set_member(&self, topic: Topic, key: AuthorKey, is_here: bool, is_anywhere: bool) {
+        self.members.set(topic, key, is_here, is_anywhere);
+    }
+
     /// Tries to connect to a member, directly or through a relay. Success shows as [`super::Event::PeerUp`].
     ///
     /// # Errors

@@ -1,20 +1,28 @@
 //! The members of this node's spaces, shared by the parts of the network that serve members only.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use libp2p::PeerId;
-use starling_crdt::id::AuthorKey;
+use starling_crdt::id::{AuthorKey, Topic};
 
 use super::peer;
 use super::topics::TopicMembers;
 
-/// The current members. Clones share the set, which is only ever replaced whole, so a poisoned lock is harmless.
+/// The current members. Clones share the set. No update can stop halfway, so a poisoned lock is harmless.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Members {
     all: Arc<RwLock<BTreeSet<PeerId>>>,
-    /// The latest list for each topic, until the network task takes it.
-    by_topic: Arc<Mutex<Option<TopicMembers>>>,
+    by_topic: Arc<Mutex<Updates>>,
+}
+
+/// The updates that the network task has not taken yet.
+#[derive(Debug, Default)]
+pub(super) struct Updates {
+    /// The latest list for each topic.
+    pub(super) lists: Option<TopicMembers>,
+    /// The keys that have changed since, each with whether it is a member.
+    pub(super) keys: BTreeMap<(Topic, AuthorKey), bool>,
 }
 
 impl Members {
@@ -28,10 +36,21 @@ impl Members {
     }
 
     pub(super) fn replace_by_topic(&self, members: TopicMembers) {
-        *self.by_topic.lock().unwrap_or_else(PoisonError::into_inner) = Some(members);
+        let mut updates = self.by_topic.lock().unwrap_or_else(PoisonError::into_inner);
+        *updates = Updates { lists: Some(members), keys: BTreeMap::new() };
     }
 
-    pub(super) fn take_by_topic(&self) -> Option<TopicMembers> {
-        self.by_topic.lock().unwrap_or_else(PoisonError::into_inner).take()
+    pub(super) fn set(&self, topic: Topic, key: AuthorKey, is_here: bool, is_anywhere: bool) {
+        self.by_topic.lock().unwrap_or_else(PoisonError::into_inner).keys.insert((topic, key), is_here);
+        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        if is_anywhere {
+            all.insert(peer::peer_id(&key))
+        } else {
+            all.remove(&peer::peer_id(&key))
+        };
+    }
+
+    pub(super) fn take_by_topic(&self) -> Updates {
+        std::mem::take(&mut self.by_topic.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

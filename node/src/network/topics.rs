@@ -79,6 +79,11 @@ impl Topics {
         self.is_stale = true;
     }
 
+    pub(super) fn set_member(&mut self, topic: Topic, key: AuthorKey, is_member: bool) {
+        let members = self.members.get_or_insert_default().entry(topic).or_default();
+        self.is_stale |= if is_member { members.insert(key) } else { members.remove(&key) };
+    }
+
     pub(super) fn connected(&mut self, peer: AuthorKey) {
         self.neighbours.entry(peer).or_default();
         self.is_stale = true;
@@ -107,15 +112,22 @@ impl Topics {
         if !std::mem::take(&mut self.is_stale) {
             return None;
         }
-        let hosts =
-            BTreeSet::from_iter(self.held.iter().flat_map(|topic| self.members_of(topic)).flatten().copied());
-        self.old.retain(|peer| hosts.contains(peer) || self.neighbours.contains_key(peer));
+        let mut spaces =
+            Vec::from_iter(self.held.iter().filter_map(|topic| self.members.as_ref()?.get(topic)));
+        spaces.sort_by_key(|members| std::cmp::Reverse(members.len()));
+        self.old.retain(|peer| {
+            self.neighbours.contains_key(peer) || spaces.iter().any(|members| members.contains(peer))
+        });
+        // The size of a large space that has the members of all others.
+        let shared_size = spaces.split_first().and_then(|(largest, others)| {
+            let is_shared =
+                largest.len() >= LARGE_MEMBERS_MIN && others.iter().all(|members| members.is_subset(largest));
+            is_shared.then_some(largest.len())
+        });
         let is_public = |topic: &&Topic| {
-            let is_shared_by_all =
-                |members: &BTreeSet<_>| members.len() == hosts.len().max(LARGE_MEMBERS_MIN);
             self.members.is_none()
                 || self.held.len() == 1
-                || self.members_of(topic).is_some_and(is_shared_by_all)
+                || self.members_of(topic).is_some_and(|members| Some(members.len()) == shared_size)
         };
         let public = self.held.iter().filter(|_| !self.is_leaf).filter(is_public);
         let public = Vec::from_iter(public.take(TOPICS_MAX));
@@ -135,7 +147,7 @@ impl Topics {
             !self.is_leaf
                 && self.held.len() <= LISTED_SPACES_MAX
                 && self.members_of(topic).is_some_and(|members| {
-                    !members.is_empty() && !members.iter().any(|member| self.neighbours.contains_key(member))
+                    !members.is_empty() && !self.neighbours.keys().any(|peer| members.contains(peer))
                 })
         };
         new.listed = self.held.iter().filter(is_cut_off).chain(public).copied().collect();

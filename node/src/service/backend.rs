@@ -16,6 +16,7 @@ use std::{
 
 use starling_api::Code;
 use starling_crdt::charter::Charter;
+use starling_crdt::internal::{Selected, Selection};
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
@@ -427,8 +428,16 @@ impl Backend {
     }
 
     pub(super) async fn charter(&self, space: SpaceId) -> Result<Arc<Charter>, ServiceError> {
+        Ok(self.select(space, Selection::default()).await?.charter)
+    }
+
+    pub(super) async fn select(
+        &self,
+        space: SpaceId,
+        selection: Selection,
+    ) -> Result<Selected, ServiceError> {
         let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
-        let charter = self.handle.charter(space).await;
+        let charter = self.handle.charter(space, selection).await;
         charter.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
     }
 

@@ -19,12 +19,12 @@ use starling_api::{
     charter::{CharterChange, Grant, Revoke, Statements, Submitted},
     space::Role,
 };
-use starling_crdt::charter::StatementKind;
 use starling_crdt::{
     admin::{Plan, PlanError, Planner, Removal},
-    charter::{self, Admitted, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
+    charter::{self, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
     feature::Feature,
     id::{AuthorKey, SpaceId, StatementId},
+    internal::{admitted_through, is_superseded},
     replica::Command,
 };
 
@@ -34,7 +34,7 @@ use super::{
     access::Part,
     backend::Backend,
     refused, report,
-    roster::{PREFIX_DIGITS_MIN, Roster},
+    roster::{PREFIX_DIGITS_MIN, Roster, complete_names},
 };
 
 /// Statements given to the replica at once, so that a revocation with many frontier parts does not delay writes.
@@ -58,6 +58,15 @@ impl Service {
         // To a node that is cut off, every member is away.
         let need = if request.away_for_s.is_some() { Need::Recent } else { Need::Member };
         let needs_sync = !request.allow_stale && !request.dry_run;
+        let texts = Vec::from_iter(request.members.iter().chain(&request.issuer).cloned());
+        let needs_all = request.away_for_s.is_some();
+        let roster = || async {
+            if needs_all {
+                Roster::load(node, space).await
+            } else {
+                Roster::select(node, space, &texts).await
+            }
+        };
         let plan = move |planner: &Planner<'_>, roster: &Roster| plan_removal(planner, roster, &request);
         let freshness = node.freshness();
         if needs_sync {
@@ -70,7 +79,7 @@ impl Service {
                 )
                 .await;
             if first.is_err() || node.retention(space).await?.policy.is_some() {
-                let preview = signing.preview().change(node, space, plan.clone()).await?;
+                let preview = signing.preview().change(node, space, roster().await?, plan.clone()).await?;
                 first.or_else(|error| if preview.statements.is_empty() { Ok(()) } else { Err(error) })?;
                 let keepers =
                     preview.keepers.iter().map(|keeper| key(&keeper.key)).collect::<Result<Vec<_>, _>>()?;
@@ -86,7 +95,7 @@ impl Service {
                 }
             }
         }
-        signing.change(node, space, plan).await
+        signing.change(node, space, roster().await?, plan).await
     }
 
     /// Gives a key a right, in addition to those it has. This also readmits a revoked key.
@@ -94,10 +103,8 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        let refused = node.recovery(space).await.refused;
-        signing
-            .change(node, space, move |planner, roster| plan_grant(planner, roster, request, &refused))
-            .await
+        let roster = Roster::select(node, space, std::slice::from_ref(&request.member)).await?;
+        signing.change(node, space, roster, move |planner, roster| plan_grant(planner, roster, request)).await
     }
 
     /// Adds statements that were signed elsewhere, up to the first one that is not authorised.
@@ -146,9 +153,16 @@ impl Signing {
         self,
         node: &Backend,
         space: SpaceId,
+        roster: Roster,
         plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned + Send + 'static,
     ) -> Result<CharterChange, ServiceError> {
-        let (mut change, Signed { applied, drafts }) = self.run(node, space, plan).await?;
+        let (mut change, drafts) = self.plan(node, space, roster, plan).await?;
+        // A removal drops a member's heartbeat, and with it the name.
+        let CharterChange { members, revoked, granted, equals, unordered, senior, keepers, admitted, .. } =
+            &mut change;
+        let lists = [members, revoked, granted, equals, unordered, senior, keepers, admitted];
+        complete_names(node, space, Vec::from_iter(lists.into_iter().flatten())).await?;
+        let Signed { applied, drafts } = self.sign(node, space, drafts).await?;
         (change.applied, change.drafts) = (applied, drafts);
         Ok(change)
     }
@@ -169,6 +183,17 @@ impl Signing {
         roster: Roster,
         plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned<T> + Send + 'static,
     ) -> Result<(T, Signed), ServiceError> {
+        let (summary, drafts) = self.plan(node, space, roster, plan).await?;
+        Ok((summary, self.sign(node, space, drafts).await?))
+    }
+
+    async fn plan<T: Send + 'static>(
+        &self,
+        node: &Backend,
+        space: SpaceId,
+        roster: Roster,
+        plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned<T> + Send + 'static,
+    ) -> Planned<T> {
         let (issuer, now) = (self.issuer.unwrap_or(node.key()), node.handle.clock().now().wall);
         let (own, charter) = (node.key(), node.charter(space).await?);
         let planned = node.run_blocking(move |reader| {
@@ -183,39 +208,39 @@ impl Signing {
             }
             plan(&planner, &roster)
         });
-        let (summary, drafts) = planned.await??;
+        planned.await?
+    }
+
+    async fn sign(self, node: &Backend, space: SpaceId, drafts: Vec<Draft>) -> Result<Signed, ServiceError> {
         if self.dry_run {
-            return Ok((summary, Signed::default()));
+            return Ok(Signed::default());
         }
         if self.issuer.is_some() {
             let drafts = drafts.iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
-            return Ok((summary, Signed { applied: false, drafts: Some(drafts) }));
+            return Ok(Signed { applied: false, drafts: Some(drafts) });
         }
         // Split from the end, so that the removals, which come last, share one commit. If the call is interrupted
         // before that, the frontier parts alone have no effect.
         for chunk in drafts.rchunks(STEP_STATEMENTS).rev() {
             node.command(space, Command::Issue(chunk.to_vec())).await?;
         }
-        Ok((summary, Signed { applied: !drafts.is_empty(), drafts: None }))
+        Ok(Signed { applied: !drafts.is_empty(), drafts: None })
     }
 }
 
-/// A member that this node has `refused` needs a new grant even of a right that it has.
-fn plan_grant(
-    planner: &Planner<'_>,
-    roster: &Roster,
-    request: Grant,
-    refused: &std::collections::BTreeSet<AuthorKey>,
-) -> Planned {
+/// A member that this node has refused needs a new grant even of a right that it has.
+fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned {
     let prefix = request.prefix.map(Prefix::new).transpose().map_err(malformed)?;
     let name = request.name.map(Label::new).transpose().map_err(malformed)?;
     let role = report::role_for_core(request.role.unwrap_or(Role::Writer));
     let member = find_member(planner.charter(), roster, &request.member)?;
     let grant = charter::Grant { member, role, prefix, name };
-    let plan = if refused.contains(&member) { planner.grant_again(grant) } else { planner.grant(grant) }?;
+    let plan =
+        if roster.refused.contains(&member) { planner.grant_again(grant) } else { planner.grant(grant) }?;
     let mut change = describe(&plan, roster, [member]);
     // Older releases understand a grant, unless it cites a revocation or a rotation.
     let stalls_old_releases = !plan.drafts.is_empty()
+        && roster.outdated().next().is_some()
         && planner.charter().statements().any(|statement| statement.amendment().is_some());
     change.outdated = roster.holders(roster.outdated().filter(|_| stalls_old_releases));
     if change.outdated.is_empty() || request.force || request.dry_run {
@@ -297,14 +322,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
     change.stops_pruning = kept.is_empty() && !lost.is_empty();
     change.keepers = roster.holders(lost);
     // Report the remaining members that a revoked one granted, invited or approved, for the operator to review.
-    let admitted = charter.members().filter(|member| match member.admitted {
-        Admitted::Founder => false,
-        Admitted::Granted { by, .. } => removal.members.contains(&by),
-        Admitted::Joined { invited_by, witness, .. } => {
-            removal.members.contains(&invited_by) || removal.members.contains(&witness)
-        }
-    });
-    change.admitted = roster.holders(admitted.map(|member| member.key).filter(remains));
+    change.admitted = roster.holders(admitted_through(charter, &removal.members).into_iter().filter(remains));
     // Ignore the members being revoked, so that they cannot block their revocation by claiming an old version.
     change.outdated = roster.holders(roster.outdated().filter(|key| remains(key) && !plan.drafts.is_empty()));
     change.outdated_absent =
@@ -317,13 +335,13 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
 
 /// Labels the keys of bootstrap secrets in the result. Such a key runs no node, so the roster has no name for it.
 fn name_bootstrap_keys(charter: &Charter, change: &mut CharterChange) {
-    let keys = charter.invites().map(|state| state.invite().invite_key);
-    let keys: Vec<String> = keys
-        .filter(|key| charter.is_offline_key(*key) && !charter.is_admin(*key))
-        .map(|key| key.to_string())
-        .collect();
+    let is_secret = |key| {
+        charter.is_offline_key(key)
+            && !charter.is_admin(key)
+            && charter.invites().any(|state| state.invite().invite_key == key)
+    };
     for holder in change.members.iter_mut().chain(&mut change.revoked) {
-        if keys.contains(&holder.key) {
+        if holder.key.parse().is_ok_and(is_secret) {
             "the bootstrap secret's key".clone_into(&mut holder.name);
         }
     }
@@ -362,14 +380,7 @@ fn describe(
 
 /// Resolves a member's name or key. A key that was replaced by a key rotation matches only in full.
 fn find_member(charter: &Charter, roster: &Roster, text: &str) -> Result<AuthorKey, ServiceError> {
-    let has_rotated = |key| {
-        let mut own = charter
-            .statements()
-            .filter(|statement| statement.issuer == key && charter.stands(statement.id()));
-        !charter.is_member(key)
-            && own.any(|statement| matches!(statement.kind(), StatementKind::Succession(_)))
-    };
-    roster.resolve_unique(charter, text, has_rotated)
+    roster.resolve_unique(charter, text, |key| is_superseded(charter, key))
 }
 
 fn find_statement(
@@ -459,7 +470,7 @@ mod tests {
             adjust(&mut request);
             let record = node.reader.space(space).unwrap();
             let planner = Planner::new(node.store(), &record, node.key, WallTime(0)).unwrap();
-            plan_grant(&planner, &Roster::new([report]), request, &[].into())
+            plan_grant(&planner, &Roster::new([report]), request)
                 .map(|(change, _)| change.outdated.len())
                 .map_err(|error| format!("{error:?}"))
         };

@@ -1,13 +1,16 @@
 //! A space's current and former members, with lookup by name.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use starling_api::{Code, Problem, duration, member::Holder};
 use starling_crdt::{
     charter::Charter,
     feature::Feature,
     id::{AuthorKey, SpaceId},
-    internal::has_had_name,
+    internal::{Selection, has_had_name},
     presence::State,
     replica::MemberReport,
 };
@@ -21,7 +24,9 @@ pub(super) const PREFIX_DIGITS_MIN: usize = 4;
 pub(super) struct Roster {
     members: BTreeMap<AuthorKey, MemberReport>,
     /// These members count as having every feature.
-    forced_write_offs: std::collections::BTreeSet<AuthorKey>,
+    forced_write_offs: BTreeSet<AuthorKey>,
+    /// The members that this node does not sync with. Only [`Self::select`] reads them.
+    pub(super) refused: BTreeSet<AuthorKey>,
 }
 
 impl Roster {
@@ -34,10 +39,28 @@ impl Roster {
         Ok(roster)
     }
 
+    /// Loads only this node, the outdated members and those that `texts` may name.
+    pub(super) async fn select(
+        node: &Backend,
+        space: SpaceId,
+        texts: &[String],
+    ) -> Result<Self, ServiceError> {
+        let mut selection = Selection { keys: [node.key()].into(), outdated: true, ..Selection::default() };
+        for text in texts {
+            match full_key(text) {
+                Some(key) => drop(selection.keys.insert(key)),
+                None => selection.texts.push(text.clone()),
+            }
+        }
+        let selected = node.select(space, selection).await?;
+        Ok(Self { refused: selected.refused, ..Self::new(selected.reports) })
+    }
+
     pub(super) fn new(reports: impl IntoIterator<Item = MemberReport>) -> Self {
         Self {
             members: reports.into_iter().map(|report| (report.member.key, report)).collect(),
             forced_write_offs: [].into(),
+            refused: [].into(),
         }
     }
 
@@ -76,7 +99,7 @@ impl Roster {
         text: &str,
         is_superseded: impl Fn(AuthorKey) -> bool,
     ) -> Result<AuthorKey, ServiceError> {
-        if let Some(key) = text.parse().ok().or_else(|| author_of_peer_id(text)) {
+        if let Some(key) = full_key(text) {
             return Ok(key);
         }
         let matches = |report: &&MemberReport| {
@@ -147,6 +170,28 @@ impl Roster {
             heartbeat.is_some_and(|heartbeat| !Feature::RELEASE_0_2.is_supported_by(&heartbeat.version))
         })
     }
+}
+
+fn full_key(text: &str) -> Option<AuthorKey> {
+    text.parse().ok().or_else(|| author_of_peer_id(text))
+}
+
+/// Looks up the names of the holders that a partial roster could show by key only.
+pub(super) async fn complete_names(
+    node: &Backend,
+    space: SpaceId,
+    holders: Vec<&mut Holder>,
+) -> Result<(), ServiceError> {
+    let with_key = holders.into_iter().filter_map(|holder| Some((holder.key.parse().ok()?, holder)));
+    let unnamed =
+        Vec::from_iter(with_key.filter(|(key, holder)| holder.name == report::holder(*key, &[]).name));
+    if !unnamed.is_empty() {
+        let selection =
+            Selection { keys: unnamed.iter().map(|(key, _)| *key).collect(), ..Selection::default() };
+        let roster = Roster::new(node.select(space, selection).await?.reports);
+        unnamed.into_iter().for_each(|(key, holder)| *holder = roster.holder(key));
+    }
+    Ok(())
 }
 
 /// The only live member with this name. A replacement host usually takes the name of the dead one.

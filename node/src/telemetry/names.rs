@@ -39,6 +39,11 @@ pub(crate) fn remember_names(current: BTreeMap<[u8; 32], Label>) {
     names.extend(current);
 }
 
+/// Records a member's name, unless one is known.
+pub(crate) fn remember_first_name(key: AuthorKey, name: Label) {
+    NAMES.write().unwrap_or_else(PoisonError::into_inner).entry(key.0).or_insert(name);
+}
+
 pub(crate) fn knows_name(key: AuthorKey) -> bool {
     NAMES.read().unwrap_or_else(PoisonError::into_inner).contains_key(&key.0)
 }

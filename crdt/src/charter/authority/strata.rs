@@ -137,9 +137,9 @@ impl Stratum<'_> {
     fn mark_standing(&mut self, (at, facet): Question) {
         self.open.remove(&(at, facet));
         match facet {
-            Facet::Removes => self.outcome.removals.insert(at, self.level),
+            Facet::Removes => drop(self.outcome.removals.insert(at, self.level)),
             Facet::Gives => self.outcome.links.insert(at, self.level),
-        };
+        }
         if self.level != MEMBER_LEVEL {
             self.outcome.depth = self.outcome.depth.max(self.level + 1);
         }
@@ -208,11 +208,11 @@ impl Stratum<'_> {
 
     fn stands(&self, (at, facet): Question) -> Answer {
         let decided = match facet {
-            Facet::Removes => &self.outcome.removals,
-            Facet::Gives => &self.outcome.links,
+            Facet::Removes => self.outcome.removals.get(&at),
+            Facet::Gives => self.outcome.links.get(&at),
         };
         // An outcome that is being extended already contains decisions of higher levels, which do not count yet.
-        if decided.get(&at).is_some_and(|level| *level <= self.level) {
+        if decided.is_some_and(|level| *level <= self.level) {
             Answer::Yes
         } else if self.open.contains(&(at, facet)) {
             Answer::DependsOn(vec![(at, facet)])

@@ -44,7 +44,17 @@ pub(crate) fn update(spaces: &mut Spaces) {
         let is_refused = |key: &AuthorKey| {
             revoked.get(key).into_iter().flatten().any(|one| space.charter.is_subject_to(one))
         };
-        let refused = space.presence.members().map(|(key, _)| key).filter(is_refused).collect();
+        // Go through the shorter of the two lists.
+        let refused = if space.presence.members().nth(revoked.len()).is_some() {
+            revoked
+                .keys()
+                .copied()
+                .filter(|key| space.presence.member(*key).is_some())
+                .filter(is_refused)
+                .collect()
+        } else {
+            space.presence.members().map(|(key, _)| key).filter(is_refused).collect()
+        };
         (refused != space.all_spaces.refused).then_some((space.id, refused))
     }));
     for (id, refused) in changed {

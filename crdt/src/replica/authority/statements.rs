@@ -152,7 +152,7 @@ impl Core {
         };
         let own = self.identity.key();
         let (revision, titles) = (space.charter.revision(), space.charter.titles_of(own));
-        let fingerprint = space.charter.fingerprint();
+        let (fingerprint, evaluations) = (space.charter.fingerprint(), space.charter.evaluations());
         let inserted = Arc::make_mut(&mut space.charter).insert(statement).map_err(|error| match error {
             InsertError::Full(_) => StatementFault::Full,
             InsertError::ForeignSpace(_) => StatementFault::Full,
@@ -175,7 +175,6 @@ impl Core {
             }
             return Ok(inserted);
         }
-        // Add members individually: a full recomputation per statement would take minutes for thousands of joins.
         let admitted: Vec<_> = effective.iter().filter_map(|id| space.charter.admitted_by(*id)).collect();
         let removes = space.charter.revision() != revision;
         // The failure detector knows only the connections of members. A removal can also restore one.
@@ -185,17 +184,29 @@ impl Core {
                 space.presence.on_peer_up(step.now.monotonic, *key);
             }
         }
-        for member in admitted.iter().filter(|key| space.charter.is_member(**key)) {
-            space.presence.add_member(step.now.monotonic, *member);
-        }
-        let is_marker = |statement: &VerifiedStatement| matches!(statement.kind(), StatementKind::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0));
-        let has_marker = effective.iter().filter_map(|id| space.charter.statement(*id)).any(is_marker);
-        if has_marker || admitted.iter().any(|key| space.charter.is_offline_key(*key)) {
+        let statements = Vec::from_iter(effective.iter().filter_map(|id| space.charter.statement(*id)));
+        let has_marker = statements.iter().any(|statement| {
+            matches!(statement.kind(), StatementKind::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0))
+        });
+        let revoked = Vec::from_iter(statements.iter().filter_map(|statement| match statement.kind() {
+            StatementKind::Revoke(revoke) => Some(revoke.member),
+            _ => None,
+        }));
+        let is_reevaluated = space.charter.evaluations() != evaluations;
+        if is_reevaluated {
             space.members_changed(step.now.monotonic);
+            self.peers.members_changed();
+        } else {
+            for key in admitted.iter().chain(&revoked) {
+                space.member_changed(step.now.monotonic, *key);
+                self.peers.member_changed(space_id, *key);
+            }
+            if has_marker || removes {
+                space.read_markers();
+            }
         }
         space.earlier_charters.note(fingerprint, removes);
         if removes {
-            space.members_changed(step.now.monotonic);
             space.refresh_key(&mut self.rng, &self.screener);
             space.review.restart();
         }
@@ -203,7 +214,8 @@ impl Core {
         if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {
             space.own = None;
         }
-        if space.retention.on_statements(step, space.index, &space.charter, space.totals.changes > 0) {
+        let added = Some(effective.as_slice()).filter(|_| !is_reevaluated);
+        if space.retention.on_statements(step, space.index, &space.charter, added, space.totals.changes > 0) {
             // Only an incarnation that cites an erasure may write the erased documents.
             space.own = None;
         }
@@ -213,7 +225,6 @@ impl Core {
         }
         if removes || has_marker || !admitted.is_empty() {
             space.views.check_soon(step.now.monotonic, &mut self.rng);
-            self.peers.members_changed();
         }
         let joined = space.ticket.as_ref().is_some_and(|ticket| space.charter.has_joined(own, ticket.invite));
         if joined {

@@ -15,7 +15,7 @@ use crate::address::Address;
 use crate::budget::{Budget, Offence, OffenceAction, OverBudget, Usage};
 use crate::connect::{AddressSource, BlockError, ConnectAction, ConnectPolicy, DialTarget, Direction};
 use crate::gossip::Refused;
-use crate::id::AuthorKey;
+use crate::id::{AuthorKey, SpaceId};
 use crate::limits::ADDRESSES_MAX;
 use crate::presence::{Reason, Sighting, State};
 use crate::replica::effect::{Counted, Effect, Refusal, Reply, Verdict};
@@ -23,7 +23,16 @@ use crate::replica::event::Action;
 use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
+use crate::replica::sync::sessions::Connected;
 use crate::time::{Moment, Now};
+
+/// Number of spaces above which several changes of membership are applied in one pass over all members.
+const SPACES_FEW: usize = 16;
+
+/// The number of spaces in which `key` is one of the other nodes.
+fn count(spaces: &Spaces, key: AuthorKey) -> usize {
+    spaces.values().filter(|space| space.presence.member(key).is_some()).count()
+}
 
 /// A state restored from the store is unconfirmed, so it counts as away.
 fn is_away(sighting: &Sighting) -> bool {
@@ -38,6 +47,10 @@ pub(crate) struct Peers {
     listening: Vec<Address>,
     /// Set when membership has changed, until `update_members` passes the change on.
     members_changed: bool,
+    /// The same for single keys. A step's inputs bound it.
+    changed: BTreeSet<(SpaceId, AuthorKey)>,
+    /// The shell handles [`Action::Member`].
+    reports_single_members: bool,
     writes: WriteSchedule,
 }
 
@@ -48,6 +61,8 @@ impl Peers {
             budget: Budget::new(),
             listening: Vec::new(),
             members_changed: true,
+            changed: BTreeSet::new(),
+            reports_single_members: false,
             writes: WriteSchedule::new(now),
         }
     }
@@ -144,16 +159,53 @@ impl Peers {
         self.members_changed = true;
     }
 
+    /// Like [`Self::members_changed`], for one key in one space.
+    pub(crate) fn member_changed(&mut self, space: SpaceId, key: AuthorKey) {
+        self.changed.insert((space, key));
+    }
+
+    pub(crate) fn report_single_members(&mut self) {
+        self.reports_single_members = true;
+    }
+
     /// Passes membership changes to the connection policy and the shell. If there were any, returns the number of spaces
-    /// of each member.
+    /// of each `connected` peer that may be affected.
     pub(crate) fn update_members(
         &mut self,
         step: &mut Step<'_>,
         spaces: &Spaces,
-    ) -> Option<BTreeMap<AuthorKey, usize>> {
-        if !std::mem::take(&mut self.members_changed) {
-            return None;
+        connected: &Connected,
+    ) -> Option<Vec<(AuthorKey, usize)>> {
+        let changed = std::mem::take(&mut self.changed);
+        // Each single change looks at every space.
+        let is_costly = changed.len() > 1 && spaces.values().nth(SPACES_FEW).is_some();
+        if std::mem::take(&mut self.members_changed) || is_costly {
+            let counts = self.want_all(step, spaces);
+            self.list_members(step, spaces);
+            return Some(connected.keys().map(|key| (*key, counts.get(key).copied().unwrap_or(0))).collect());
         }
+        changed.first()?;
+        for (id, key) in changed.iter().copied() {
+            self.want(step.now.monotonic, spaces, key);
+            if let Some(space) = spaces.get(&id).filter(|_| self.reports_single_members) {
+                step.actions.push(Action::Member {
+                    topic: space.topic,
+                    key,
+                    name: space.charter.member(key).and_then(|member| member.name),
+                    is_here: space.presence.member(key).is_some(),
+                    is_anywhere: count(spaces, key) > 0,
+                });
+            }
+        }
+        if !self.reports_single_members {
+            self.list_members(step, spaces);
+        }
+        let keys = changed.into_iter().map(|(_, key)| key).filter(|key| connected.contains_key(key));
+        Some(keys.map(|key| (key, count(spaces, key))).collect())
+    }
+
+    /// Updates every member in the connection policy, and returns the number of spaces of each.
+    fn want_all(&mut self, step: &Step<'_>, spaces: &Spaces) -> BTreeMap<AuthorKey, usize> {
         let (now, mut counts, mut present) = (step.now.monotonic, BTreeMap::new(), BTreeSet::new());
         let mut staying = BTreeSet::new();
         for (member, sighting) in spaces.values().flat_map(|space| space.presence.members()) {
@@ -168,11 +220,14 @@ impl Peers {
             self.connect.want(now, *member, !present.contains(member));
             self.connect.set_left(now, *member, !staying.contains(member));
         }
+        counts
+    }
+
+    fn list_members(&self, step: &mut Step<'_>, spaces: &Spaces) {
         step.actions.push(Action::Members(self.connect.wanted().collect()));
         let members = |space: &Space| space.presence.members().map(|(member, _)| member).collect();
         step.actions
             .push(Action::TopicMembers(spaces.values().map(|space| (space.topic, members(space))).collect()));
-        Some(counts)
     }
 
     /// Updates one member in the connection policy. A member that is away in every shared space may be behind a

@@ -24,8 +24,12 @@ fn withhold(recipients: &mut Vec<AuthorKey>, except: &[AuthorKey]) {
 impl SwarmTask {
     /// Takes the driver's latest list of members.
     pub(super) fn take_topic_members(&mut self) {
-        if let Some(members) = self.queue.members.take_by_topic() {
+        let updates = self.queue.members.take_by_topic();
+        if let Some(members) = updates.lists {
             self.topics.set_members(members);
+        }
+        for ((topic, key), is_member) in updates.keys {
+            self.topics.set_member(topic, key, is_member);
         }
     }
 

@@ -1,0 +1,60 @@
+//! The part of a space's membership that one plan needs, so that planning does not cost more in a large space.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::MemberReport;
+use super::space::Space;
+use super::spaces::Spaces;
+use crate::charter::Charter;
+use crate::feature::Feature;
+use crate::id::AuthorKey;
+
+/// The current and former members to report on.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// These keys.
+    pub keys: BTreeSet<AuthorKey>,
+    /// At least the keys that have had one of these names, or start with it.
+    pub texts: Vec<String>,
+    /// The members whose release predates removals.
+    pub outdated: bool,
+}
+
+/// A charter, with reports on the selected members.
+#[derive(Debug)]
+pub struct Selected {
+    /// The charter.
+    pub charter: Arc<Charter>,
+    /// The reports, sorted by key.
+    pub reports: Vec<MemberReport>,
+    /// As [`Recovery::refused`](super::Recovery::refused).
+    pub refused: BTreeSet<AuthorKey>,
+}
+
+impl Selection {
+    /// The selected keys. Some may never have been members of `space`.
+    pub(super) fn keys_in(self, space: &Space, spaces: &Spaces) -> BTreeSet<AuthorKey> {
+        let Self { mut keys, texts, outdated } = self;
+        if outdated {
+            keys.extend(with_heartbeat(space, |_, version| !Feature::RELEASE_0_2.is_supported_by(version)));
+        }
+        for text in &texts {
+            keys.extend(space.charter.keys_starting_with(text));
+            // A report takes the name from another space if this one has no heartbeat.
+            for space in spaces.values() {
+                keys.extend(with_heartbeat(space, |name, _| name == text));
+                keys.extend(space.charter.keys_named(text));
+            }
+        }
+        keys
+    }
+}
+
+/// The members whose last heartbeat has a matching name and version.
+fn with_heartbeat(space: &Space, matches: impl Fn(&str, &str) -> bool) -> impl Iterator<Item = AuthorKey> {
+    space.presence.members().filter_map(move |(key, sighting)| {
+        let facts = &sighting.beacon.as_ref()?.facts;
+        matches(facts.name.as_str(), facts.version.as_str()).then_some(key)
+    })
+}
