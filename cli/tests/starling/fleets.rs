@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::nodes::asking::join;
 use crate::support::{Node, until};
 
 #[test]
@@ -43,7 +44,7 @@ fn a_full_hub_refuses_another_leaf_and_says_so() {
     hub.run(&["space", "create", "shops"]).expect(0);
     let ticket = hub.run(&["invite", "--role", "writer", "--uses", "2"]).expect(0);
     let east = Node::spawn(&home.path().join("east"), &["--name", "east"]).serving();
-    east.run(&["join", ticket.stdout.trim()]).expect(0);
+    join(&east, ticket.stdout.trim());
 
     let _west = Node::spawn(&home.path().join("west"), &["--join", ticket.stdout.trim()]);
     until("the hub refuses", Duration::from_secs(60), || hub.log().contains("connection_limit"));

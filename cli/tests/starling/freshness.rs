@@ -98,6 +98,15 @@ fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced
     (0..2).for_each(|_| drop(text(&hub, "inc s/a /n 1 --confirm 1")));
     let rules = "space retention 5s --expire s/=1d --expire s/a=2d --dry-run --output json";
     assert_eq!(fleet.admin(&hub, rules).expect(0).json()["covered"], serde_json::json!({"s/": 0, "s/a": 1}));
+    // A node refuses the first policy until it has heard every member's version.
+    until("the till has heard from the hub", TIMEOUT, || {
+        let members = json(&till, "members")["items"].take();
+        members
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|member| member["name"] == "hub" && member["version"].is_string())
+    });
     fleet.admin(&till, "space retention 1h --grace 5s --keeper hub --yes").expect(0);
     until("the policy arrives", TIMEOUT, || json(&hub, "space retention")["policy"].is_object());
     text(&till, "peers block hub");

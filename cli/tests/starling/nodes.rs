@@ -1,6 +1,6 @@
 //! Tests of several real nodes, on loopback and in network namespaces.
 
-mod asking;
+pub mod asking;
 mod egress;
 mod faulty_links;
 mod hosts;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::nodes::asking::join;
 use crate::schema::fits;
 use crate::support::{Node, run, until};
 
@@ -32,7 +33,7 @@ fn hub(home: &Path) -> (Node, String) {
 
 fn joined(directory: &Path, name: &str, ticket: &str) -> Node {
     let node = Node::start(directory, &["--name", name]);
-    node.run(&["join", ticket]).expect(0);
+    join(&node, ticket);
     node
 }
 
@@ -205,7 +206,7 @@ fn a_restarted_shop_finds_the_new_hub_at_the_address_of_the_revoked_one() {
 
     admin.run(&["revoke", "old", "--yes", "--keep-invite"]).expect(0);
     let new = Node::start(&home.path().join("new"), &["--name", "new", "--listen", &place]);
-    new.run(&["join", &ticket]).expect(0);
+    join(&new, &ticket);
     new.run(&["put", "price", r#"{"eur":5}"#]).expect(0);
     let shop = Node::start(&directory, &["--name", "shop"]);
     until_printed(&shop, &["get", "price"], "5");

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::node_with_shop;
+use crate::nodes::asking::join;
 use crate::schema::fits;
 use crate::support::{Node, Ran, run_with_input, starling, until};
 
@@ -56,7 +57,7 @@ fn boundary() -> String {
 fn joined(founder: &Node, name: &str) -> (tempfile::TempDir, Node) {
     let directory = tempfile::tempdir().expect("a directory");
     let node = Node::start(directory.path(), &["--name", name]);
-    node.run(&["join", &ok(founder, "invite --role writer")]).expect(0);
+    join(&node, &ok(founder, "invite --role writer"));
     until("it has its name", TIMEOUT, || ok(founder, "members").contains(name));
     (directory, node)
 }

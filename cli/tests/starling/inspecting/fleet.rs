@@ -144,6 +144,9 @@ impl Fleet {
 
     /// Partitions a node from the others.
     fn cut_off(&self, node: &Node) {
+        until("the ship knows the member", TIMEOUT, || {
+            members(&self.ship).iter().any(|member| member["name"] == name(node))
+        });
         // Block on `shore` last, or it might still get heartbeats through `ship` and learn of the loss by report.
         for from in [&self.ship, &self.shore] {
             from.run(&["peers", "block", &peer(from, name(node))]).expect(0);
