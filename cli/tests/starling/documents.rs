@@ -172,12 +172,15 @@ fn a_watch_gives_every_change_once_and_survives_a_restart_of_the_node() {
         node.run(&["put", "w/begin", &format!("{{\"n\":{number}}}")]).expect(0);
         events.recv_timeout(Duration::from_millis(200)).is_ok()
     });
-    while events.recv_timeout(Duration::from_millis(300)).is_ok() {}
+    let next = || events.recv_timeout(timeout).expect("an event in time");
+    node.run(&["put", "w/ready", "{}"]).expect(0);
+    until("the earlier events have passed", timeout, || next()["name"] == "w/ready");
     node.run(&["put", "elsewhere", "{}"]).expect(0);
     node.run(&["put", "w/1", "{}"]).expect(0);
+    // A watcher that is behind gets only a document's latest state.
+    let put = next();
     node.run(&["rm", "w/1"]).expect(0);
-    let next = || events.recv_timeout(timeout).expect("an event in time");
-    let (put, removed) = (next(), next());
+    let removed = next();
     assert_eq!((&put["name"], put.get("deleted")), (&json!("w/1"), None));
     assert_eq!((&removed["name"], &removed["deleted"]), (&json!("w/1"), &json!(true)));
 
