@@ -9,8 +9,9 @@ use starling_crdt::backup::{HostFile, host_frame};
 
 use crate::remote::write_certificate;
 use crate::restoring::{on, stop};
+use crate::running::TIMEOUT;
 use crate::schema::fits;
-use crate::support::{Node, Ran, run};
+use crate::support::{Node, Ran, run, until};
 
 /// A host in `node`, whose TLS key lies outside its data directory.
 struct Host(tempfile::TempDir);
@@ -100,7 +101,7 @@ fn a_plain_backup_names_what_it_lacks_and_its_new_key_does_not_count_as_revoked(
     assert!(refused.contains("key is not a member") && !refused.contains("revoked"), "{refused}");
     let status = node.run(&["status"]).stdout;
     assert!(status.contains("was identity.pem replaced?") && !status.contains("revoked"), "{status}");
-    assert!(node.log().contains("the bootstrap secret is closed"), "{}", node.log());
+    until("the closed secret is logged", TIMEOUT, || node.log().contains("the bootstrap secret is closed"));
 
     // A name that leads outside the data directory invalidates the whole backup.
     let mut file = HostFile::default();

@@ -13,7 +13,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a node with a monitoring listener.
 pub fn monitored(directory: &Path, more: &[&str]) -> Node {
-    Node::start(directory, &[&["--metrics-listen", "127.0.0.1:0", "--log-format", "json"], more].concat())
+    // The log may already have the address of an earlier run.
+    let starts = |log: &str| log.matches("metrics_listening").count();
+    let before = starts(&std::fs::read_to_string(directory.join("log")).unwrap_or_default());
+    let node = Node::start(
+        directory,
+        &[&["--metrics-listen", "127.0.0.1:0", "--log-format", "json"], more].concat(),
+    );
+    until("it logs the new address", TIMEOUT, || starts(&node.log()) > before);
+    node
 }
 
 /// The status and the whole response to a GET on the monitoring listener.

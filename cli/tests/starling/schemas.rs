@@ -157,6 +157,9 @@ fn in_json<'a>(words: &[&'a str]) -> Vec<&'a str> {
 fn json_output_matches_the_documented_schemas() {
     let home = tempfile::tempdir().expect("a directory");
     let one = Node::start(&home.path().join("one"), &["--name", "one", "--output", "json"]);
+    until("it prints its status", TIMEOUT, || {
+        one.log().split_inclusive('\n').any(|line| line.starts_with('{') && line.ends_with('\n'))
+    });
     let printed = one.log();
     let first = printed.lines().find(|line| line.starts_with('{')).expect("what it announces");
     fits("status", &serde_json::from_str(first).expect("JSON"));

@@ -132,6 +132,7 @@ fn the_guide_keeps_shops_apart_through_a_lost_hub_and_a_theft() {
     fs::remove_dir_all(chain.directory("hub-1")).unwrap();
     chain.shell("shop-7", "starling --space shop-7 put sales/2 '{}' --confirm 1 --timeout 50s").expect(0);
     chain.until("hub-2", "starling status | grep -q 'hub-1: away.*in 11 spaces'");
+    until("the loss is logged", TIMEOUT, || chain.running["hub-2"].log().contains("member is away"));
     assert_eq!(chain.running["hub-2"].log().matches("member is away").count(), 1);
     chain.follow("Lose a hub", "");
     chain.until("hub-1", "[ $(starling --space 'shop-*' ls sales/ | wc -l) = 3 ]");
@@ -286,6 +287,7 @@ fn a_token_for_a_pattern_covers_later_spaces_and_nothing_else() {
     let hub = hub(home.path());
     let token = hub.run(&words("token create reports --spaces shop-*")).expect(0).line().to_owned();
     hub.run(&words("space create shop-3")).expect(0);
+    until("it prints its URL", TIMEOUT, || hub.log().contains("http://127.0.0.1:"));
     let log = hub.log();
     let address = log.split_whitespace().find(|word| word.starts_with("http://127.0.0.1:")).unwrap();
     let remote = |line: &str| {
@@ -346,6 +348,9 @@ fn rights_lag_and_other_spaces_are_shown_truthfully() {
         let invite = hub.run(&words(&format!("--space {space} invite --uses 1 --role {right}"))).expect(0);
         assert_eq!(invite.stderr.contains("does not limit reads"), space == "prices");
         till.run(&["join", invite.line()]).expect(0);
+        until("the till is admitted", TIMEOUT, || {
+            ask(&hub, &format!("--space {space} members")).stdout.contains("till\t")
+        });
     }
     hub.run(&words("--space shop-1 grant till --prefix b/")).expect(0);
     assert!(hub.run(&words("--space shop-1 members")).expect(0).stdout.contains("till\twriter of a, b/\t"));
