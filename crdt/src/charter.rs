@@ -140,6 +140,8 @@ pub struct Charter {
     markers: Vec<usize>,
     /// The positions of the grants and joins by each issuer. A join also counts for the issuer of its invite.
     admissions: SharedMap<AuthorKey, SharedVec<usize>>,
+    /// The positions of the grants and joins that name a member, each after a hash of the name.
+    names: SharedMap<(u32, u32), ()>,
     /// Number of statements that each issuer has added beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
     needed: capacity::ReservedIds,
@@ -163,6 +165,7 @@ impl Charter {
             retention: SharedMap::default(),
             policies: BTreeMap::new(),
             markers: Vec::new(),
+            names: SharedMap::default(),
             admissions: SharedMap::default(),
             reserve_used: BTreeMap::new(),
             needed: capacity::ReservedIds::default(),
@@ -459,6 +462,9 @@ impl Charter {
 
     fn index(&mut self, at: usize) {
         let (statement, rank) = (self.graph.statement(at), self.graph.rank(at));
+        if let Some(name) = members::name_in(self, at) {
+            self.names.insert((members::name_hash(name.as_str()), at as u32), ());
+        }
         match statement.kind() {
             StatementKind::Grant(_) => self.admissions.get_or_default(statement.issuer).push(at),
             StatementKind::Join(join) => {

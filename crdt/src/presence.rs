@@ -361,6 +361,11 @@ impl Presence {
         self.members.iter().map(|(author, sighting)| (*author, sighting))
     }
 
+    /// Number of other members.
+    pub(crate) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     /// The other members that are not known to support a feature. Away and left members count, because they may return,
     /// unless an admin has forced their write-off.
     pub fn lacking(&self, feature: Feature) -> impl Iterator<Item = AuthorKey> {

@@ -2,6 +2,7 @@
 
 use super::authority::TitleId;
 use super::{Charter, Label, Right, StatementKind, covers};
+use crate::codec::Signable;
 use crate::id::{AuthorKey, StatementId};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
@@ -99,13 +100,13 @@ impl Charter {
         members.filter(is_through).map(|member| member.key).collect()
     }
 
-    /// The keys that a grant or join admitted under this name, and their successors.
+    /// At least the keys that a grant or join admitted under this name, and their successors.
     pub(crate) fn keys_named(&self, name: &str) -> BTreeSet<AuthorKey> {
-        self.with_successors(self.graph.statements().filter_map(|statement| match statement.kind() {
-            StatementKind::Grant(grant) => (grant.name.as_ref()?.as_str() == name).then_some(grant.member),
-            StatementKind::Join(join) => (join.name.as_str() == name).then_some(join.member),
-            _ => None,
-        }))
+        let hash = name_hash(name);
+        let named = self.names.keys_from((hash, 0)).take_while(|(other, _)| *other == hash);
+        self.with_successors(
+            named.filter_map(|(_, at)| self.admitted_by(self.graph.statement(at as usize).id())),
+        )
     }
 
     /// The keys that were ever admitted and start with these hexadecimal digits.
@@ -172,7 +173,12 @@ pub(super) fn member(charter: &Charter, key: AuthorKey, titles: &[TitleId]) -> O
     Some(Member { key, name, rights: charter.rights_of(key), admitted, since })
 }
 
-fn name_in(charter: &Charter, position: usize) -> Option<Label> {
+pub(super) fn name_hash(name: &str) -> u32 {
+    let [a, b, c, d, ..] = Signable::new("starling/name-index").bytes(name.as_bytes()).hash();
+    u32::from_be_bytes([a, b, c, d])
+}
+
+pub(super) fn name_in(charter: &Charter, position: usize) -> Option<Label> {
     match charter.graph.statement(position).kind() {
         StatementKind::Grant(grant) => grant.name.clone(),
         StatementKind::Join(join) => Some(join.name.clone()),

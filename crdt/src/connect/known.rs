@@ -220,6 +220,10 @@ impl KnownPeers {
         self.peers.iter().filter(|(_, known)| known.reached).map(|(peer, _)| *peer)
     }
 
+    pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = AuthorKey> {
+        self.peers.keys().copied()
+    }
+
     /// The peers that have a direct address.
     pub(super) fn with_address(&self) -> impl Iterator<Item = AuthorKey> {
         self.peers.iter().filter(|(_, known)| !known.addresses.is_empty()).map(|(peer, _)| *peer)

@@ -133,7 +133,15 @@ fn excess(policy: &ConnectPolicy) -> usize {
 
 /// Returns every target that could meet the need, whether or not its dial is due.
 pub(super) fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidate> {
+    let is_wanted = |peer: &AuthorKey| {
+        policy.wanted.contains(*peer) && (needed == Need::Connections || !policy.wanted.is_present(*peer))
+    };
+    let known = policy.known.keys();
     match needed {
+        // Only a known peer has an address, so go through the shorter list.
+        _ if known.len() < policy.wanted.away_count() => {
+            candidates_among(policy, now, needed, known.filter(is_wanted))
+        }
         Need::Connections => candidates_among(policy, now, needed, policy.wanted.peers()),
         Need::Bridges => candidates_among(policy, now, needed, policy.wanted.away()),
     }

@@ -59,6 +59,10 @@ impl WantedPeers {
         self.peers.keys().copied()
     }
 
+    pub(super) fn away_count(&self) -> usize {
+        self.away.len()
+    }
+
     /// The away members, ordered by key.
     pub(super) fn away(&self) -> impl Iterator<Item = AuthorKey> + '_ {
         self.away.iter().copied()

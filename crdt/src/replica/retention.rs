@@ -90,6 +90,8 @@ struct Terms {
 pub(crate) struct Retention {
     terms: Terms,
     state: State,
+    /// The erasures that are not in [`State::applied`], oldest first.
+    pending: Vec<StatementId>,
     installed: Option<Signed<Header>>,
     /// The installed baseline's ledger; `None` while it is damaged.
     ledger: Option<Arc<Ledger>>,
@@ -133,9 +135,9 @@ impl Retention {
         if !charter.has_retention_formats() {
             return Ok(retention);
         }
-        retention.read_erasures(charter);
-        retention.read_policy(charter);
         retention.state = readable(Kind::State.read(store, index, &[]), faults)?.unwrap_or_default();
+        retention.read_erasures(charter);
+        retention.read_policy(charter, true);
         retention.installed = readable(Signed::installed(store, charter.space(), index), faults)?;
         if let Some(header) = &retention.installed {
             retention.ledger = header.read_ledger(store, index)?.map(Arc::new);
@@ -164,21 +166,26 @@ impl Retention {
         let is_changed = !self.terms.erasures.ids().eq(charter.erasures().map(|(id, ..)| id));
         if is_changed {
             self.terms.erasures = Arc::new(Erasures::of(charter));
+            self.pending = self.terms.erasures.ids().filter(|id| !self.state.applied.contains(id)).collect();
         }
         is_changed
     }
 
     /// Reads the terms other than the erasures.
-    fn read_policy(&mut self, charter: &Charter) {
-        let terms = &mut self.terms;
-        (terms.is_enabled, terms.keepers) = (true, charter.keepers());
+    fn read_policy(&mut self, charter: &Charter, has_new_erasures: bool) {
+        let (terms, keepers) = (&mut self.terms, charter.keepers());
+        let has_new_context = has_new_erasures || !terms.is_enabled || terms.keepers != keepers;
+        (terms.is_enabled, terms.keepers) = (true, keepers);
         if terms.policy.as_ref() != charter.retention_policy() {
             self.expiry = expiry::Expiry::default();
         }
         terms.policy = charter.retention_policy().cloned();
-        let fields = terms.keepers.iter().map(|key| key.0).chain(terms.erasures.ids().map(|id| id.0));
-        terms.context =
-            digest(fields.fold(Signable::new("starling/retention-context"), |all, field| all.bytes(&field)));
+        if has_new_context {
+            let fields = terms.keepers.iter().map(|key| key.0).chain(terms.erasures.ids().map(|id| id.0));
+            terms.context = digest(
+                fields.fold(Signable::new("starling/retention-context"), |all, field| all.bytes(&field)),
+            );
+        }
     }
 
     /// Handles new statements. `added` lists them, unless they may have affected earlier ones. `has_data` is true if
@@ -195,6 +202,19 @@ impl Retention {
             return false;
         }
         let context = self.terms.context;
+        // The state lists every applied erasure, so write it only after a statement that can change it.
+        let keeps_state = |id: &StatementId| {
+            charter.statement(*id).is_some_and(|new| {
+                matches!(
+                    new.kind(),
+                    StatementKind::Grant(_)
+                        | StatementKind::Invite(_)
+                        | StatementKind::Join(_)
+                        | StatementKind::Frontier(_)
+                )
+            })
+        };
+        let is_saved = self.pending.is_empty() && added.is_some_and(|added| added.iter().all(keeps_state));
         let is_standing_erasure = |id: &&StatementId| {
             charter.statement(**id).is_some_and(|new| matches!(new.kind(), StatementKind::Erasure(_)))
                 && charter.stands(**id)
@@ -204,14 +224,17 @@ impl Retention {
             (Some([]), _) => false,
             (Some([new]), Some((last, erasure, entries))) if *new == last => {
                 Arc::make_mut(&mut self.terms.erasures).push(last, erasure, entries);
+                self.pending.extend(Some(last).filter(|id| !self.state.applied.contains(id)));
                 true
             }
             _ => self.read_erasures(charter),
         };
-        self.read_policy(charter);
+        self.read_policy(charter, is_erasure);
         self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
         self.take_over_erasures(charter);
-        self.save(step, index);
+        if !is_saved {
+            self.save(step, index);
+        }
         // A baseline may have been ignored for lack of these statements.
         self.ignored.clear();
         if self.terms.context != context {
@@ -244,7 +267,7 @@ impl Retention {
     }
 
     fn pending_erasures(&self) -> impl Iterator<Item = StatementId> {
-        self.terms.erasures.ids().filter(|id| !self.state.applied.contains(id))
+        self.pending.iter().copied()
     }
 
     /// Returns true if a baseline's signer is a keeper, or the charter has accepted it.

@@ -36,25 +36,20 @@ impl Selection {
     /// The selected keys. Some may never have been members of `space`.
     pub(super) fn keys_in(self, space: &Space, spaces: &Spaces) -> BTreeSet<AuthorKey> {
         let Self { mut keys, texts, outdated } = self;
-        if outdated {
-            keys.extend(with_heartbeat(space, |_, version| !Feature::RELEASE_0_2.is_supported_by(version)));
-        }
-        for text in &texts {
-            keys.extend(space.charter.keys_starting_with(text));
-            // A report takes the name from another space if this one has no heartbeat.
-            for space in spaces.values() {
-                keys.extend(with_heartbeat(space, |name, _| name == text));
-                keys.extend(space.charter.keys_named(text));
+        keys.extend(texts.iter().flat_map(|text| space.charter.keys_starting_with(text)));
+        // A report takes the name from another space if this one has no heartbeat.
+        for other in spaces.values() {
+            let outdated = outdated && other.id == space.id;
+            if !outdated && texts.is_empty() {
+                continue;
             }
+            keys.extend(other.presence.members().filter_map(|(key, sighting)| {
+                let facts = &sighting.beacon.as_ref()?.facts;
+                let is_old = outdated && !Feature::RELEASE_0_2.is_supported_by(facts.version.as_str());
+                (is_old || texts.iter().any(|text| text == facts.name.as_str())).then_some(key)
+            }));
+            keys.extend(texts.iter().flat_map(|text| other.charter.keys_named(text)));
         }
         keys
     }
-}
-
-/// The members whose last heartbeat has a matching name and version.
-fn with_heartbeat(space: &Space, matches: impl Fn(&str, &str) -> bool) -> impl Iterator<Item = AuthorKey> {
-    space.presence.members().filter_map(move |(key, sighting)| {
-        let facts = &sighting.beacon.as_ref()?.facts;
-        matches(facts.name.as_str(), facts.version.as_str()).then_some(key)
-    })
 }

@@ -78,7 +78,13 @@ impl Service {
                     ALLOW_STALE,
                 )
                 .await;
-            if first.is_err() || node.retention(space).await?.policy.is_some() {
+            if first.is_err()
+                || node
+                    .charter(space)
+                    .await?
+                    .retention_policy()
+                    .is_some_and(|policy| policy.period().is_some())
+            {
                 let preview = signing.preview().change(node, space, roster().await?, plan.clone()).await?;
                 first.or_else(|error| if preview.statements.is_empty() { Ok(()) } else { Err(error) })?;
                 let keepers =

@@ -45,7 +45,7 @@ pub(crate) fn update(spaces: &mut Spaces) {
             revoked.get(key).into_iter().flatten().any(|one| space.charter.is_subject_to(one))
         };
         // Go through the shorter of the two lists.
-        let refused = if space.presence.members().nth(revoked.len()).is_some() {
+        let refused = if revoked.len() < space.presence.member_count() {
             revoked
                 .keys()
                 .copied()

@@ -208,7 +208,7 @@ impl Core {
         space.earlier_charters.note(fingerprint, removes);
         if removes {
             space.refresh_key(&mut self.rng, &self.screener);
-            space.review.restart();
+            space.review.restart_for(|author| is_reevaluated || revoked.contains(author));
         }
         // The grants behind this node's rights changed, so its next write needs a new incarnation.
         if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {

@@ -94,7 +94,7 @@ impl Membership<'_> {
         };
         let payload = Frame::Beacon(beacon.to_bytes().into()).seal(space.key.current());
         let except =
-            space.leaves.own_withheld_from(step.now.monotonic, &beacon, space.presence.members().count());
+            space.leaves.own_withheld_from(step.now.monotonic, &beacon, space.presence.member_count());
         if except.is_empty() {
             step.effects.push(Effect::Publish { topic: space.topic, payload });
         } else {

@@ -49,13 +49,14 @@ impl Retention {
     /// value that this node lacks.
     pub(super) fn take_over_erasures(&mut self, charter: &Charter) {
         let Some(revoked) = &self.state.revoked else { return };
-        if charter.erasures().any(|(id, erasure, _)| {
-            !self.state.applied.contains(&id)
-                && revoked.contains(&erasure.writer)
-                && !charter.is_member(erasure.writer)
-        }) {
-            let pending = Vec::from_iter(self.pending_erasures());
-            self.state.own.extend(pending);
+        let is_orphaned = |id: &StatementId| match charter.statement(*id).map(VerifiedStatement::kind) {
+            Some(StatementKind::Erasure(erasure)) => {
+                revoked.contains(&erasure.writer) && !charter.is_member(erasure.writer)
+            }
+            _ => false,
+        };
+        if self.pending.iter().any(is_orphaned) {
+            self.state.own.extend(&self.pending);
         }
     }
 
@@ -64,9 +65,10 @@ impl Retention {
         let mut released = BTreeSet::from_iter(self.pending_erasures());
         if !released.is_empty() {
             // A false receipt would make documents vanish until their new values arrive.
-            let writers = BTreeSet::from_iter(charter.erasures().map(|(_, erasure, _)| erasure.writer));
-            let may_vouch =
-                |key| writers.contains(&key) || covers(&charter.rights_of(key), Role::Writer, None);
+            let may_vouch = |key| {
+                covers(&charter.rights_of(key), Role::Writer, None)
+                    || charter.erasures().any(|(_, erasure, _)| erasure.writer == key)
+            };
             let receipts = self.receipts.all().filter(|receipt| may_vouch(receipt.author()));
             let erased = receipts.flat_map(|receipt| receipt.erased.iter().copied());
             let erased = Vec::from_iter(BTreeSet::from_iter(erased.filter(|id| charter.stands(*id))));

@@ -183,7 +183,6 @@ impl Space {
 
     /// Starts a periodic cut, or one that only merges a rival, repairs a document or renews the signature.
     fn next_cut(&mut self, now: Now, own: AuthorKey, may_cut: bool, is_due: bool) -> Option<Stage> {
-        let members = BTreeSet::from_iter(self.other_nodes().chain([own]));
         let retention = &mut self.retention;
         let is_outdated =
             retention.installed.as_ref().is_some_and(|header| header.context != retention.terms.context);
@@ -231,7 +230,13 @@ impl Space {
             signers: [retention.installed.as_ref(), rival.map(|rival| &rival.header)]
                 .map(|header| header.map_or(own, Signed::author)),
             policy: retention.terms.policy.clone().unwrap_or_default(),
-            unconfirmed: members.into_iter().filter(is_unconfirmed).collect(),
+            unconfirmed: self
+                .presence
+                .members()
+                .map(|(key, _)| key)
+                .chain([own])
+                .filter(is_unconfirmed)
+                .collect(),
             erasures: retention.terms.erasures.clone(),
         };
         let cutting =
@@ -306,7 +311,7 @@ impl Space {
         schedule.has_news =
             summary != schedule.announced || (schedule.missed_header && matches!(work.stage, Stage::Idle));
         if schedule.has_news && schedule.announce_at <= now {
-            let members = u32::try_from(self.presence.members().count()).unwrap_or(u32::MAX);
+            let members = u32::try_from(self.presence.member_count()).unwrap_or(u32::MAX);
             (schedule.announced, schedule.announce_at) = (summary, now + ANNOUNCE_PAUSE * members);
             schedule.has_news = false;
             schedule.missed_header &= !matches!(work.stage, Stage::Idle);

@@ -102,7 +102,7 @@ impl Service {
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
         if !request.allow_stale && !request.dry_run {
-            let need = Need::of_keepers(&node.retention(space).await?.keepers, node.key());
+            let need = Need::of_keepers(&node.charter(space).await?.keepers(), node.key());
             node.freshness()
                 .require(space, need, "it could keep an old value and erase newer ones", ALLOW_STALE)
                 .await?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::findings::Findings;
 use crate::charter::Warrant;
 use crate::history::ItemKey;
-use crate::id::{Actor, DocumentName};
+use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::replica::background::RetryTimer;
 use crate::time::Moment;
 
@@ -25,11 +25,19 @@ pub(super) enum Cursor {
     Quarantine(Vec<u8>),
 }
 
+/// The effect of the removals on one actor.
+pub(super) enum Cached {
+    /// No removal limits this author's actor.
+    Unlimited(AuthorKey),
+    Limited(Arc<Warrant>),
+    /// Its incarnation cites a missing statement.
+    Unknown,
+}
+
 /// Sweep state. It is not persisted, so the sweep runs again after a restart.
 #[derive(Default)]
 pub(crate) struct Review {
-    /// `None` for an actor that no removal limits.
-    warrants: BTreeMap<Actor, Option<Arc<Warrant>>>,
+    warrants: BTreeMap<Actor, Cached>,
     pub(super) cursor: Option<Cursor>,
     /// Documents found by the last page of the sweep and not yet reviewed.
     pub(super) queue: BTreeSet<DocumentName>,
@@ -40,7 +48,12 @@ pub(crate) struct Review {
 impl Review {
     /// Clears the cached warrants and starts a new sweep.
     pub(crate) fn restart(&mut self) {
-        self.warrants.clear();
+        self.restart_for(|_| true);
+    }
+
+    /// Like [`Self::restart`], after removals that can limit only the authors for which `is_affected` returns true.
+    pub(crate) fn restart_for(&mut self, is_affected: impl Fn(&AuthorKey) -> bool) {
+        self.warrants.retain(|_, cached| matches!(cached, Cached::Unlimited(author) if !is_affected(author)));
         // The sweep would miss a document whose late changes are no longer late.
         self.queue.extend(self.findings.documents().cloned());
         self.cursor = Some(Cursor::Items(ItemKey::LOWEST));
@@ -65,14 +78,17 @@ impl Review {
     }
 
     pub(super) fn warrant(&self, actor: Actor) -> Option<Option<Arc<Warrant>>> {
-        self.warrants.get(&actor).cloned()
+        self.warrants.get(&actor).map(|cached| match cached {
+            Cached::Limited(warrant) => Some(warrant.clone()),
+            Cached::Unlimited(_) | Cached::Unknown => None,
+        })
     }
 
     pub(crate) fn forget(&mut self, actor: Actor) {
         self.warrants.remove(&actor);
     }
 
-    pub(super) fn remember(&mut self, actor: Actor, warrant: Option<Arc<Warrant>>) {
+    pub(super) fn remember(&mut self, actor: Actor, warrant: Cached) {
         if self.warrants.len() >= WARRANTS_MAX {
             self.warrants.clear();
         }

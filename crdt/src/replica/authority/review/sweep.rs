@@ -4,7 +4,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::state::Cursor;
+use super::state::{Cached, Cursor};
 use crate::charter::Cutoff;
 use crate::delta::Delta;
 use crate::history::ItemKey;
@@ -30,9 +30,12 @@ impl Space {
             // An actor that only a base names has no incarnation here, until it writes again.
             let Some(incarnation) = self.incarnation(store, actor)? else { return Ok(None) };
             // A store repair can lose statements. The sweep after they are fetched again re-evaluates this.
-            let warrant = self.charter.warrant(incarnation.author(), incarnation.tips()).ok();
-            self.review
-                .remember(actor, warrant.filter(|warrant| self.charter.limits(warrant, 0)).map(Arc::new));
+            let cached = match self.charter.warrant(incarnation.author(), incarnation.tips()) {
+                Ok(warrant) if self.charter.limits(&warrant, 0) => Cached::Limited(Arc::new(warrant)),
+                Ok(_) => Cached::Unlimited(incarnation.author()),
+                Err(_) => Cached::Unknown,
+            };
+            self.review.remember(actor, cached);
         }
         let warrant = self.review.warrant(actor).flatten();
         let cutoff =

@@ -101,8 +101,7 @@ impl ViewSchedule {
             shuffle(rng, &mut peers);
             peers.iter().take(CHECK_PEERS).for_each(|peer| self.enqueue(now, *peer));
             if !peers.is_empty() && presence.members().any(|(_, seen)| seen.state != State::Alive) {
-                self.check_at =
-                    Some(now + own_beacon_period(presence.members().count()).max(CHECK_PERIOD_MIN));
+                self.check_at = Some(now + own_beacon_period(presence.member_count()).max(CHECK_PERIOD_MIN));
             }
         }
         if self.send_at > now {

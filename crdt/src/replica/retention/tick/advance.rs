@@ -153,6 +153,7 @@ impl Space {
         (retention.schedule.has_garbage, retention.fetched) = (false, 0);
         if !erasures.is_empty() {
             retention.state.own.retain(|id| !erasures.contains(id));
+            retention.pending.retain(|id| !erasures.contains(id));
             retention.state.applied.extend(erasures);
             if retention.state.must_rewrite {
                 step.transaction.put_bytes(Table::Meta, REWRITE_KEY.to_vec(), Vec::new());
