@@ -239,8 +239,14 @@ impl Space {
                 .collect(),
             erasures: retention.terms.erasures.clone(),
         };
-        let cutting =
-            Cutting { cut: Arc::new(cut), header, ledger, manifest: Default::default(), is_retry: false };
+        let cutting = Cutting {
+            cut: Arc::new(cut),
+            header,
+            ledger,
+            manifest: Default::default(),
+            is_retry: false,
+            unwritten: Default::default(),
+        };
         Some(Stage::Cut(Box::new(cutting)))
     }
 

@@ -23,7 +23,7 @@ use crate::exchange::retention::{BaselineId, LISTED_MAX, OFFERED_MAX, PROCESSED_
 use crate::id::{AuthorKey, StatementId};
 use crate::replica::step::Step;
 use crate::retention::{
-    Baseline, Check, Checked, Cut, Deleted, Garbage, Header, Ledger, Manifest, Names, Page, Rules,
+    Baseline, Blobs, Check, Checked, Cut, Deleted, Garbage, Header, Ledger, Manifest, Names, Page, Rules,
 };
 use crate::store::retention::BlobId;
 use crate::store::tables::SpaceIndex;
@@ -43,6 +43,39 @@ pub(super) struct Cutting {
     pub(super) ledger: Ledger,
     pub(super) manifest: Manifest,
     pub(super) is_retry: bool,
+    pub(super) unwritten: Unwritten,
+}
+
+/// The new blobs of a cut that are not stored yet. Their keys are hashes: written as they come, they would leave the
+/// store's pages a third empty, and each checkpoint would copy nearly all of those pages.
+#[derive(Default)]
+pub(super) struct Unwritten {
+    blobs: Blobs,
+    bytes: usize,
+    /// The cut waits until all are written.
+    pub(super) is_flushing: bool,
+}
+
+impl Unwritten {
+    const BYTES_MAX: usize = 16 << 20;
+    /// A step writes no further blob once it has written this much.
+    const STEP_BYTES: usize = 256 << 10;
+
+    pub(super) fn add(&mut self, blobs: Blobs, is_last: bool) {
+        self.bytes += blobs.values().map(Vec::len).sum::<usize>();
+        self.blobs.extend(blobs);
+        self.is_flushing = is_last || self.bytes >= Self::BYTES_MAX;
+    }
+
+    /// Writes the next blobs in key order, if a flush has begun.
+    pub(super) fn write(&mut self, step: &mut Step<'_>, index: SpaceIndex) {
+        let mut written = 0;
+        while self.is_flushing && written < Self::STEP_BYTES {
+            let Some((id, bytes)) = self.blobs.pop_first() else { return *self = Self::default() };
+            written += bytes.len();
+            step.transaction.put_bytes(Table::Meta, id.key(index), bytes);
+        }
+    }
 }
 
 #[derive(Default)]
@@ -207,6 +240,7 @@ impl Retention {
                     check.page(store, index, &page).map(|(checked, next)| Output::Checked(checked, next))
                 })
             }
+            Stage::Cut(cutting) if cutting.unwritten.is_flushing => return None,
             Stage::Cut(cutting) => {
                 let cut = cutting.cut.clone();
                 Arc::new(move |store| {

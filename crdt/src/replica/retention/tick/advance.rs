@@ -34,13 +34,11 @@ impl Space {
         Stage::Fetch(header, missing.into_iter().collect()).into()
     }
 
-    /// Stores one page of a cut.
-    fn on_cut(&mut self, step: &mut Step<'_>, cutting: &mut Cutting, page: CutPage) {
+    /// Adds one page to a cut.
+    fn on_cut(&mut self, step: &mut Step<'_>, cutting: &mut Cutting, page: CutPage, is_last: bool) {
         cutting.ledger.merge(&page.ledger);
         cutting.manifest.extend(page.manifest);
-        page.blobs
-            .into_iter()
-            .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(self.index), bytes));
+        cutting.unwritten.add(page.blobs, is_last);
         page.overdue
             .into_iter()
             .for_each(|(name, edit)| self.retention.overdue.add(step, self.index, &name, &[edit]));
@@ -235,9 +233,17 @@ fn transition(
                 false => at(Stage::Check(candidate, checked, cut), next),
             }
         }
-        (Stage::Cut(mut cutting), Some(Output::Cut(results, next))) => {
-            space.on_cut(step, &mut cutting, results);
-            if next.is_last { sign_cut(writer, step, *cutting)? } else { at(Stage::Cut(cutting), next) }
+        (Stage::Cut(mut cutting), output) => {
+            let mut next = page;
+            if let Some(Output::Cut(results, after)) = output {
+                space.on_cut(step, &mut cutting, results, after.is_last);
+                next = after;
+            }
+            cutting.unwritten.write(step, space.index);
+            match next.is_last && !cutting.unwritten.is_flushing {
+                true => sign_cut(writer, step, *cutting)?,
+                false => at(Stage::Cut(cutting), next),
+            }
         }
         (Stage::Install(rules), Some(Output::Planned(_, next))) if next.is_last => {
             space.finish_install(step, &rules, &next)?
@@ -271,7 +277,7 @@ fn sign_cut(
     step: &mut Step<'_>,
     cutting: Cutting,
 ) -> Result<Work, StoreError> {
-    let Cutting { cut, header, ledger, manifest, is_retry } = cutting;
+    let Cutting { cut, header, ledger, manifest, is_retry, .. } = cutting;
     let (space, node) = writer.space_and_node();
     let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
     let too_large = || StoreError::Corrupt("the baseline would exceed the limits of the protocol".into());
@@ -335,6 +341,7 @@ impl Space {
                     ledger,
                     manifest: Default::default(),
                     is_retry: true,
+                    unwritten: Default::default(),
                 };
                 Ok(Stage::Cut(Box::new(cutting)).into())
             }
