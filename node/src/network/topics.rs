@@ -218,6 +218,19 @@ mod tests {
     }
 
     #[test]
+    fn a_single_change_of_membership_moves_routes_and_the_announcement() {
+        let (mut topics, (site, key)) = (hub(20), shop(1));
+        topics.set_member(PRICES, key, false);
+        topics.choose();
+        assert_eq!(topics.chosen, Choice::default(), "one shop is no longer in the shared space");
+        assert!(!topics.route(&PRICES, None).pushed_to.contains(&key));
+        assert_eq!(topics.route(&site, None).pushed_to, [key]);
+        topics.set_member(PRICES, key, true);
+        topics.choose();
+        assert_eq!(topics.chosen, hub(20).chosen);
+    }
+
+    #[test]
     fn a_message_is_pushed_unless_both_ends_subscribe() {
         let (mut topics, (site, key)) = (hub(9), shop(1));
         (3..=9).for_each(|number| topics.set_subscribed(&shop(number).1, PRICES, true));

@@ -186,3 +186,31 @@ fn a_flood_of_tips_does_not_displace_the_newest_statement_of_any_issuer() {
     let cited = charter.tips_for(founder);
     assert!(cited.contains(&honest) && cited.contains(&flood[299]) && !cited.contains(&flood[0]));
 }
+
+#[test]
+fn a_revocation_that_cites_everything_changes_only_its_key_and_successors() {
+    let mut charter = charter();
+    for member in 2..=200 {
+        let name = Some(label(&format!("shop-{member}")));
+        let grant = Grant { member: who(member).key(), role: Role::Writer, prefix: None, name };
+        add(&mut charter, 1, StatementBody::Grant(grant));
+    }
+    let revoked = |charter: &Charter, member| {
+        let mut drafts = charter.drafts_citing_all(who(1).key(), TIME);
+        drafts.amend(Amendment::Revoke(Revoke { member: who(member).key(), scope: None, frontier: None }));
+        charter.trial(drafts.finish()).unwrap()
+    };
+    let after = revoked(&charter, 2);
+    assert_eq!(charter.with_more_rights_than(&after), [who(2).key()]);
+    assert_eq!((after.with_more_rights_than(&charter), after.evaluations()), (Vec::new(), 0));
+    assert!(charter.is_member(who(2).key()), "a trial leaves the original unchanged");
+
+    // A successor inherits the name, and loses the right when its predecessor is revoked.
+    charter.insert(succession(charter.space(), charter.tips()[0], 3, 201)).unwrap();
+    assert_eq!(charter.keys_named("shop-3"), [who(3).key(), who(201).key()].into());
+    assert_eq!(charter.with_more_rights_than(&revoked(&charter, 3)), [who(201).key()]);
+    assert_eq!(charter.admitted_through(&[who(1).key()].into()).len(), 199);
+    let key = who(77).key();
+    assert_eq!(Vec::from_iter(charter.keys_starting_with(&format!("{key:.9}"))), [key]);
+    assert_eq!(charter.keys_starting_with("shop").count(), 0);
+}
