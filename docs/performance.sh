@@ -1,20 +1,17 @@
 #!/usr/bin/env bash
-# Takes every figure of docs/performance.md, with one build. It takes about two hours.
+# Takes every figure of docs/performance.md, with one build of the profile that the packages use. It takes about two hours.
 #
-#     docs/performance.sh OLD [SECTION...]
+#     docs/performance.sh [SECTION...]
 #
-# OLD is a build of an earlier release, the baseline. The sections are: fleet metered sites writes scale statements memory
-# histories revocation retention simulator. Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
+# The sections are: fleet leaves metered sites writes scale statements memory histories revocation retention simulator.
+# Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
+# STARLING_OLD names a build of an earlier release, which the sections writes, scale and sites then run too.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
-# Exits 1 if a benchmark fails. Most benchmarks only report figures, and do not check the goals.
+# Exits 1 if a benchmark fails. Most benchmarks only report figures.
 set -uo pipefail
-if (($# == 0)) || [[ ! -x $1 ]]; then
-    echo "usage: docs/performance.sh OLD [SECTION...], where OLD is a build of an earlier release" >&2
-    exit 2
-fi
-old=$(realpath "$1")
-shift
-(($#)) || set -- fleet metered sites writes scale statements memory histories revocation retention simulator
+old=()
+[[ -z ${STARLING_OLD:-} ]] || old=(--old "$(realpath "$STARLING_OLD")")
+(($#)) || set -- fleet leaves metered sites writes scale statements memory histories revocation retention simulator
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -31,9 +28,9 @@ install_packages() {
 
 install_packages || exit 1
 if [[ -z ${STARLING_BIN:-} ]]; then
-    cargo build --release --locked --workspace --bin starling --bin figures -F starling-bench/drivers || exit 1
+    cargo build --profile dist --locked --workspace --bin starling --bin figures -F starling-bench/drivers || exit 1
 fi
-bin=$(realpath "${STARLING_BIN:-${CARGO_TARGET_DIR:-target}/release}")
+bin=$(realpath "${STARLING_BIN:-${CARGO_TARGET_DIR:-target}/dist}")
 new=$bin/starling
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -51,24 +48,28 @@ for section in "$@"; do
         run tools/bench/fleet.py "$new" --hubs 1 --leaves 30
         run tools/bench/fleet.py "$new" --hubs 2 --leaves 30 --loss 5 --delay 80
         ;;
+    leaves)
+        run tools/bench/metered.py "$new" --profile leaf --leaves 30
+        run tools/bench/metered.py "$new" --profile leaf --leaves 240
+        ;;
     metered)
-        for fleet in '--leaves 30' '--leaves 100' '--leaves 30 --dead 30' '--leaves 30 --hubs 2'; do
+        for fleet in '--leaves 30' '--leaves 30 --dead 30' '--leaves 30 --hubs 2'; do
             # shellcheck disable=SC2086
             run tools/bench/metered.py "$new" $fleet
         done
-        run tools/bench/first_sync.py "$new" --old "$old"
+        run tools/bench/first_sync.py "$new"
         ;;
-    sites) run tools/bench/sites.py "$new" --old "$old" ;;
+    sites) run tools/bench/sites.py "$new" "${old[@]}" ;;
     writes)
-        run tools/bench/writes.py "$new" --old "$old"
+        run tools/bench/writes.py "$new" "${old[@]}"
         run "$bin/figures" "$new" "$scratch"
         ;;
     scale)
-        run tools/bench/scale.py "$new" join 100000 1000000 --old "$old"
-        run tools/bench/scale.py "$new" deleted 100000 --old "$old"
+        run tools/bench/scale.py "$new" join 100000 1000000 "${old[@]}"
+        run tools/bench/scale.py "$new" deleted 100000 "${old[@]}"
         ;;
     statements) run tools/bench/scale.py "$new" statements 100 10000 ;;
-    retention) run env STARLING_BENCH_DIR="$scratch" cargo bench --locked -p starling-bench -F drivers --bench retention ;;
+    retention) run env STARLING_BENCH_DIR="$scratch" cargo bench --profile dist --locked -p starling-bench -F drivers --bench retention ;;
     memory) run tools/bench/scale.py "$new" churn 1000000 ;;
     histories) run python3 tools/bench/aging.py "$new" status 1000 1000000 ;;
     revocation) run python3 tools/bench/revocation.py "$new" ;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the bytes on the wire for a leaf's first sync, against a release that does not compress."""
+"""Measures the bytes on the wire for a leaf's first sync."""
 
 import argparse
 import json
@@ -42,15 +42,13 @@ def wire_bytes(binary: str, root: Path, number: int, batch: str) -> int:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
-    parser.add_argument("--old", required=True, help="a build of 0.2.0")
     options = parser.parse_args()
     network.isolate()
     with tempfile.TemporaryDirectory() as scratch:
         for index, lines in enumerate([1, 20]):
             batch = orders(lines)
-            new = wire_bytes(options.binary, Path(scratch), 4 * index + 1, batch)
-            old = wire_bytes(options.old, Path(scratch), 4 * index + 3, batch)
-            print(f"orders of {lines:2} lines: {new / 1e6:.2f} MB against {old / 1e6:.2f} MB, {1 - new / old:.0%} less")
+            sent = wire_bytes(options.binary, Path(scratch), 2 * index + 1, batch)
+            print(f"orders of {lines:2} lines: {sent / 1e6:.2f} MB, for {len(batch) / 1e6:.2f} MB of JSON")
 
 
 if __name__ == "__main__":

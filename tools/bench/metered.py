@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the traffic of leaves with the `metered` profile, behind NAT. docs/performance.md describes the method.
+"""Measures the traffic of leaves with the `metered` or `leaf` profile, behind NAT. docs/performance.md describes the method.
 
 Exits with 1 if a required figure is missed.
 """
@@ -25,13 +25,14 @@ class Benchmark:
     def __init__(self, binary: str, root: Path, options: argparse.Namespace) -> None:
         self.window: float = options.window
         self.missed = False
+        self.is_metered: bool = options.profile == "metered"
         self.hubs = [Site(binary, root, n + 1, nat=False) for n in range(options.hubs)]
         self.hubs[0].run("space", "create", "shops")
         ticket = self.hubs[0].run("invite", "--role", "writer", "--uses", "1000")
         for hub in self.hubs[1:]:
             hub.run("join", ticket)
         numbers = range(options.hubs + 1, options.hubs + 1 + options.leaves + options.dead)
-        self.leaves = [Site(binary, root, n, nat=True, profile="metered") for n in numbers[: options.leaves]]
+        self.leaves = [Site(binary, root, n, nat=True, profile=options.profile) for n in numbers[: options.leaves]]
         for leaf in self.leaves:
             leaf.run("join", ticket)
         # The dead members run `wan`, so they announce their private addresses.
@@ -47,6 +48,7 @@ class Benchmark:
         print(f"{what:<56}{value:8.2f}{f'  MISSED: at most {limit}' if value > limit else ''}", flush=True)
 
     def traffic(self, what: str, limit: float) -> None:
+        limit = limit if self.is_metered else math.inf
         before = [leaf.wire_bytes() for leaf in self.leaves]
         time.sleep(self.window)
         rates = [(leaf.wire_bytes() - then) / self.window for leaf, then in zip(self.leaves, before, strict=True)]
@@ -70,8 +72,11 @@ class Benchmark:
         self.report("versions that a leaf does not know", unknown, 0)
         nodes = self.hubs + self.leaves
         self.report("a write is everywhere, slowest (s)", max(arrival(nodes, node.write()) for node in nodes[:10]), 2)
+        before = sum(leaf.wire_bytes() for leaf in self.leaves)
         counts = [node.call("PUT", f"{SPACE}/docs/c/{node.name}?confirm=all", {})["confirmed"] for node in nodes[:10]]
         self.report("writes not confirmed by all, of 10", sum(one["count"] != len(nodes) - 1 for one in counts), 0)
+        cost = (sum(leaf.wire_bytes() for leaf in self.leaves) - before) / len(self.leaves) / len(counts)
+        self.report("each of them costs the average leaf (kB)", cost / 1000, math.inf)
 
     def outage(self) -> None:
         for hub in self.hubs:
@@ -90,6 +95,7 @@ class Benchmark:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
+    parser.add_argument("--profile", choices=["metered", "leaf"], default="metered")
     parser.add_argument("--hubs", type=int, default=1)
     parser.add_argument("--leaves", type=int, default=30)
     parser.add_argument("--dead", type=int, default=0, help="further members that are killed after joining")

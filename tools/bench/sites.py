@@ -29,8 +29,9 @@ HUBS = 2
 class Host(Node):
     """A node in its own network namespace, with a directory of bootstrap secrets. A shop is behind NAT."""
 
-    def __init__(self, binary: str, root: Path, name: str, number: int, secrets: Path | None) -> None:
-        flags = ["--name", name, "--profile", "wan", *(f"--join=198.18.{hub}.2" for hub in range(1, HUBS + 1))]
+    def __init__(self, binary: str, root: Path, name: str, number: int, secrets: Path | None, *, is_old: bool = False) -> None:
+        profile = "leaf" if number > HUBS and not is_old else "wan"
+        flags = ["--name", name, "--profile", profile, *(f"--join=198.18.{hub}.2" for hub in range(1, HUBS + 1))]
         if secrets:
             flags += ["--bootstrap", str(secrets)]
         super().__init__(binary, root / name, flags, wrapper=["ip", "netns", "exec", name], timeout=GIVE_UP_SECONDS)
@@ -141,7 +142,7 @@ class Benchmark:
     def add_old_shop(self, binary: str) -> None:
         """Adds a shop that runs an earlier release. It reads only one bootstrap file, so it joins with tickets."""
         n = len(self.shops) + 1
-        shop = Host(binary, self.root, f"shop-{n}", HUBS + n, None)
+        shop = Host(binary, self.root, f"shop-{n}", HUBS + n, None, is_old=True)
         shop.boot()
         admin_key = ["--admin-key", str(self.root / "prices/admin.pem")]
         for space, role in ("prices", "reader"), (shop.name, "writer"):
