@@ -8,6 +8,7 @@ mod error;
 mod extras;
 mod file;
 mod origin;
+mod origins;
 mod profile;
 mod size;
 
@@ -27,6 +28,7 @@ pub use error::ConfigError;
 pub use extras::{ExtraKey, Extras};
 use file::ConfigFile;
 pub use origin::{ConfigFault, Explained, Origin, Setting};
+pub use origins::Origins;
 pub use profile::{LISTEN_DEFAULT, LISTEN_LOCAL, PROFILE_METERED, Profile};
 pub use size::{ByteSize, ByteSizeError};
 

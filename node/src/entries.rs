@@ -4,7 +4,7 @@ mod arrival;
 mod file;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Bound,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -107,9 +107,13 @@ impl LiveEntries {
         &self.file
     }
 
-    /// Expects more entries of a space until it has synced with a peer.
-    pub(crate) fn await_peer(&self, space: SpaceId) {
-        self.arrival().await_peer(space, self.clock.uptime());
+    /// Expects more entries of a space until it has synced with a peer. If the `names` of the previous run are known,
+    /// it expects them only under their prefixes.
+    pub(crate) fn await_peer(&self, space: SpaceId, names: Option<BTreeSet<String>>) {
+        match names {
+            Some(names) => self.arrival().await_peer_for(space, names, self.clock.uptime()),
+            None => self.arrival().await_peer(space, self.clock.uptime()),
+        }
     }
 
     /// Expects a refresh of an entry that was live before the restart.

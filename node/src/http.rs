@@ -7,6 +7,7 @@
 mod answer;
 mod batch;
 mod charter;
+mod cors;
 mod documents;
 mod exposure;
 mod guard;
@@ -39,7 +40,7 @@ pub use listen::ListenError;
 pub use crate::service::verified;
 use crate::{
     clock::Clock,
-    config::{Config, Extras},
+    config::{Config, Extras, Origins},
     handle::NodeHandle,
     metrics::Metrics,
     service::{Host, Service, ServiceError, refused},
@@ -58,6 +59,7 @@ pub struct Http {
     unix: Option<listen::OwnSocket>,
     tcp: Option<TcpListener>,
     exposure: Exposure,
+    origins: Origins,
     monitoring: Option<TcpListener>,
     config: Config,
 }
@@ -80,11 +82,13 @@ impl Http {
             tcp: None,
             monitoring: None,
             exposure: Exposure::Loopback,
+            origins: Origins::default(),
             config: config.clone(),
         };
         if let Some(address) = config.http.map(|http| http.socket_addr()) {
             http.exposure = Exposure::of(config, extras)
                 .map_err(|(_, message)| ListenError::Tcp { address, source: io::Error::other(message) })?;
+            http.origins = extras.allow_origin.clone().unwrap_or_default();
             http.tcp = Some(listen::tcp(address).await?);
         }
         if let Some(address) = extras.metrics_listen {
@@ -155,7 +159,7 @@ impl Http {
                 serve::serve(&socket.listener, on_unix, shutdown.clone()).await;
             }
         };
-        let on_tcp = guarded(routes.tcp, guard::Guard::new(metrics.clone()));
+        let on_tcp = cors::allow(guarded(routes.tcp, guard::Guard::new(metrics.clone())), &self.origins);
         let tcp = self.serve_tcp(on_tcp, &metrics, shutdown.clone());
         let monitoring = async {
             if let Some(listener) = &self.monitoring {

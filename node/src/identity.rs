@@ -90,14 +90,11 @@ pub fn load_file(path: PathBuf) -> Result<Option<Identity>, IdentityError> {
     if mode & OTHERS_MODE != 0 {
         return Err(IdentityError::OpenToOthers { path, mode });
     }
-    let mut text = Zeroizing::new(String::new());
-    match file.take(FILE_BYTES_MAX).read_to_string(&mut text) {
-        Ok(_) => {}
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            return Err(IdentityError::Damaged { path, what: "it is not text".to_owned() });
-        }
-        Err(error) => return Err(failed("read", &path)(error)),
-    }
+    let mut bytes = Vec::with_capacity(FILE_BYTES_MAX as usize);
+    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(failed("read", &path))?;
+    let Ok(text) = starling_api::text::decode(bytes).map(Zeroizing::new) else {
+        return Err(IdentityError::Damaged { path, what: "it is not text".to_owned() });
+    };
     match Identity::from_pem(&text) {
         Ok(identity) => Ok(Some(identity)),
         Err(error) => Err(IdentityError::Damaged { path, what: error.to_string() }),

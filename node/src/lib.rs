@@ -30,4 +30,8 @@ pub mod telemetry;
 mod warnings;
 
 pub use runtime::runtime;
+/// The request and response types, for a program that embeds a node.
+pub use starling_api as api;
+/// Edits, values and IDs, for a program that embeds a node.
+pub use starling_crdt as crdt;
 pub use systemd::notify_started;

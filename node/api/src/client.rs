@@ -419,6 +419,47 @@ impl Client {
             body.extend_from_slice(&exchange::to_json(line)?);
             body.push(b'\n');
         }
+        self.send_whole_batch(space, name, body).await
+    }
+
+    async fn batch_in_pieces(
+        &self,
+        space: &str,
+        lines: impl IntoIterator<Item = BatchLine>,
+        mut on_result: impl FnMut(BatchResult),
+    ) -> Result<u64, ClientError> {
+        /// Largest request of several lines. nginx refuses 1 MB by default.
+        const PIECE_BYTES_MAX: usize = 256 * 1024;
+
+        let (mut lines, mut count) = (lines.into_iter(), 0);
+        let mut next = lines.next().map(|line| exchange::to_json(&line)).transpose()?;
+        loop {
+            let (mut body, before, mut sent) = (Vec::new(), count, 0);
+            while let Some(line) =
+                next.take_if(|line| body.is_empty() || body.len() + line.len() < PIECE_BYTES_MAX)
+            {
+                body.extend_from_slice(&line);
+                body.push(b'\n');
+                (next, sent) = (lines.next().map(|line| exchange::to_json(&line)).transpose()?, sent + 1);
+            }
+            let mut results = self.send_whole_batch(space, None, body).await?;
+            while let Some(result) = results.next().await? {
+                count += 1;
+                on_result(result);
+            }
+            // A node that stops ends its results early.
+            if next.is_none() || count - before != sent {
+                return Ok(count);
+            }
+        }
+    }
+
+    async fn send_whole_batch(
+        &self,
+        space: &str,
+        name: Option<&BatchName>,
+        body: Vec<u8>,
+    ) -> Result<BatchResults, ClientError> {
         let mut request = self.batch_request(space, name)?;
         *request.body_mut() = RequestBody::Whole(Some(body.into()));
         self.batch_results(request, mpsc::channel(1).1).await
@@ -477,7 +518,8 @@ impl Client {
         })
     }
 
-    /// Sends all `lines`, passes each result to `on_result` and returns the number of results.
+    /// Sends all `lines`, passes each result to `on_result` and returns the number of results. Over TCP it sends them
+    /// in whole requests, because a proxy may wait for the end of a request before it forwards it.
     ///
     /// # Errors
     /// See [`ClientError`]. Results delivered before the error remain valid.
@@ -487,6 +529,9 @@ impl Client {
         lines: impl IntoIterator<Item = BatchLine>,
         mut on_result: impl FnMut(BatchResult),
     ) -> Result<u64, ClientError> {
+        if matches!(self.address(), NodeAddress::Http { .. }) {
+            return self.batch_in_pieces(space, lines, on_result).await;
+        }
         let (sender, mut results) = self.batch(space).await?;
         let send = async move {
             for line in lines {

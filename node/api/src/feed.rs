@@ -19,6 +19,9 @@ pub const SYNCED_EVENT: &str = "synced";
 /// Name of the events that list the live entries at the start of a watch with `present`.
 pub const PRESENT_EVENT: &str = "present";
 
+/// Name of the event that says why `synced` is held back, in a watch with `waiting`.
+pub const WAITING_EVENT: &str = "waiting";
+
 /// Query of `GET /v1/spaces/{space}/watch`. It extends [`WatchQuery`].
 ///
 /// `{space}` may be a pattern such as `shop-*`. The watch then follows every matching space, also those added later.
@@ -52,6 +55,19 @@ pub struct FeedQuery {
     /// The position of a state that the client holds and will replace. If it is another store's, a host that only assumes
     /// that it is the fleet's first sends no `synced` until it has synced with a member.
     pub replaces: Option<String>,
+    /// If `synced` is held back, send an event named `waiting` after the local state, and whenever the reasons change.
+    #[serde(default)]
+    pub waiting: bool,
+}
+
+/// The reasons why a watch has not caught up, although it has sent all that the node holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Waiting {
+    /// The names of the spaces that have not finished their first sync.
+    pub spaces: Vec<String>,
+    /// True if expiring entries may still return after a restart.
+    pub entries: bool,
 }
 
 impl From<WatchQuery> for FeedQuery {
@@ -106,4 +122,6 @@ pub enum Update {
     Synced(Position),
     /// An entry that was live when the watch began. The client keeps these to itself.
     Present(Change),
+    /// The marker is held back. Only a watch with [`FeedQuery::waiting`] gets this.
+    Waiting(Waiting),
 }

@@ -8,6 +8,9 @@ use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
 /// A byte that UTF-8 never contains. It replaces invalid UTF-16, so that [`decode`] reports the right line.
 const INVALID: u8 = 0xc0;
 
+/// Largest PEM file. A bundle of all public CAs has about 250 KiB.
+const PEM_BYTES_MAX: u64 = 16 << 20;
+
 /// An error from decoding bytes as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{cause}")]
@@ -26,7 +29,35 @@ pub struct TextError {
 ///
 /// # Errors
 /// [`TextError`] if the bytes are neither UTF-8 nor UTF-16.
-pub fn decode(mut bytes: Vec<u8>) -> Result<String, TextError> {
+pub fn decode(bytes: Vec<u8>) -> Result<String, TextError> {
+    decode_with(bytes, true)
+}
+
+/// Like [`decode`], but keeps CRLF. The compatibility guarantees do not cover this function.
+#[doc(hidden)]
+pub fn decode_keeping_line_ends(bytes: Vec<u8>) -> Result<String, TextError> {
+    decode_with(bytes, false)
+}
+
+/// Reads and decodes a small file, and keeps CRLF. The compatibility guarantees do not cover this function.
+#[doc(hidden)]
+pub fn read_file(path: &std::path::Path, bytes_max: u64) -> io::Result<String> {
+    decode_keeping_line_ends(read_bounded(path, bytes_max)?)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+fn read_bounded(path: &std::path::Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if std::fs::File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it is larger than {} KiB", bytes_max >> 10),
+        ));
+    }
+    Ok(bytes)
+}
+
+fn decode_with(mut bytes: Vec<u8>, joins_crlf: bool) -> Result<String, TextError> {
     if let Some(cause) = unsupported(&bytes) {
         return Err(TextError { line: 1, cause });
     }
@@ -38,7 +69,7 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, TextError> {
         bytes = utf8;
     }
     // In place, because the text may be large.
-    if bytes.contains(&b'\r') {
+    if joins_crlf && bytes.contains(&b'\r') {
         bytes.dedup_by(|byte, previous| {
             let is_crlf = (*previous, *byte) == (b'\r', b'\n');
             if is_crlf {
@@ -65,7 +96,7 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, TextError> {
 /// # Errors
 /// If the file cannot be read.
 pub fn read_pem(path: &std::path::Path) -> io::Result<Vec<u8>> {
-    let bytes = std::fs::read(path)?;
+    let bytes = read_bounded(path, PEM_BYTES_MAX)?;
     Ok(decode(bytes.clone()).map_or(bytes, |text| text.replace('\u{feff}', "").into_bytes()))
 }
 

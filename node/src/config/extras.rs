@@ -73,6 +73,9 @@ extras! {
     tls_key: PathBuf = "STARLING_TLS_KEY", "FILE";
     /// A proxy terminates TLS: serve --http unencrypted on any address. Requests then need a token.
     behind_proxy: bool = "STARLING_BEHIND_PROXY", "BOOL";
+    /// Let web pages of this exact origin call --http, such as `https://app.example.org`. It needs a listener that
+    /// requires tokens. Repeatable.
+    allow_origin: super::Origins = "STARLING_ALLOW_ORIGIN", "ORIGIN";
     /// Serve only /metrics, /healthz and /readyz on this address, without TLS or tokens, such as 0.0.0.0:4712.
     metrics_listen: SocketAddr = "STARLING_METRICS_LISTEN", "ADDR";
     /// The most peer connections (default 1024). Other nodes may open three quarters of them, up to two each.
@@ -100,7 +103,7 @@ impl Extras {
     /// Returns true for a key that takes several values. Its text has one on each line.
     #[must_use]
     pub fn is_repeatable(key: &str) -> bool {
-        ["bootstrap", "dial_transports"].contains(&key)
+        ["bootstrap", "dial_transports", "allow_origin"].contains(&key)
     }
 
     /// The settings for outbound connections.

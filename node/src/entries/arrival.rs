@@ -2,7 +2,10 @@
 //!
 //! It is only an estimate, because the node cannot know which peers will still connect. All times are uptimes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use starling_crdt::{id::SpaceId, time::Moment};
 
@@ -26,6 +29,8 @@ pub(super) struct Arrival {
 struct Wait {
     end: Duration,
     end_max: Duration,
+    /// If set, only a prefix of one of these names waits.
+    names: Option<BTreeSet<String>>,
 }
 
 struct Refresh {
@@ -36,7 +41,14 @@ struct Refresh {
 
 impl Wait {
     fn new(uptime: Duration, length: Duration) -> Self {
-        Self { end: uptime + length, end_max: uptime + ARRIVAL_MAX }
+        Self { end: uptime + length, end_max: uptime + ARRIVAL_MAX, names: None }
+    }
+
+    fn holds(&self, prefix: &str, uptime: Duration) -> bool {
+        let has_prefix = |names: &BTreeSet<String>| {
+            names.range(prefix.to_owned()..).next().is_some_and(|name| name.starts_with(prefix))
+        };
+        uptime < self.end && self.names.as_ref().is_none_or(has_prefix)
     }
 
     fn extend(&mut self, uptime: Duration) {
@@ -53,6 +65,11 @@ impl Arrival {
 
     pub(super) fn await_peer(&mut self, space: SpaceId, uptime: Duration) {
         self.spaces.entry(space).or_insert(Wait::new(uptime, ARRIVAL_MAX));
+    }
+
+    /// Like [`Self::await_peer`], only for the prefixes that had one of these entries in the previous run.
+    pub(super) fn await_peer_for(&mut self, space: SpaceId, names: BTreeSet<String>, uptime: Duration) {
+        self.spaces.entry(space).or_insert(Wait { names: Some(names), ..Wait::new(uptime, ARRIVAL_MAX) });
     }
 
     pub(super) fn await_refresh(
@@ -96,7 +113,8 @@ impl Arrival {
         };
         uptime < self.start.end
             || spaces.iter().any(|space| {
-                self.spaces.get(space).is_some_and(|wait| uptime < wait.end) || awaits_refresh(*space)
+                self.spaces.get(space).is_some_and(|wait| wait.holds(prefix, uptime))
+                    || awaits_refresh(*space)
             })
     }
 }

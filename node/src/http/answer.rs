@@ -181,7 +181,11 @@ async fn gather(body: &mut Body, bytes_max: usize) -> Result<Option<Bytes>, axum
     Ok(Some(whole.into()))
 }
 
-async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> Result<Bytes, ServiceError> {
+pub(super) async fn read_whole(
+    request: Request,
+    bytes_max: usize,
+    time_max: Duration,
+) -> Result<Bytes, ServiceError> {
     let too_large = || {
         let problem = Problem::new(Code::BodyTooLarge, format!("the body is longer than {bytes_max} bytes"));
         ServiceError::from(

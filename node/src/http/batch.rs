@@ -5,7 +5,7 @@ mod lines;
 use std::convert::Infallible;
 
 use axum::{
-    body::Body,
+    body::{Body, HttpBody as _},
     extract::Request,
     http::header,
     response::{IntoResponse as _, Response},
@@ -16,10 +16,14 @@ use starling_crdt::document::body;
 
 use self::lines::Lines;
 use super::{
-    answer::{PathParams, QueryParams, UNBUFFERED},
+    answer::{PathParams, QueryParams, UNBUFFERED, read_whole},
     input,
+    limits::{BODY_TIME_MAX, LINE_BYTES_MAX},
 };
 use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
+
+/// Largest body that is read before the response begins: the longest line with its end.
+const WHOLE_BYTES_MAX: usize = LINE_BYTES_MAX + 1;
 
 /// The fields of `BatchQuery` and `AnnotationQuery`, and `always` for sets.
 #[derive(serde::Deserialize)]
@@ -38,7 +42,11 @@ pub(super) async fn run(
     QueryParams(query): QueryParams<Query>,
     request: Request,
 ) -> Result<Response, ServiceError> {
-    let (parts, body) = request.into_parts();
+    let (parts, mut body) = request.into_parts();
+    // A proxy may stop forwarding a request once the response begins, so a small one is read first.
+    if body.size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX as u64) {
+        body = read_whole(Request::new(body), WHOLE_BYTES_MAX, BODY_TIME_MAX).await?.into();
+    }
     let annotation = input::annotation(query.message, query.unit)?;
     let options = BatchOptions {
         request_id: input::request_id(&parts)?,

@@ -47,6 +47,10 @@ impl Exposure {
             (Some(_), None) => return Err(("tls_cert", "tls_key must also be set".to_owned())),
             (None, Some(_)) => return Err(("tls_key", "tls_cert must also be set".to_owned())),
             (None, None) if extras.behind_proxy == Some(true) => ("behind_proxy", Self::BehindProxy),
+            (None, None) if extras.allow_origin.as_ref().is_some_and(|origins| !origins.0.is_empty()) => {
+                let why = "it needs a listener that requires tokens; set http, and tls_cert or behind_proxy";
+                return Err(("allow_origin", why.to_owned()));
+            }
             (None, None) => {
                 return match address.filter(|address| !address.ip().is_loopback()) {
                     Some(address) => Err(("http", HttpAddressError::NotLoopback(address).to_string())),

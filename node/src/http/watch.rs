@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt as _, future::ready, stream};
 use starling_api::{
     Code,
     document::POSITION_HEADER,
-    feed::{Change, FeedQuery, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update},
+    feed::{FeedQuery, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
 };
 use starling_crdt::id::Position;
 use tokio::time::timeout;
@@ -53,6 +53,9 @@ pub(super) async fn watch(
             }
             Update::Present(change) => {
                 Some((event(Some(format!("event: {PRESENT_EVENT}\n")), &change), None))
+            }
+            Update::Waiting(waiting) => {
+                Some((event(Some(format!("event: {WAITING_EVENT}\n")), &waiting), None))
             }
             _ => id.filter(|_| markers).map(|id| (marker(SYNCED_EVENT, &positions.text(id)), Some(id))),
         })
@@ -101,7 +104,7 @@ fn marker(name: &str, position: &str) -> Bytes {
 }
 
 /// Encodes a change, after the line with its ID or name.
-fn event(line: Option<String>, change: &Change) -> Bytes {
+fn event(line: Option<String>, change: &impl serde::Serialize) -> Bytes {
     // Strings and JSON values always serialize.
     let data = serde_json::to_string(change).unwrap_or_default();
     format!("{}data: {data}\n\n", line.unwrap_or_default()).into()

@@ -36,6 +36,7 @@ bootstrap = "/etc/starling/bootstrap"
 tls_cert = "/etc/starling/api.crt"
 tls_key = "/etc/starling/api.key"
 behind_proxy = true
+allow_origin = ["https://app.example.org"]
 metrics_listen = "127.0.0.1:4712"
 max_connections = 200
 memory_limit = "512MiB"

@@ -12,7 +12,7 @@ use super::{Client, connection::Connection, error::ClientError};
 use crate::{
     Position,
     document::{POSITION_HEADER, WatchEvent},
-    feed::{Change, FeedQuery, PRESENT_EVENT, SYNCED_EVENT, Update},
+    feed::{Change, FeedQuery, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
     route,
 };
 use entries::SeenEntries;
@@ -140,6 +140,12 @@ impl<'client> Watch<'client> {
                 continue;
             };
             if let Some(event) = open.parser.next() {
+                if event.name == WAITING_EVENT {
+                    let waiting = serde_json::from_str(&event.data);
+                    return waiting
+                        .map(Update::Waiting)
+                        .map_err(|error| self.not_understood(&error.to_string()));
+                }
                 if let Some(change) = self.take(event)? {
                     return Ok(Update::Change(change));
                 }
@@ -201,7 +207,7 @@ impl<'client> Watch<'client> {
 
     async fn connect(&mut self) -> Result<Open, ClientError> {
         let query = &self.query;
-        let path = |entries: bool, present: bool, replaces: bool| {
+        let path = |entries: bool, present: bool, replaces: bool, waiting: bool| {
             let parameters = [
                 ("prefix", query.prefix.as_deref()),
                 ("since", query.since.as_deref()),
@@ -212,21 +218,23 @@ impl<'client> Watch<'client> {
                 ("where", query.filter.as_deref()),
                 ("present", present.then_some("true")),
                 ("replaces", query.replaces.as_deref().filter(|_| replaces)),
+                ("waiting", waiting.then_some("true")),
             ];
             route::with_query(&route::watch(&self.space), &parameters)
         };
         let last = self.position.as_ref().map(|position| position.0.as_str());
         let is_from_now = last.is_none() && query.since.is_none() && !query.initial;
         let (mut entries, mut present) = (query.entries, query.entries && is_from_now);
-        let mut replaces = true;
+        let (mut replaces, mut waiting) = (true, query.waiting);
         let (response, connection) = loop {
-            match self.client.open_watch(&path(entries, present, replaces), last).await {
+            match self.client.open_watch(&path(entries, present, replaces, waiting), last).await {
                 // A 0.1 node has no entries, and a 0.2 node does not list the present ones.
                 Err(error) if entries && error.is_unknown_parameter("entries") => {
                     (entries, present) = (false, false)
                 }
                 Err(error) if present && error.is_unknown_parameter("present") => present = false,
                 Err(error) if replaces && error.is_unknown_parameter("replaces") => replaces = false,
+                Err(error) if waiting && error.is_unknown_parameter("waiting") => waiting = false,
                 opened => break opened?,
             }
         };

@@ -161,3 +161,36 @@ fn no_part_of_a_filter_causes_a_panic() {
         }
     }
 }
+
+/// Mutates valid filters with a seeded generator. `STARLING_TEST_FUZZ` sets the number of rounds.
+#[test]
+fn mutated_filters_are_refused_or_evaluated_without_a_panic() {
+    const SEEDS: [&str; 4] = [
+        r#"@.a[0] <= -1.5e3 && !(@['b\u00e9'] != "x\ud83d\ude00" || @.c)"#,
+        "@.a[?@ == null] || count(@.a[1:-1:2]) > length(@.é)",
+        r"match(@.é, '[a-z]{1,3}(\\p{L}|.)*') && search(@.é, @.é)",
+        "value(@.a[-1]) == true && @.a[*] && $.a",
+    ];
+    let (value, mut state) = (json!({"a": [1, null, "x"], "é": "a(", "c": {"$counter": 2}}), 1_u64);
+    let mut below = |bound: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) as usize % bound
+    };
+    let pool = Vec::from_iter(SEEDS.concat().chars());
+    let rounds = std::env::var("STARLING_TEST_FUZZ").ok().and_then(|text| text.parse().ok()).unwrap_or(3_000);
+    let mut accepted = 0;
+    for _ in 0..rounds {
+        let mut text = Vec::from_iter(SEEDS[below(SEEDS.len())].chars());
+        for _ in 0..=below(3) {
+            let (at, from) = (below(text.len()), below(pool.len()));
+            let piece = pool[from..].iter().take(below(6)).copied();
+            text.splice(at..(at + below(4)).min(text.len()), piece);
+        }
+        let text = String::from_iter(text);
+        match Filter::parse(&text) {
+            Ok(filter) => accepted += usize::from(filter.matches("d", &value).is_ok()),
+            Err(problem) => assert!(problem.detail.starts_with("invalid filter at position"), "{text}"),
+        }
+    }
+    assert!(accepted > rounds / 100, "only {accepted} mutations reached the evaluator");
+}

@@ -37,12 +37,14 @@ impl Service {
         let is_missing = contents.is_none();
         let Contents { is_final, spaces: mut saved } = contents.unwrap_or_default();
         for &space in spaces.keys() {
+            let name = |version: &Saved| Some(version.name_and_ttl()?.0.to_string());
+            let names = saved.get(&space).map(|saved| saved.iter().filter_map(name).collect());
             let needs_peer = match saved.remove(&space) {
                 Some(saved) => restore(node, space, saved).await || !is_final,
                 None => is_missing,
             };
             if needs_peer && !node.recovery(space).await.is_alone {
-                node.handle.entries().await_peer(space);
+                node.handle.entries().await_peer(space, names);
             }
         }
     }

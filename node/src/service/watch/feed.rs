@@ -12,6 +12,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use futures::{
@@ -20,9 +21,14 @@ use futures::{
 };
 use starling_api::{
     Code,
-    feed::{Change, FeedQuery, Update},
+    feed::{Change, FeedQuery, Update, Waiting},
 };
-use starling_crdt::{id::Position, replica::DocumentChange, store::Timeline, view::Reader};
+use starling_crdt::{
+    id::{Position, SpaceId},
+    replica::DocumentChange,
+    store::Timeline,
+    view::Reader,
+};
 
 use super::{
     CurrentState, Event, Watch,
@@ -37,6 +43,9 @@ use crate::service::{Service, ServiceError, freshness::readiness::CHECK_PERIOD, 
 
 /// Larger values are left out of events, because clients limit an event's size.
 const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Time for which a space that has not admitted this node holds back the marker of a pattern's other spaces.
+const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// An open feed. Made by [`Service::follow`].
 #[non_exhaustive]
@@ -99,7 +108,7 @@ impl Service {
         let replaces_other = replaced.is_some_and(|(position, _)| {
             !starling_crdt::internal::is_of_store(position, watch.node.store().store_id())
         });
-        let marker = if watch.awaits_sync(replaces_other) {
+        let marker = if !watch.awaited(replaces_other, false).is_empty() {
             Marker::AwaitingFirstSync { replaces_other }
         } else {
             Marker::AwaitingEntries
@@ -121,6 +130,8 @@ impl Service {
             position,
             positions,
             marker,
+            began_at: Instant::now(),
+            waiting: query.waiting.then(Waiting::default),
             held: None,
             prefetch: Prefetch::default(),
             ready: VecDeque::new(),
@@ -141,12 +152,21 @@ impl Service {
 }
 
 impl Watch {
-    /// `replaces_other` is true if the watcher holds a state from another store, which an empty one must not replace.
-    fn awaits_sync(&self, replaces_other: bool) -> bool {
-        let freshness = self.node.freshness();
-        let awaits =
-            |space| freshness.is_incomplete(space) || (replaces_other && freshness.is_assumed(space));
-        self.spaces.list().is_ok_and(|spaces| spaces.into_iter().any(awaits))
+    /// The spaces whose first sync the marker waits for. `replaces_other` is true if the watcher holds a state from
+    /// another store, which an empty one must not replace. Otherwise, once the wait `is_long`, a space that has not
+    /// admitted this node counts as one that is added later.
+    fn awaited(&self, replaces_other: bool, is_long: bool) -> Vec<SpaceId> {
+        let (freshness, all) = (self.node.freshness(), self.spaces.list().unwrap_or_default());
+        let awaits = |space: &SpaceId| {
+            freshness.is_incomplete(*space) || (replaces_other && freshness.is_assumed(*space))
+        };
+        let mut awaited = Vec::from_iter(all.iter().copied().filter(awaits));
+        if is_long && !replaces_other && awaited.len() < all.len() {
+            awaited.retain(|space| {
+                !self.node.reader().space(*space).is_ok_and(|record| record.ticket.is_some())
+            });
+        }
+        awaited
     }
 }
 
@@ -165,6 +185,9 @@ struct Source {
     position: Position,
     positions: Positions,
     marker: Marker,
+    began_at: Instant,
+    /// The last reasons that were sent for holding back the marker. `None` if the watcher has not asked for them.
+    waiting: Option<Waiting>,
     /// The latest selected change of the commit in progress. A filter may drop the rest, which makes it the last.
     held: Option<Change>,
     prefetch: Prefetch,
@@ -219,8 +242,14 @@ impl Source {
                 return Ok(Some((Update::Change(change), None)));
             }
             // Nothing is ready to send. Advance the marker, or wait and check it again.
+            let awaited = match self.marker {
+                Marker::AwaitingFirstSync { replaces_other } => {
+                    self.watch.awaited(replaces_other, self.began_at.elapsed() >= ADMISSION_WAIT_MAX)
+                }
+                _ => Vec::new(),
+            };
             match self.marker {
-                Marker::AwaitingFirstSync { replaces_other } if !self.watch.awaits_sync(replaces_other) => {
+                Marker::AwaitingFirstSync { .. } if awaited.is_empty() => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     (self.marker, self.watch.behind) = (Marker::AwaitingEntries, true);
                     continue;
@@ -233,7 +262,12 @@ impl Source {
                     self.marker = Marker::Sent;
                     return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
                 }
-                Marker::AwaitingFirstSync { .. } | Marker::AwaitingEntries | Marker::Sent => {}
+                Marker::AwaitingFirstSync { .. } | Marker::AwaitingEntries => {
+                    if let Some(waiting) = self.new_reasons(&awaited)? {
+                        return Ok(Some((Update::Waiting(waiting), None)));
+                    }
+                }
+                Marker::Sent => {}
             }
             let entries = self.entries.as_mut();
             tokio::select! {
@@ -245,6 +279,15 @@ impl Source {
                 () = tokio::time::sleep(CHECK_PERIOD), if !matches!(self.marker, Marker::Sent) => {}
             }
         }
+    }
+
+    /// The reasons for holding back the marker, if the watcher wants them and they have changed.
+    fn new_reasons(&mut self, awaited: &[SpaceId]) -> Result<Option<Waiting>, ServiceError> {
+        let Some(sent) = &mut self.waiting else { return Ok(None) };
+        let (names, mut reasons) = (self.watch.node.space_names()?, Waiting::default());
+        reasons.spaces = awaited.iter().filter_map(|space| names.get(space)).cloned().collect();
+        reasons.entries = awaited.is_empty();
+        Ok((std::mem::replace(sent, reasons.clone()) != reasons).then_some(reasons))
     }
 
     async fn next_present(&mut self) -> Result<Option<Change>, ServiceError> {

@@ -290,3 +290,41 @@ async fn a_token_at_its_limit_of_entries_leaves_names_for_others() {
     node.client.put_entry("shop", "local", "{}", ttl).await.expect("an entry");
     node.stop().await;
 }
+
+#[tokio::test]
+async fn only_a_listed_origin_passes_a_preflight_and_it_still_needs_a_token() {
+    let mut extras = Extras::default();
+    (extras.behind_proxy, extras.allow_origin) = (Some(true), "https://app.example.org".parse().ok());
+    let given = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
+    let node = start_with(tempfile::tempdir().expect("a directory"), given, extras).await;
+    for (method, origin, status, is_allowed) in [
+        ("OPTIONS", "https://app.example.org", "200", true),
+        ("OPTIONS", "https://app.example.org.example.net", "200", false),
+        ("GET", "https://app.example.org", "401", true),
+    ] {
+        let mut stream = TcpStream::connect(node.http.expect("TCP")).await.expect("a connection");
+        let request = format!(
+            "{method} /v1/spaces HTTP/1.1\r\nHost: hub\r\nOrigin: {origin}\r\n\
+             Access-Control-Request-Method: GET\r\nConnection: close\r\n\r\n"
+        );
+        let mut response = String::new();
+        stream.write_all(request.as_bytes()).await.expect("sent");
+        stream.read_to_string(&mut response).await.expect("a response");
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
+        assert_eq!(response.contains("access-control-allow-origin"), is_allowed, "{response}");
+    }
+}
+
+#[tokio::test]
+async fn a_batch_over_tcp_answers_every_line_of_several_requests() {
+    let node = start_remote().await;
+    let writer =
+        client(&node, &token(&node, "w", Role::Writer, |asked| asked.space = Some("shop".into())).await);
+    let put =
+        |number| json!({"op": "put", "doc": format!("d{number}"), "value": {"text": "x".repeat(100_000)}});
+    let lines = (0..7).map(|number| serde_json::from_value(put(number)).expect("a line"));
+    let mut names = String::new();
+    let written =
+        writer.batch_all("shop", lines, |result| names.extend(result.outcome.ok().and(result.doc))).await;
+    assert_eq!((written.expect("results"), names.as_str()), (7, "d0d1d2d3d4d5d6"));
+}
