@@ -158,9 +158,11 @@ check_systemd() {
     tools/release/systemd.sh "$cache/debian" "$cache/$last/dist" dist
 }
 
-# A shop behind Squid reaches a hub behind nginx. Needs root and Debian's squid, nginx, openssl, iproute2 and nftables.
+# A shop behind Squid reaches a hub behind nginx. The CLI works through three reverse proxies. Needs root, traefik, and
+# Debian's squid, nginx, caddy, openssl, iproute2 and nftables.
 check_proxies() {
     cargo build --locked
+    python3 tools/release/reverse_proxies.py "$target/debug/starling"
     python3 tools/release/proxies.py "$target/debug/starling"
 }
 

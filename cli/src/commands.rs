@@ -52,6 +52,7 @@ pub(crate) mod sim;
 mod similar;
 pub(crate) mod space;
 pub(crate) mod splice;
+pub(crate) mod sql;
 pub(crate) mod status;
 pub(crate) mod sync;
 pub(crate) mod token;

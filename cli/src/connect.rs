@@ -112,7 +112,7 @@ fn named_node(global: &Global, text: &str) -> Result<Client, Failure> {
         return Ok(client);
     }
     let token = match &global.token_file {
-        Some(path) => std::fs::read_to_string(path).map_err(|error| {
+        Some(path) => starling_api::text::read_file(path, 64 << 10).map_err(|error| {
             Failure::usage(format!("cannot read the token file {}", path.display())).caused_by(&error)
         })?,
         None => std::env::var("STARLING_TOKEN").unwrap_or_default(),

@@ -46,6 +46,7 @@ pub(crate) enum Command {
     Rm(commands::rm::RmArgs),
     Watch(commands::watch::WatchArgs),
     Sync(commands::sync::SyncArgs),
+    Sql(commands::sql::SqlArgs),
     Register(commands::register::RegisterArgs),
     Import(commands::import::ImportArgs),
     Export(commands::export::ExportArgs),
@@ -130,6 +131,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         }
         Command::Watch(args) => interruptible(commands::watch::run(global, args, out)),
         // Handles interrupts itself, to stop its command.
+        Command::Sql(args) => interruptible(commands::sql::run(global, args, out)),
         Command::Sync(args) => runtime()?.block_on(commands::sync::run(global, args)),
         // Handles interrupts itself, to remove its entry.
         Command::Register(args) => commands::register::run(global, args, &runtime()?),

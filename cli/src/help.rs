@@ -40,7 +40,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Document",
         &[
             "get", "ls", "put", "set", "patch", "edit", "inc", "insert", "splice", "rm", "watch", "sync",
-            "register",
+            "sql", "register",
         ],
     ),
     ("Bulk", &["import", "export", "batch"]),
@@ -135,6 +135,8 @@ const EXAMPLES: &[&str] = &[
     "status --all",
     "sync config/ --to /etc/app/conf.d --exec 'systemctl reload app'",
     "sync svc/web/ --template web.j2 --to /etc/nginx/web.conf --exec 'nginx -s reload'",
+    "sync sales/ --to sales.db --sqlite --index /sku",
+    "sql sales/ 'select space, count(*) from docs group by 1'",
     "token create till --role writer --prefix sales/ --expires 30d",
     "token revoke till",
     "ui --port 4780",

@@ -18,6 +18,7 @@ mod heads;
 mod help;
 mod import;
 mod output;
+mod plain;
 mod replace;
 mod signals;
 mod suggest;

@@ -4,17 +4,21 @@
 join     A new node gets each number of documents, as does a new etcd member. Needs `etcd`.
 deleted  Listings, watches and `status` with 200 documents, before and after many others were created and deleted.
 churn    The memory of a node with 200 documents that are rewritten, and then replaced, with and without a retention.
+sql      The first load of `sync --sqlite` against `export`, a lookup against `ls --where`, and the delay of a change.
 statements  The CPU time of a grant, a revocation and an erasure after each number of earlier statements.
 """
 
 import argparse
+import functools
 import hashlib
 import itertools
 import json
 import os
 import shutil
 import signal
+import sqlite3
 import statistics
+import subprocess
 import sys
 import tempfile
 import threading
@@ -294,8 +298,41 @@ def statements(binaries: dict[str, str], counts: list[int]) -> None:
             report({"system": system, earlier: count, **statement_costs(founder(stack, binary), count, earlier)})
 
 
+def sql(binaries: dict[str, str], counts: list[int]) -> None:
+    for count in counts:
+        with ExitStack() as stack:
+            report({"documents": count, **sql_costs(stack, founder(stack, binaries["starling"]), binaries["starling"], count)})
+
+
+def sql_costs(stack: ExitStack, node: Node, binary: str, count: int) -> Figures:
+    put(node, range(count))
+    file, command = node.directory.parent / "sales.db", [binary, "--data-dir", str(node.directory)]
+    figures: Figures = {"export_s": seconds(lambda: subprocess.run([*command, "export"], stdout=subprocess.DEVNULL, check=True))}
+    began = time.perf_counter()
+    sync = subprocess.Popen([*command, "sync", "sales/", "--to", str(file), "--sqlite", "--index", "/sku"], stderr=subprocess.PIPE)
+    stack.callback(sync.kill)
+    if sync.stderr is None or b"loaded" not in sync.stderr.readline():
+        raise SystemExit("the sync failed")
+    figures["load_s"] = round(time.perf_counter() - began, 1)
+    figures["peak_mib"] = int(Path(f"/proc/{sync.pid}/status").read_text().split("VmHWM:")[1].split()[0]) // 1024
+    database = stack.enter_context(closing(sqlite3.connect(file)))
+
+    def lookup(sku: str) -> int:
+        return len(database.execute("select name, value from docs where sku = ?", [sku]).fetchall())
+
+    def change(number: int) -> None:
+        node.call("PUT", f"/v1/spaces/s/docs/{name(number)}", {"sku": f"new-{number}"})
+        while not lookup(f"new-{number}"):
+            time.sleep(0.001)
+
+    figures["where_s"] = seconds(lambda: node.run("ls", "--count", "--where", '@.sku == "A-00007"'))
+    figures["lookup_ms"] = round(seconds(lambda: [lookup(f"A-{number:05}") for number in range(100)]) * 10, 2)
+    delays = [seconds(functools.partial(change, number)) * 1_000 for number in range(50)]
+    return {**figures, "change_median_ms": round(statistics.median(delays)), "change_slowest_ms": round(max(delays))}
+
+
 def main() -> None:
-    benchmarks = {"join": joins, "statements": statements, "deleted": deleted, "churn": churn}
+    benchmarks = {"join": joins, "statements": statements, "deleted": deleted, "churn": churn, "sql": sql}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
     parser.add_argument("benchmark", choices=benchmarks)

@@ -32,8 +32,8 @@ const LINES_UNANSWERED_MAX: usize = 16_384;
 /// request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Size and idle time at which a request through a proxy ends. nginx stops forwarding a body once the node responds, so
-/// the body must fit in a socket buffer.
+/// Size and idle time at which a request over TCP ends. nginx stops forwarding a body once the node responds, and a node
+/// before 0.4.0 responds at once, so the body must fit in a socket buffer.
 const WHOLE_BYTES_MAX: usize = 32 * 1024;
 const WHOLE_IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 
@@ -90,7 +90,6 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
     tally.unit.announce(out);
     let is_remote = matches!(session.address, NodeAddress::Http { .. });
-    let is_proxied = is_remote && session.client.is_behind_proxy().await.unwrap_or(false);
     let to = Target { session: &session, space: &space, id: args.request_id };
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
         let mut next = Some(line);
@@ -99,7 +98,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
                 Some((doc, value)) => {
                     tally.result(&line.origin, &to.large(doc, line.number).write(value).await?, out)
                 }
-                None if is_proxied => next = to.send_whole(line, &mut lines, &mut tally, out).await?,
+                None if is_remote => next = to.send_whole(line, &mut lines, &mut tally, out).await?,
                 None => next = to.send(line, &mut lines, &mut tally, out).await?,
             }
         }

@@ -1,6 +1,6 @@
 //! `starling export`: writes documents to standard output or a directory.
 
-mod csv;
+pub(crate) mod csv;
 pub(super) mod files;
 mod portable;
 

@@ -74,6 +74,9 @@ pub(crate) struct ImportArgs {
     /// The input format. By default the file extension decides, and standard input is NDJSON (JSON with --split).
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<FileFormat>,
+    /// The encoding of text that is not UTF-8 or UTF-16, such as windows-1252 or shift_jis.
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    encoding: Option<&'static encoding_rs::Encoding>,
     /// Check the input and print the document names, without writing. Needs no node.
     #[arg(long)]
     dry_run: bool,
@@ -94,7 +97,8 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
         None => Naming::PerFile,
     };
     check_naming(args.format, &naming)?;
-    let sources = Sources::find(&args.paths, args.format, &naming);
+    let mut sources = Sources::find(&args.paths, args.format, &naming);
+    sources.set_encoding(args.encoding);
     report_skipped(&sources.skipped);
     let unmarked = sources.unmarked_export().filter(|_| naming == Naming::PerFile);
     let reader = Reader { naming, prefix: args.prefix, header_line: args.header_line.map(NonZeroUsize::get) };
@@ -122,6 +126,11 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
         return Ok(Exit::Done);
     }
     tally.end(args.dry_run, started.elapsed(), out)
+}
+
+fn encoding(name: &str) -> Result<&'static encoding_rs::Encoding, &'static str> {
+    encoding_rs::Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("unknown encoding; give a name of the WHATWG Encoding Standard, such as windows-1252")
 }
 
 /// Refuses naming options that the format would ignore.

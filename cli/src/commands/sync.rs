@@ -1,5 +1,6 @@
 //! `starling sync`: keeps files equal to the documents and entries under a prefix.
 
+mod access;
 mod files;
 mod mirror;
 mod template;
@@ -9,11 +10,13 @@ use std::pin::pin;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use starling_api::ExitCode as Exit;
 use starling_api::feed::FeedQuery;
+use starling_api::member::MemberState;
 use tokio::sync::{mpsc, watch};
 
+use super::sql;
 use super::watch::follow::{DELIVERIES_MAX, Delivery, Feed, Follower, OtherStore};
 use super::watch::hook::{Ending, Hook, Input, stopped};
 use super::watch::until;
@@ -24,7 +27,9 @@ use crate::connect::{Session, remote_environment};
 use crate::failure::{Failure, Outcome};
 use crate::output::note;
 use crate::signals::Signals;
+use access::Access;
 use files::{Existing, Files};
+pub(super) use files::{already_running, unusable};
 use mirror::{Layout, Mirror};
 use template::Template;
 
@@ -42,26 +47,48 @@ const RETRY: Backoff = Backoff { first: Duration::from_secs(1), most: Duration::
 /// Without --template, PATH is a directory with one JSON file for each name. With it, PATH is one file, made from a
 /// Jinja template in which `docs` maps each name to its value. Names lose the prefix up to its last `/`.
 ///
+/// With --sqlite, PATH is a SQLite file with the table docs(space, name, heads, value), and `--space` may be a pattern.
+///
 /// Files are replaced atomically, and only once the node has sent the complete state. Files that this command did not make
 /// are left alone. It keeps running through restarts and restores of the node, and retries what fails.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("command").multiple(true))]
 pub(crate) struct SyncArgs {
     /// Only documents and entries whose name starts with this.
     prefix: String,
-    /// The directory, or with --template the file.
+    /// The directory, or with --template or --sqlite the file.
     #[arg(long, value_name = "PATH")]
     to: PathBuf,
     /// Make one file from this template.
     #[arg(long, value_name = "FILE")]
     template: Option<PathBuf>,
+    /// Let the template read this environment variable, as `env.NAME`. Repeatable.
+    #[arg(long, value_name = "NAME", requires = "template")]
+    env: Vec<String>,
+    /// Keep the documents in a SQLite file, which other programs can read meanwhile.
+    #[arg(long, conflicts_with_all = ["template", "exec", "check", "settle", "mode", "owner"])]
+    sqlite: bool,
+    /// With --sqlite: add a column and an index for this field, such as /sku. Repeatable.
+    #[arg(long, value_name = "POINTER", requires = "sqlite")]
+    index: Vec<sql::Index>,
     /// Only values that match this RFC 9535 filter, such as '@.port == 80'.
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
     /// Run this with `sh -c` after files have changed. It is retried until it succeeds.
-    #[arg(long, value_name = "CMD")]
+    #[arg(long, value_name = "CMD", group = "command")]
     exec: Option<String>,
-    /// Kill the command after this long and count it as failed.
-    #[arg(long, value_name = "TIME", requires = "exec", default_value = "60s", value_parser = duration)]
+    /// Run this with `sh -c` before files change, with the new file or directory at $STARLING_NEW. If it fails, the old
+    /// files stay.
+    #[arg(long, value_name = "CMD", group = "command")]
+    check: Option<String>,
+    /// The files' mode, in octal (default: that of the file that is replaced, or by the umask).
+    #[arg(long, value_name = "MODE", value_parser = access::mode)]
+    mode: Option<u32>,
+    /// The files' owner and group.
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = access::owner)]
+    owner: Option<access::Owner>,
+    /// Kill the command or the check after this long and count it as failed.
+    #[arg(long, value_name = "TIME", requires = "command", default_value = "60s", value_parser = duration)]
     exec_timeout: Duration,
     /// Write once nothing has changed for this long.
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration)]
@@ -75,6 +102,10 @@ pub(crate) struct SyncArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
+    if args.sqlite {
+        let to = sql::SyncTo { path: &args.to, indexes: args.index, once: args.once, adopt: args.adopt };
+        return sql::sync(global, sql::Selection { prefix: args.prefix, filter: args.filter }, to).await;
+    }
     if args.settle > SETTLE_MAX {
         return Err(Failure::usage("--settle must be at most 1h"));
     }
@@ -82,13 +113,12 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     if args.template.as_ref().and_then(real).is_some_and(|template| Some(template) == real(&args.to)) {
         return Err(Failure::usage("--to names the template itself").next("choose another path with --to"));
     }
-    let template = args.template.as_deref().map(Template::load).transpose()?;
+    let template = args.template.as_deref().map(|path| Template::load(path, &args.env)).transpose()?;
     let session = Session::open(global)?;
     let space = session.await_space("sync").await?;
     if across::matching(global).await?.is_some() {
-        return Err(
-            Failure::usage("sync follows one space, not a pattern").next("run one sync for each space")
-        );
+        return Err(Failure::usage("sync follows one space, not a pattern")
+            .next("run one sync for each space, or use --sqlite"));
     }
     let mut query = FeedQuery::default();
     (query.prefix, query.filter) = (Some(args.prefix.clone()), args.filter);
@@ -98,30 +128,36 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         Feed { session: &session, command: "sync", space: space.clone(), query, other_store }.open().await?;
 
     let existing = if args.adopt { Existing::Adopt } else { Existing::Keep };
-    let (files, layout) = match template {
-        None => {
-            let name = past_proxy("sync", async || session.client.space(&space).await).await?.name;
-            let source = format!("the prefix {:?} of the space {name:?}", args.prefix);
-            (Files::in_directory(&args.to, source, existing)?, Layout::Directory)
-        }
-        Some(template) => {
-            let (files, name) = Files::single(&args.to, existing)?;
+    let name = past_proxy("sync", async || session.client.space(&space).await).await?.name;
+    let source = format!("the prefix {:?} of the space {name:?}", args.prefix);
+    let (mut files, layout) = match template {
+        None => (Files::in_directory(&args.to, source, existing)?, Layout::Directory),
+        Some(mut template) => {
+            if template.reads_node() {
+                let members = past_proxy("sync", async || session.client.members(&space).await).await?.items;
+                let own = members.into_iter().find(|member| member.state == MemberState::Own);
+                own.into_iter().for_each(|own| template.set_node_name(&own.name));
+            }
+            let (files, name) = Files::single(&args.to, source, existing)?;
             (files, Layout::File(name, Box::new(template)))
         }
     };
+    files.access = Access { mode: args.mode, owner: args.owner.unwrap_or_default() };
     let follower = match files.position() {
         Some(position) => follower.replacing(position).await?,
         None => follower,
     };
-    let hook = args.exec.map(|command| Hook {
+    let hook = |command| Hook {
         command,
         time_max: args.exec_timeout,
         node: session.address.clone(),
         remote: remote_environment(global),
         stdout: Stdio::inherit,
-    });
+    };
+    let (hook, check) = (args.exec.map(hook), args.check.map(hook));
     let mirror = Mirror::new(&args.prefix, layout, files);
-    let job = Job { session: &session, space, mirror, hook, settle: args.settle, once: args.once, tries: 0 };
+    let job =
+        Job { session: &session, space, mirror, hook, check, settle: args.settle, once: args.once, tries: 0 };
 
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
     let (stop, stopping) = watch::channel(false);
@@ -138,6 +174,7 @@ struct Job<'a> {
     space: String,
     mirror: Mirror,
     hook: Option<Hook>,
+    check: Option<Hook>,
     settle: Duration,
     once: bool,
     /// Runs of the command since it last succeeded.
@@ -181,6 +218,9 @@ impl Job<'_> {
                         }
                     }
                     Delivery::Synced(position) => {
+                        if self.mirror.is_empty() {
+                            note("sync: nothing matches; check the prefix and the filter");
+                        }
                         self.mirror.files.set_position(position.0);
                         (is_synced, due, report_at) = (true, Some(Instant::now()), None);
                     }
@@ -204,7 +244,25 @@ impl Job<'_> {
 
     /// Writes the files, and runs the command if any has changed since it last succeeded.
     async fn pass(&mut self, stop: &watch::Receiver<bool>) -> Result<(), Failure> {
-        let written = self.mirror.write(&self.session.client, &self.space).await;
+        let check = self.check.as_ref().map(|hook| {
+            async |new: PathBuf| {
+                let variables = vec![
+                    ("STARLING_SPACE", Some(self.space.clone())),
+                    ("STARLING_NEW", Some(new.display().to_string())),
+                ];
+                match hook.run(Input { variables, stdin: String::new() }, stop.clone()).await {
+                    Ending::Succeeded => Ok(()),
+                    ending => Err(Failure::new(
+                        Exit::Failed,
+                        "check-failed",
+                        "the check failed, so no file has changed",
+                    )
+                    .because(ending.to_string())
+                    .next("correct the value, the template or the check")),
+                }
+            }
+        });
+        let written = self.mirror.write(&self.session.client, &self.space, check).await;
         // One file that cannot be written must not keep the others from taking effect.
         if !self.mirror.files.is_command_due() {
             return written;

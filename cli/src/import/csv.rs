@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::{Fault, Origin, Part, Parts};
 use header::{Header, is_same_title};
-use rows::{Cursor, Flaw, Row};
+use rows::{Cursor, Flaw, Row, lines};
 
 /// Longest line. Its cells take up to 32 times its length in memory.
 const LINE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -22,17 +22,20 @@ pub(super) fn records(
     origin: Origin,
     warnings: &mut Vec<Fault>,
 ) -> Result<Parts<'static>, Fault> {
-    if let Some(line) = text.split(['\n', '\r']).position(|line| line.len() > LINE_BYTES_MAX) {
+    if let Some(line) =
+        lines(&text).position(|line| line.trim_end_matches(['\n', '\r']).len() > LINE_BYTES_MAX)
+    {
         let why = format!("too large: the line is longer than {} MiB", LINE_BYTES_MAX >> 20);
         return Err(origin.at(line + 1).fault(why));
     }
     let header = match header_line {
-        Some(line) => Header::on_line(&text, key, line, &origin)?,
+        Some(line) => Header::on_line(&text, key, line, &origin, warnings)?,
         None => Header::find(&text, key, &origin, warnings)?,
     };
     let rows = Some(header.end);
     let doubts = if header_line.is_some() { Doubts::AreData } else { Doubts::AreReported };
-    Ok(Box::new(Table { text, header, rows, doubts, origin }))
+    let first_field = usize::from(header.is_export(&text));
+    Ok(Box::new(Table { text, header, first_field, rows, doubts, origin }))
 }
 
 /// The treatment of later rows that look like a header.
@@ -45,6 +48,8 @@ enum Doubts {
 struct Table {
     text: String,
     header: Header,
+    /// The first column that becomes a field.
+    first_field: usize,
     /// `None` if the remaining rows cannot be read.
     rows: Option<Cursor>,
     doubts: Doubts,
@@ -56,7 +61,7 @@ impl Iterator for Table {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let row = self.rows.as_mut()?.row(&self.text)?;
+            let (start, row) = (self.rows?.at, self.rows.as_mut()?.row(&self.text)?);
             let (origin, header) = (self.origin.at(row.line), &self.header.row);
             let is_repeat = row.has_titles_of(header);
             if row.flaw.is_none() && (row.width() == 0 || is_repeat && header.width() > 1) {
@@ -78,14 +83,14 @@ impl Iterator for Table {
                         row.shown()
                     )))
                 }
-                _ => self.part(&row, origin),
+                _ => self.part(&row, &self.text[start..self.rows?.at], origin),
             });
         }
     }
 }
 
 impl Table {
-    fn part(&self, row: &Row, origin: Origin) -> Result<Part, Fault> {
+    fn part(&self, row: &Row, written: &str, origin: Origin) -> Result<Part, Fault> {
         let (header, columns) = (&self.header, self.header.row.cells.len());
         let mismatch =
             |advice| origin.fault(format!("expected {columns} cells, found {}; {advice}", row.cells.len()));
@@ -95,7 +100,7 @@ impl Table {
         // If the header has a space after the separator, treat that space as padding in the rows too.
         let cell = |column: usize| match row.cells.get(column) {
             Some(cell) if header.row.cells[column].is_padded && !cell.is_quoted => cell.text.trim_start(),
-            cell => cell.map_or("", |cell| &cell.text),
+            cell => cell.map_or("", |cell| header.unescape(&cell.text)),
         };
         let name = cell(header.key_column).trim().to_owned();
         if name.is_empty() {
@@ -105,13 +110,23 @@ impl Table {
         let is_short = row.cells.len() < header.row.width();
         let warning = is_short
             .then(|| mismatch("the missing ones are read as empty"))
+            .or_else(|| self.joined_rows(written).map(|why| origin.fault(why)))
             .or_else(|| self.suspicion(row, &name).map(|why| origin.fault(why)));
-        let fields: Map<String, Value> = (0..columns)
+        let fields: Map<String, Value> = (self.first_field..columns)
             .filter(|column| !header.row.title(*column).is_empty() || !cell(*column).is_empty())
             .map(|column| (header.field(column), cell(column).into()))
             .collect();
         let part = Part::new(Value::Object(fields).to_string(), origin);
         Ok(Part { name: Some(name), warnings: Vec::from_iter(warning), ..part })
+    }
+
+    /// A warning if each line of a row would be a whole row, were it not for its quotes.
+    fn joined_rows(&self, written: &str) -> Option<String> {
+        let (columns, count) = (self.header.row.cells.len(), lines(written).count());
+        let is_whole = |line: &str| line.split(self.header.end.separator).count() == columns;
+        (count > 1 && columns > 1 && self.first_field == 0 && lines(written).all(is_whole)).then(|| {
+            format!("quotes join {count} lines into this row, although each looks like a row; if they are rows, quote the cells that contain a quote, and double it")
+        })
     }
 
     /// A warning for a row that is imported, but may not be meant as it is read.

@@ -3,6 +3,7 @@
 //! A file named on the command line is read or refused. Directories are walked in name order, skipping hidden entries,
 //! other formats, and symbolic links other than those of a Kubernetes volume.
 
+use encoding_rs::Encoding;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -81,6 +82,8 @@ pub(crate) struct Source {
     /// The document name: the path below the given directory, or the file name, without the extension. Segments are
     /// joined by `/`.
     pub(super) stem: String,
+    /// The encoding of a text without a byte order mark, if it is not UTF-8 or UTF-16.
+    encoding: Option<&'static Encoding>,
 }
 
 impl Source {
@@ -89,7 +92,7 @@ impl Source {
         let name = relative.to_str().ok_or_else(|| Origin::of(path).fault("the file name is not UTF-8"))?;
         let stem = &name[..name.len() - relative.extension().map_or(0, |extension| extension.len() + 1)];
         let stem = if place == Place::Export { unescape(stem) } else { stem.to_owned() };
-        Ok(Self { path: path.to_owned(), format, place, stem })
+        Ok(Self { path: path.to_owned(), format, place, stem, encoding: None })
     }
 
     /// Returns the length of a regular file, or `None` for a stream.
@@ -107,7 +110,23 @@ impl Source {
         self.length().is_some_and(|length| length > TEXT_BYTES_MAX as u64)
     }
 
+    /// Opens a text. One in a legacy encoding is converted whole.
     pub(super) fn open(&self) -> Result<Box<dyn Read>, Fault> {
+        let Some(encoding) = self.encoding else { return self.open_bytes() };
+        let mut bytes = self.bytes()?;
+        if Encoding::for_bom(&bytes).is_none() {
+            let wrong = || {
+                Origin::of(&self.path)
+                    .fault(format!("the text is not {}; correct --encoding", encoding.name()))
+            };
+            let text =
+                encoding.decode_without_bom_handling_and_without_replacement(&bytes).ok_or_else(wrong)?;
+            bytes = text.into_owned().into_bytes();
+        }
+        Ok(Box::new(io::Cursor::new(bytes)))
+    }
+
+    fn open_bytes(&self) -> Result<Box<dyn Read>, Fault> {
         if is_standard_input(&self.path) {
             return Ok(Box::new(io::stdin()));
         }
@@ -115,7 +134,7 @@ impl Source {
     }
 
     pub(super) fn bytes(&self) -> Result<Vec<u8>, Fault> {
-        self.read_whole(self.open()?)
+        self.read_whole(self.open_bytes()?)
     }
 
     fn read_whole(&self, content: impl Read) -> Result<Vec<u8>, Fault> {
@@ -140,7 +159,11 @@ impl Source {
     pub(super) fn text(&self) -> Result<String, Fault> {
         let origin = Origin::of(&self.path);
         let utf8 = Utf8Reader::new(self.open()?).map_err(|error| origin.fault(error))?;
-        text::decode(self.read_whole(utf8)?).map_err(|error| origin.at(error.line).fault(error))
+        // A line end inside a cell is data.
+        let decode =
+            if self.format == FileFormat::Csv { text::decode_keeping_line_ends } else { text::decode };
+        decode(self.read_whole(utf8)?)
+            .map_err(|error| origin.at(error.line).fault(format!("{error}, or name it with --encoding")))
     }
 }
 
@@ -177,6 +200,10 @@ impl Sources {
             }
         }
         sources
+    }
+
+    pub(crate) fn set_encoding(&mut self, encoding: Option<&'static Encoding>) {
+        self.found.iter_mut().flatten().for_each(|source| source.encoding = encoding);
     }
 
     /// A warning if a directory looks like an export that has lost its marker.

@@ -224,7 +224,8 @@ fn a_broken_table_names_the_cause() {
     for (text, cause) in [
         ("name,a\n1,2\n", "no column `id`"),
         ("id,a\nTotal,2\n", "row of totals"),
-        ("id,a,a\n1,2,3\n", "`a` appears twice"),
+        ("id,a,a,a 2\n1,2,3,4\n", "`a` appears twice, so the second is imported as `a 3`"),
+        ("id\ta\r\n1\t\"x\r\n2\ty\r\n3\t12\"\r\n", ":2: quotes join 3 lines"),
         ("id,a\n\n1,2,50\n", ":3: expected 2 cells, found 3"),
         ("id,a\nTotal\n", ":2: expected 2 cells, found 1"),
         ("id,a\n,2\n", ":2: the row has no `id`"),
@@ -418,4 +419,20 @@ fn an_etcd_value_larger_than_one_write_is_cut_into_parts() {
         };
         assert!(body["parts"].as_array().unwrap().iter().flat_map(bytes).eq(value));
     }
+}
+
+#[test]
+fn a_legacy_encoding_is_read_only_when_it_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let paths = [directory.path().join("a.csv")];
+    std::fs::write(&paths[0], b"id,name\n1,caf\xe9\n").unwrap();
+    let reader = Reader { naming: key("id"), prefix: String::new(), header_line: None };
+    let read = |encoding| {
+        let mut sources = Sources::find(&paths, None, &reader.naming);
+        sources.set_encoding(encoding);
+        format!("{:?}", Vec::from_iter(reader.read(&sources.found)))
+    };
+    assert!(read(Some(encoding_rs::WINDOWS_1252)).contains("café"));
+    assert!(read(Some(encoding_rs::SHIFT_JIS)).contains("correct --encoding"));
+    assert!(read(None).contains("name it with --encoding"));
 }

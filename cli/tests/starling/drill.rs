@@ -13,7 +13,7 @@ const REAL: &str = env!("CARGO_BIN_EXE_starling");
 const EXCEPTIONS: [(&str, &str); 6] = [
     (
         "only reads",
-        "get, watch, export, history, blame, diff, conflicts, status, members, top, ui, wait, charter, doctor, compare, \
+        "get, watch, sql, export, history, blame, diff, conflicts, status, members, top, ui, wait, charter, doctor, compare, \
          quarantine, forks, config show, config check, space list, space show, invite list, peers list, token list",
     ),
     ("needs no node", "version, completions, man, help"),

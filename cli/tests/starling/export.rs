@@ -223,3 +223,14 @@ fn an_automerge_export_opens_in_automerge_for_javascript_with_equal_json() {
     assert_eq!(found["forms.automerge"]["changes"], 3, "its history is in it");
     assert_eq!(found.as_object().map(serde_json::Map::len), Some(3));
 }
+
+#[test]
+fn a_csv_export_imports_as_it_was() {
+    let (_home, node) = crate::node_with_shop("one");
+    let value = serde_json::json!({"=title": "'=x", "note": "a\r\nb\nc", "phone": "+47 22 33"});
+    node.run(&["put", "--", "-x", &value.to_string()]).expect(0);
+    let table = node.run(&["export", "--format", "csv"]).expect(0).stdout;
+    let import = node.command(&["import", "-", "--format", "csv", "--key-field", "doc", "--prefix", "copy/"]);
+    crate::support::run_with_input(import, &table).expect(0);
+    assert_eq!(node.run(&["get", "copy/-x"]).expect(0).json(), value);
+}

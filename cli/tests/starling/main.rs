@@ -58,6 +58,7 @@ mod running;
 mod scale;
 mod schemas;
 mod screens;
+mod sql;
 mod stopped;
 mod storage_full;
 mod supervised;

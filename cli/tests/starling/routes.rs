@@ -55,6 +55,7 @@ const TALKING: &[&[&str]] = &[
     &["forks"],
     &["watch"],
     &["sync", "a", "--to", "synced", "--once"],
+    &["sql", "a", "select 1"],
     &["id"],
     &["status"],
     &["log-level"],

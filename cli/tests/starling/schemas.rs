@@ -112,6 +112,7 @@ const CASES: &[(&str, &[&str])] = &[
     ("diff", &["revert", "a", "--to", "now", "--dry-run"]),
     ("documents", &["ls"]),
     ("documents", &["ls", "nothing/"]),
+    ("rows", &["sql", "", "select name, 1.5, null from docs"]),
     ("count", &["ls", "--count"]),
     ("export", &["export"]),
     ("batch-line", &["export", "--format", "ndjson"]),

@@ -76,3 +76,29 @@ fn a_template_handles_an_empty_prefix_a_bad_value_and_a_failing_command() {
     node.run(&["rm", "svc/a"]).expect(0);
     assert_eq!(running.line(), "[]");
 }
+
+#[test]
+fn a_failed_check_keeps_the_old_files_and_options_set_mode_and_variables() {
+    let (_home, node) = node_with_shop("one");
+    let work = tempfile::tempdir().expect("a directory");
+    let at = |path| work.path().join(path);
+    fs::write(at("t.j2"), "{{ node.name }} {{ env.ZONE }} {{ docs.a.port }}").expect("a file");
+    let once = |options: &[&str]| {
+        let common = ["--once", "--mode", "640", "--check", r#"! grep -r bad "$STARLING_NEW""#];
+        let mut command = sync(&node, work.path(), &[options, &common].concat());
+        command.env("ZONE", "east");
+        run_with_input(command, "")
+    };
+    let (file, directory) = (["--template", "t.j2", "--to", "conf", "--env", "ZONE"], ["--to", "out"]);
+    for (value, code) in [(r#"{"port":80}"#, 0), (r#"{"port":"bad"}"#, 1)] {
+        node.run(&["put", "svc/a", value]).expect(0);
+        once(&file).expect(code);
+        once(&directory).expect(code);
+        assert_eq!(fs::read_to_string(at("conf")).expect("a file"), "one east 80");
+        assert!(fs::read_to_string(at("out/a.json")).expect("a file").contains("80"));
+    }
+    let mode = |path| std::os::unix::fs::MetadataExt::mode(&fs::metadata(at(path)).expect("a file")) & 0o777;
+    assert_eq!([mode("conf"), mode("out/a.json")], [0o640; 2]);
+    let [template, to] = ["t.j2", "conf"].map(|path| at(path).display().to_string());
+    node.run(&["sync", "typo/", "--template", &template, "--to", &to, "--once"]).expect(2);
+}

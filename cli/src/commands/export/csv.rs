@@ -49,32 +49,35 @@ impl Table {
         while self.fields.contains(&key) {
             key.insert(0, '_');
         }
-        // Excel reads UTF-8 only after a byte order mark.
-        out.raw(out.wording("", "\u{feff}"))?;
-        print_row(&key, self.fields.iter().map(|field| text(field)), out)?;
+        print_header([&key].into_iter().chain(&self.fields).map(String::as_str), out)?;
         for row in BufReader::new(rows).lines() {
             let row = row.and_then(|row| Ok(serde_json::from_str::<(String, Value)>(&row)?));
             let (name, value) = row.map_err(spool_failed)?;
-            print_row(&name, self.fields.iter().map(|field| cell(&value[field])), out)?;
+            print_row(
+                [text(&name)].into_iter().chain(self.fields.iter().map(|field| cell(&value[field]))),
+                out,
+            )?;
         }
         Ok(())
     }
 }
 
-fn print_row(name: &str, cells: impl Iterator<Item = String>, out: &mut Output) -> io::Result<()> {
-    let row = cells.fold(text(name), |row, cell| row + "," + &cell);
-    out.text(&(row + out.wording("", "\r")))
+pub(crate) fn print_header<'a>(names: impl Iterator<Item = &'a str>, out: &mut Output) -> io::Result<()> {
+    // Excel reads UTF-8 only after a byte order mark.
+    out.raw(out.wording("", "\u{feff}"))?;
+    print_row(names.map(text), out)
 }
 
-fn cell(value: &Value) -> String {
-    let is_form = |key: &str| matches!(key, "$counter" | "$text" | "$time" | "$bytes");
+pub(crate) fn print_row(cells: impl Iterator<Item = String>, out: &mut Output) -> io::Result<()> {
+    out.text(&(Vec::from_iter(cells).join(",") + out.wording("", "\r")))
+}
+
+pub(crate) fn cell(value: &Value) -> String {
+    let value = crate::plain::inner(value).unwrap_or(value);
     match value {
         Value::Null => String::new(),
         Value::Bool(_) | Value::Number(_) => value.to_string(),
         Value::String(string) => text(string),
-        Value::Object(fields) if fields.len() == 1 && fields.keys().all(|key| is_form(key)) => {
-            fields.values().map(cell).collect()
-        }
         Value::Object(_) | Value::Array(_) => text(&value.to_string()),
     }
 }
@@ -89,8 +92,15 @@ fn text(string: &str) -> String {
     }
 }
 
-/// A negative number is not a formula: imported cells are strings, and must still add up.
+/// Removes the apostrophe that [`text`] adds.
+pub(crate) fn unescape(cell: &str) -> &str {
+    cell.strip_prefix('\'').filter(|rest| is_formula(rest)).unwrap_or(cell)
+}
+
+/// A negative number is not a formula: imported cells are strings, and must still add up. A formula with apostrophes
+/// of its own counts, so that [`unescape`] removes only the added one.
 fn is_formula(string: &str) -> bool {
+    let string = string.trim_start_matches('\'');
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let is_number =
         string.strip_prefix('-').is_some_and(|number| number.splitn(2, ['.', ',']).all(is_digits));
@@ -112,11 +122,12 @@ mod tests {
 
     #[test]
     fn only_cells_that_look_like_formulas_get_an_apostrophe() {
-        for formula in ["=1+1", "+47 22", "-2+3", "-", "@SUM(A1)", " =1", "\0=1", "＝1"] {
+        for formula in ["=1+1", "+47 22", "-2+3", "-", "@SUM(A1)", " =1", "\0=1", "＝1", "'=1"] {
             assert_eq!(text(formula), format!("'{formula}"));
+            assert_eq!(unescape(&text(formula)), formula);
         }
-        for plain in ["-5", "-1.50", "a=1", "007", ""] {
-            assert_eq!(text(plain), plain);
+        for plain in ["-5", "-1.50", "a=1", "007", "", "'tis", "'-5"] {
+            assert_eq!([text(plain).as_str(), unescape(plain)], [plain; 2]);
         }
         assert_eq!([text("a;=1"), text("\t1")], ["\"a;=1\"", "\"'\t1\""]);
     }

@@ -4,15 +4,16 @@
 //! removed. A path is recorded before it is created, so a crash leaves no orphan. Links are never followed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Permissions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, statat, unlinkat};
 use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
 
+use super::access::Access;
 use crate::commands::counted;
 use crate::failure::Failure;
 use crate::output::note;
@@ -53,6 +54,7 @@ pub(super) struct Files {
     record_name: String,
     record: Record,
     existing: Existing,
+    pub(super) access: Access,
     /// True once a pass has changed a file or had no failure. Before that, the command has nothing to work on.
     is_usable: bool,
     position: Option<String>,
@@ -61,12 +63,17 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Manages a directory. Fails if its files come from another source, because they would all be removed.
+    /// Manages a directory.
     pub(super) fn in_directory(path: &Path, source: String, existing: Existing) -> Result<Self, Failure> {
-        let mut files = Self::open(path, RECORD_SUFFIX.to_owned(), existing)?;
+        Self::open(path, RECORD_SUFFIX.to_owned(), existing)?.with_source(path, source)
+    }
+
+    /// Fails if the files at `path` come from another source, because they would all be replaced.
+    fn with_source(self, path: &Path, source: String) -> Result<Self, Failure> {
+        let mut files = self;
         if let Some(other) = files.record.source.as_ref().filter(|other| **other != source)
             && !files.record.files.is_empty()
-            && existing == Existing::Keep
+            && files.existing == Existing::Keep
         {
             return Err(Failure::usage(format!("{} holds the files of another sync", path.display()))
                 .because(format!("they come from {other}"))
@@ -77,7 +84,7 @@ impl Files {
     }
 
     /// Manages one file, and returns its name too.
-    pub(super) fn single(path: &Path, existing: Existing) -> Result<(Self, String), Failure> {
+    pub(super) fn single(path: &Path, source: String, existing: Existing) -> Result<(Self, String), Failure> {
         let is_file = !path.is_dir() && !path.as_os_str().as_encoded_bytes().ends_with(b"/");
         let name = path.file_name().and_then(|name| name.to_str()).filter(|_| is_file).ok_or_else(|| {
             Failure::usage(format!("{} is not the name of a file", path.display()))
@@ -87,7 +94,7 @@ impl Files {
             path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let files = Self::open(directory, format!(".{name}{RECORD_SUFFIX}"), existing)?;
         files.is_outdated(name, Some("")).map_err(|error| unusable(path, &error))?;
-        Ok((files, name.to_owned()))
+        Ok((files.with_source(path, source)?, name.to_owned()))
     }
 
     fn open(path: &Path, record_name: String, existing: Existing) -> Result<Self, Failure> {
@@ -96,11 +103,7 @@ impl Files {
         let lock =
             open(&root, &format!("{record_name}.lock"), OFlags::WRONLY | OFlags::CREATE).map_err(unusable)?;
         lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => {
-                Failure::new(Exit::TryLater, "already-watching", "another sync is running")
-                    .because(format!("{}.lock is locked", path.join(&record_name).display()))
-                    .next("stop it first, or choose another path with --to")
-            }
+            TryLockError::WouldBlock => already_running(&path.join(format!("{record_name}.lock"))),
             TryLockError::Error(error) => unusable(error),
         })?;
         let read = open(&root, &record_name, OFlags::RDONLY).and_then(io::read_to_string);
@@ -119,6 +122,7 @@ impl Files {
             record_name,
             record,
             existing,
+            access: Access::default(),
             is_usable: false,
             position: None,
             _lock: lock,
@@ -145,12 +149,11 @@ impl Files {
         if fs::metadata(&self.path).map(identity).ok() == self.root.metadata().map(identity).ok() {
             return Ok(false);
         }
-        let (source, position) = (self.record.source.clone(), self.position.clone());
-        *self = match source {
-            Some(source) => Self::in_directory(&self.path, source, self.existing)?,
-            None => Self::open(&self.path, self.record_name.clone(), self.existing)?,
-        };
-        self.position = position;
+        let (source, position, access) =
+            (self.record.source.clone().unwrap_or_default(), self.position.clone(), self.access);
+        *self = Self::open(&self.path, self.record_name.clone(), self.existing)?
+            .with_source(&self.path, source)?;
+        (self.position, self.access) = (position, access);
         Ok(true)
     }
 
@@ -160,6 +163,10 @@ impl Files {
 
     pub(super) fn command_succeeded(&mut self) -> Result<(), Failure> {
         self.save(Record { is_announced: true, ..self.record.clone() })
+    }
+
+    pub(super) fn would_change(&self, wanted: &Wanted) -> bool {
+        wanted.iter().any(|(path, text)| self.is_outdated(path, text.as_deref()).unwrap_or(true))
     }
 
     /// Writes and removes the files that differ. A file that fails does not stop the others.
@@ -174,7 +181,7 @@ impl Files {
         let (mut record, mut changed, mut removed) = (self.record.clone(), 0, 0);
         for (path, text) in &wanted {
             let done = match text {
-                Some(text) => self.write(path, text),
+                Some(text) => self.write(path, text, self.access),
                 None => self.remove(path, &mut record),
             };
             let is_done = done.map_err(|error| failed(path, error)).is_ok();
@@ -213,9 +220,10 @@ impl Files {
         match self.kind(path).map_err(blocked)? {
             Some(FileType::RegularFile) if is_made => {
                 let ((parent, name), mut found) = (self.parent(path)?, Vec::new());
-                let read = open(&parent, name, OFlags::RDONLY)
-                    .and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
-                Ok(read.is_err() || found != text.as_bytes())
+                let read = open(&parent, name, OFlags::RDONLY).and_then(|file| {
+                    (&file).take(text.len() as u64 + 1).read_to_end(&mut found).and(file.metadata())
+                });
+                Ok(!read.is_ok_and(|file| self.access.is_met_by(&file)) || found != text.as_bytes())
             }
             None => Ok(true),
             Some(FileType::RegularFile | FileType::Symlink)
@@ -242,7 +250,7 @@ impl Files {
         self.save(record)
     }
 
-    fn write(&self, path: &str, text: &str) -> io::Result<()> {
+    fn write(&self, path: &str, text: &str, access: Access) -> io::Result<()> {
         for directory in directories(path) {
             let (parent, name) = self.parent(directory)?;
             match mkdirat(&parent, name, Mode::from_raw_mode(0o777)) {
@@ -251,14 +259,15 @@ impl Files {
             }
         }
         let ((parent, name), new) = (self.parent(path)?, format!("{}.new", self.record_name));
-        replace_file(&parent, (new.as_ref(), name.as_ref()), Mode::from_raw_mode(0o666), |file| {
-            if let Ok(old) = open(&parent, name, OFlags::PATH).and_then(|old| old.metadata())
-                && old.is_file()
-            {
-                // Only root can keep another user's ownership.
-                let _ = fchown(&*file, Some(old.uid()), Some(old.gid()));
-                file.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
-            }
+        let old = open(&parent, name, OFlags::PATH)
+            .and_then(|old| old.metadata())
+            .ok()
+            .filter(fs::Metadata::is_file);
+        let old = old.map(|metadata| (metadata, open(&parent, name, OFlags::RDONLY).ok()));
+        // Nobody may open the file before it has its final mode.
+        let first_mode = if old.is_some() || access.mode.is_some() { 0o600 } else { 0o666 };
+        replace_file(&parent, (new.as_ref(), name.as_ref()), Mode::from_raw_mode(first_mode), |file| {
+            access.apply(file, old.as_ref())?;
             file.write_all(text.as_bytes())?;
             file.sync_all()
         })?;
@@ -299,7 +308,7 @@ impl Files {
         record.position = self.position.clone().or(record.position);
         if record != self.record {
             let text = serde_json::to_string(&record).map_err(io::Error::from);
-            text.and_then(|text| self.write(&self.record_name, &text))
+            text.and_then(|text| self.write(&self.record_name, &text, Access::default()))
                 .map_err(|error| unusable(&self.path, &error))?;
             self.record = record;
         }
@@ -342,7 +351,13 @@ fn open(directory: &File, name: &str, flags: OFlags) -> io::Result<File> {
     Ok(openat(directory, name, flags, Mode::from_raw_mode(0o666))?.into())
 }
 
-fn unusable(path: &Path, error: &io::Error) -> Failure {
+pub(crate) fn already_running(lock: &Path) -> Failure {
+    Failure::new(Exit::TryLater, "already-watching", "another sync is running")
+        .because(format!("{} is locked", lock.display()))
+        .next("stop it first, or choose another path with --to")
+}
+
+pub(crate) fn unusable(path: &Path, error: &io::Error) -> Failure {
     Failure::failed(format!("cannot write to {}", path.display()))
         .caused_by(error)
         .next("fix the cause, or choose another path with --to")
@@ -350,7 +365,8 @@ fn unusable(path: &Path, error: &io::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::fs::Permissions;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
 
@@ -383,9 +399,9 @@ mod tests {
         let path = directory.path().join("a");
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
-        assert!(Files::single(&path, Existing::Keep).is_err());
+        assert!(Files::single(&path, "a".to_owned(), Existing::Keep).is_err());
         let pass = |existing| {
-            let (mut files, _) = Files::single(&path, existing).unwrap();
+            let (mut files, _) = Files::single(&path, "a".to_owned(), existing).unwrap();
             assert!(apply(&mut files, &["a"], Some("new")));
             files
         };

@@ -1,6 +1,10 @@
 //! The values under a prefix, and the files that they should be.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
 
 use serde_json::Value;
 use starling_api::feed::Change;
@@ -56,32 +60,53 @@ impl Mirror {
         is_new
     }
 
-    /// Brings the files up to date. After a failure, the next call tries the same files again.
-    pub(super) async fn write(&mut self, client: &Client, space: &str) -> Result<(), Failure> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    /// Brings the files up to date, if `check` accepts a copy of them at the path that it gets. After a failure, the
+    /// next call tries the same files again.
+    pub(super) async fn write(
+        &mut self,
+        client: &Client,
+        space: &str,
+        check: Option<impl AsyncFnOnce(PathBuf) -> Result<(), Failure>>,
+    ) -> Result<(), Failure> {
         if self.files.reopen_if_gone()? {
             self.dirty.extend(self.values.keys().cloned());
             self.has_leftovers = true;
         }
         let fetched = self.fetch_large(client, space).await;
-        match &self.layout {
+        let (wanted, fetched) = match &self.layout {
             Layout::File(name, template) => {
                 fetched?;
                 let values =
                     self.values.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_ref()?)));
-                self.files.apply(Wanted::from([(name.clone(), Some(template.render(values)?))]))?;
+                (Wanted::from([(name.clone(), Some(template.render(values)?))]), Ok(()))
             }
-            Layout::Directory => self.files.apply(self.wanted()).and(fetched)?,
+            // A check must see every file.
+            Layout::Directory if check.is_some() && fetched.is_err() => return fetched,
+            Layout::Directory => (self.wanted(&self.dirty), fetched),
+        };
+        if let Some(check) = check.filter(|_| self.files.would_change(&wanted)) {
+            let (directory, name) = match &self.layout {
+                Layout::File(name, _) => (stage(&wanted)?, Some(name)),
+                Layout::Directory => (stage(&self.wanted(self.values.keys()))?, None),
+            };
+            check(name.map_or_else(|| directory.path().to_owned(), |name| directory.path().join(name)))
+                .await?;
         }
+        self.files.apply(wanted).and(fetched)?;
         (self.dirty, self.has_leftovers) = (BTreeSet::new(), false);
         Ok(())
     }
 
-    fn wanted(&self) -> Wanted {
+    fn wanted<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Wanted {
         let mut wanted = Wanted::new();
         if self.has_leftovers {
             wanted.extend(self.files.made().map(|path| (path.clone(), None)));
         }
-        for name in &self.dirty {
+        for name in names {
             let path = components(name, "json").join("/");
             match self.values.get(name) {
                 Some(Some(value)) => wanted.insert(path, Some(format!("{value:#}\n"))),
@@ -109,4 +134,22 @@ impl Mirror {
         }
         outcome
     }
+}
+
+/// Writes files to a temporary directory that only this user can read.
+fn stage(files: &Wanted) -> Result<tempfile::TempDir, Failure> {
+    let write = || -> io::Result<_> {
+        let directory = tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?;
+        for (path, text) in files.iter().filter_map(|(path, text)| Some((path, text.as_ref()?))) {
+            let path = directory.path().join(path);
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            fs::write(path, text)?;
+        }
+        Ok(directory)
+    };
+    write().map_err(|error| {
+        Failure::failed("cannot write the files for the check")
+            .caused_by(&error)
+            .next("set TMPDIR to a directory with free space")
+    })
 }

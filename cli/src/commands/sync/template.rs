@@ -3,10 +3,13 @@
 //! Values are data: they are never evaluated as templates, and never escaped. Printing a missing field is an error, so
 //! that a half-filled file does not replace a good one.
 
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Kwargs, StringInput, ValueKind};
+use minijinja::value::{Kwargs, Rest, StringInput, ValueKind, ValueOrKwargs};
 use minijinja::{
     AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, context, escape_formatter,
     filters,
@@ -15,8 +18,9 @@ use serde_json::Value as Json;
 
 use crate::failure::Failure;
 
-/// The JSON forms that a template sees as plain numbers and strings, as a filter does.
-const FORMS: [&str; 4] = ["$counter", "$text", "$time", "$bytes"];
+/// Largest template, and largest result.
+const SOURCE_BYTES_MAX: u64 = 16 << 20;
+const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// Most instructions of one rendering: 200 for each of 100,000 documents. Loops can depend on values that other members write.
 const INSTRUCTIONS_MAX: u64 = 20_000_000;
 /// Levels of nesting that are searched for a missing value. Only a template can put one there.
@@ -25,14 +29,33 @@ const CHECKED_DEPTH_MAX: usize = 16;
 pub(super) struct Template {
     environment: Environment<'static>,
     name: String,
+    /// Bytes of the values that this rendering has printed, also into variables and macros.
+    printed: Arc<AtomicUsize>,
 }
 
 impl Template {
-    pub(super) fn load(path: &Path) -> Result<Self, Failure> {
+    /// Reads a template, which may read these environment `variables`.
+    pub(super) fn load(path: &Path, variables: &[String]) -> Result<Self, Failure> {
         let name = path.display().to_string();
-        let source = std::fs::read_to_string(path)
+        let source = starling_api::text::read_file(path, SOURCE_BYTES_MAX)
             .map_err(|error| Failure::usage(format!("cannot read the template {name}")).caused_by(&error))?;
-        Self::parse(name, &source).map_err(|error| Failure::usage("invalid template").caused_by(&error))
+        let mut template = Self::parse(name, &source)
+            .map_err(|error| Failure::usage("invalid template").caused_by(&error))?;
+        if !variables.is_empty() {
+            let set = variables.iter().filter_map(|name| Some((name.clone(), std::env::var(name).ok()?)));
+            template.environment.add_global("env", Value::from_pairs(set));
+        }
+        Ok(template)
+    }
+
+    pub(super) fn reads_node(&self) -> bool {
+        self.environment
+            .get_template(&self.name)
+            .is_ok_and(|template| template.undeclared_variables(false).contains("node"))
+    }
+
+    pub(super) fn set_node_name(&mut self, name: &str) {
+        self.environment.add_global("node", Value::from_pairs([("name", name)]));
     }
 
     fn parse(name: String, source: &str) -> Result<Self, Error> {
@@ -42,17 +65,24 @@ impl Template {
         environment.set_auto_escape_callback(|_| AutoEscape::None);
         environment.set_debug(true);
         environment.set_fuel(Some(INSTRUCTIONS_MAX));
-        environment.set_formatter(|out, state, value| match value.kind() {
+        let printed = Arc::new(AtomicUsize::new(0));
+        let counter = printed.clone();
+        environment.set_formatter(move |out, state, value| match value.kind() {
             // An inline `if` without `else` may print nothing.
             ValueKind::Undefined => escape_formatter(out, state, value),
-            _ => escape_formatter(out, state, &text(value)?.into()),
+            _ => {
+                let text = text(value)?;
+                check_size(counter.fetch_add(text.len(), Ordering::Relaxed) + text.len())?;
+                escape_formatter(out, state, &text.into())
+            }
         });
+        add_strict_filters(&mut environment);
         environment.add_filter("string", text);
         environment.add_filter("join", join);
         environment.add_filter("tojson", tojson);
         // A byte order mark from the editor would break most configuration formats.
         environment.add_template_owned(name.clone(), source.trim_start_matches('\u{feff}').to_owned())?;
-        Ok(Self { environment, name })
+        Ok(Self { environment, name, printed })
     }
 
     pub(super) fn render<'a>(
@@ -60,13 +90,86 @@ impl Template {
         values: impl Iterator<Item = (&'a str, &'a Json)>,
     ) -> Result<String, Failure> {
         let docs = Value::from_pairs(values.map(|(name, value)| (name, convert(value))));
+        let (template, mut out) = (self.environment.get_template(&self.name), Bounded(Vec::new()));
+        self.printed.store(0, Ordering::Relaxed);
         let rendered =
-            self.environment.get_template(&self.name).and_then(|template| template.render(context! { docs }));
-        rendered.map_err(|error| {
+            template.and_then(|template| template.render_captured_to(context! { docs }, &mut out).map(drop));
+        rendered.map(|()| String::from_utf8_lossy(&out.0).into_owned()).map_err(|error| {
             Failure::failed("the template failed, so the file is unchanged")
                 .caused_by(&error)
                 .next("correct the value, or let the template test for it with `if` or `default`")
         })
+    }
+}
+
+/// The result of a rendering.
+struct Bounded(Vec<u8>);
+
+impl io::Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        check_size(self.0.len() + bytes.len()).map_err(io::Error::other)?;
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn check_size(bytes: usize) -> Result<(), Error> {
+    if bytes > OUTPUT_BYTES_MAX {
+        return Err(Error::new(
+            ErrorKind::InvalidOperation,
+            format!("the output exceeds {} MiB", OUTPUT_BYTES_MAX >> 20),
+        ));
+    }
+    Ok(())
+}
+
+/// Replaces the filters that would accept a missing value, or print Python's `True` and `None`.
+fn add_strict_filters(environment: &mut Environment<'static>) {
+    let of_text = [
+        ("e", Value::from_function(filters::escape)),
+        ("escape", Value::from_function(filters::escape)),
+        ("indent", Value::from_function(filters::indent)),
+        ("replace", Value::from_function(filters::replace)),
+        ("safe", Value::from_function(filters::safe)),
+        ("trim", Value::from_function(filters::trim)),
+        ("urlencode", Value::from_function(filters::urlencode)),
+    ];
+    let others = [
+        ("bool", Value::from_function(filters::bool)),
+        ("chain", Value::from_function(filters::chain)),
+        ("format", Value::from_function(filters::format)),
+        ("pprint", Value::from_function(filters::pprint)),
+        ("zip", Value::from_function(filters::zip)),
+    ];
+    let all = of_text.into_iter().map(|filter| (filter, true)).chain(others.map(|filter| (filter, false)));
+    for ((name, filter), takes_text) in all {
+        environment.add_filter(name, move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
+            let mut arguments = arguments.into_values();
+            arguments.iter().try_for_each(|argument| check_defined(argument, CHECKED_DEPTH_MAX))?;
+            if let Some(first) = arguments.first_mut().filter(|_| takes_text)
+                && matches!(first.kind(), ValueKind::Bool | ValueKind::None)
+            {
+                *first = text(first)?.into();
+            }
+            check_size(size_after(name, &arguments))?;
+            filter.call(state, &arguments)
+        });
+    }
+}
+
+/// Estimates the size of a result that can be much larger than the arguments; 0 for other filters.
+fn size_after(filter: &str, arguments: &[Value]) -> usize {
+    let text = |at: usize| arguments.get(at).and_then(Value::as_str).unwrap_or_default();
+    match (filter, arguments.get(1)) {
+        ("indent", Some(width)) => {
+            let width = width.as_usize().or_else(|| width.get_attr("width").ok()?.as_usize());
+            width.unwrap_or(0).saturating_mul(text(0).lines().count().max(1))
+        }
+        ("replace", _) => text(0).matches(text(1)).count().saturating_mul(text(2).len()),
+        _ => 0,
     }
 }
 
@@ -88,11 +191,15 @@ fn join(
     let attribute: Option<&str> = options.get("attribute")?;
     options.assert_all_used()?;
     check_defined(items, 0)?;
+    let mut bytes = 0;
     let texts = items.try_iter()?.map(|item| {
         let mut steps = attribute.iter().flat_map(|path| path.split('.'));
-        text(&steps.try_fold(item, |item, step| item.get_attr(step))?)
+        let text = text(&steps.try_fold(item, |item, step| item.get_attr(step))?)?;
+        bytes += text.len() + separator.as_ref().map_or(0, |separator| separator.as_str().len());
+        check_size(bytes).map(|()| text)
     });
-    filters::join(state, &texts.collect::<Result<Value, _>>()?, separator, None, no_options())
+    let texts = texts.collect::<Result<Value, _>>()?;
+    filters::join(state, &texts, separator, None, no_options())
 }
 
 fn no_options() -> Kwargs {
@@ -127,9 +234,9 @@ fn convert(json: &Json) -> Value {
         }
         Json::String(text) => Value::from(text),
         Json::Array(items) => items.iter().map(convert).collect(),
-        Json::Object(fields) => match FORMS.iter().find_map(|form| fields.get(*form)) {
-            Some(inner) if fields.len() == 1 => convert(inner),
-            _ => Value::from_pairs(fields.iter().map(|(name, value)| (name, convert(value)))),
+        Json::Object(fields) => match crate::plain::inner(json) {
+            Some(inner) => convert(inner),
+            None => Value::from_pairs(fields.iter().map(|(name, value)| (name, convert(value)))),
         },
     }
 }
@@ -157,6 +264,17 @@ mod tests {
                 Some("[true] 3+3"),
             ),
             ("{{ 'a b'|urlencode }}", Some("a%20b")),
+            (
+                "{{ docs.a.b|urlencode }} {{ docs.a.z|trim }} {{ 'a\nb'|indent(width=1) }}",
+                Some("true null a\n b"),
+            ),
+            ("{{ {'k': docs.a.x}|urlencode }}", None),
+            ("{{ '%s'|format(docs.a.x) }}", None),
+            ("{{ 'a\nb'|indent(99999999999) }}", None),
+            (
+                "{% set t = 'x' * 9999999 %}{% set u %}{% for i in range(9) %}{{ t }}{% endfor %}{% endset %}",
+                None,
+            ),
             ("{{ docs.a.x }}", None),
             ("{{ docs.a.x|tojson }}", None),
             ("{{ docs.a.x|join }}", None),
@@ -168,6 +286,23 @@ mod tests {
             let template = Template::parse("t.html".to_owned(), source).expect(source);
             assert_eq!(template.render([("a", &value)].into_iter()).ok().as_deref(), expected, "{source}");
         }
+    }
+
+    #[test]
+    fn a_missing_field_fails_through_every_filter_except_default() {
+        let filters = "safe escape e lower upper title capitalize replace('a','b') length count dictsort items reverse trim \
+                       join split lines round abs int float attr('a') first last min max sort list string bool batch(1) \
+                       slice(1) sum indent(2) select reject selectattr('a') rejectattr('a') map('int') groupby('a') unique \
+                       chain([1]) zip([1]) pprint format tojson urlencode";
+        let passes = |filter: &&str| {
+            let template =
+                Template::parse("t".to_owned(), &format!("{{{{ docs.missing|{filter} }}}}")).unwrap();
+            template.render(std::iter::empty()).is_ok()
+        };
+        assert_eq!(
+            Vec::from_iter(filters.split_whitespace().chain(["default(1)"]).filter(passes)),
+            ["default(1)"]
+        );
     }
 
     #[test]

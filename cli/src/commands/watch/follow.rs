@@ -16,6 +16,9 @@ use crate::output::note;
 /// Updates buffered ahead of the consumer. When the buffer is full, reading pauses and the node holds further changes.
 pub(crate) const DELIVERIES_MAX: usize = 64;
 
+/// Most spaces that a message names.
+const SPACES_NAMED_MAX: usize = 5;
+
 /// An update for the consumer.
 #[derive(Debug)]
 pub(crate) enum Delivery {
@@ -54,11 +57,15 @@ pub(crate) struct Feed<'session> {
 pub(crate) struct Follower<'session> {
     feed: Feed<'session>,
     watch: Watch<'session>,
+    /// True if the watch could not resume from the query's position, and began with the current state.
+    has_started_over: bool,
 }
 
 impl<'session> Feed<'session> {
     /// Starts the watch. Waits for a node behind a proxy, and fails without retrying if nothing answers.
-    pub(crate) async fn open(self) -> Result<Follower<'session>, Failure> {
+    pub(crate) async fn open(mut self) -> Result<Follower<'session>, Failure> {
+        let mut has_started_over = false;
+        self.query.waiting = self.query.initial;
         let watch = past_proxy(self.command, async || match self.watch(self.query.clone()).await {
             Err(error) if self.other_store == OtherStore::ResendAll && is_of_another_store(&error) => {
                 self.report(&error);
@@ -66,9 +73,21 @@ impl<'session> Feed<'session> {
                 query.since = Some(self.first_position().await?.0);
                 self.watch(query).await
             }
+            Err(error) if self.other_store == OtherStore::StartOver && is_of_another_store(&error) => {
+                self.report(&error);
+                has_started_over = true;
+                self.watch_current_state().await
+            }
             outcome => outcome,
         });
-        Ok(Follower { watch: watch.await?, feed: self })
+        let watch = watch.await?;
+        Ok(Follower { watch, feed: self, has_started_over })
+    }
+
+    async fn watch_current_state(&self) -> Result<Watch<'session>, ClientError> {
+        let mut query = self.query.clone();
+        query.since = None;
+        self.watch(query).await
     }
 
     async fn watch(&self, query: FeedQuery) -> Result<Watch<'session>, ClientError> {
@@ -115,7 +134,8 @@ impl Follower<'_> {
     pub(crate) async fn run(mut self, to: Sender<Delivery>) -> Result<(), Failure> {
         let mut marker_due = self.feed.query.initial;
         let mut has_data = false;
-        let mut deliveries = Vec::from_iter(self.watch.position().cloned().map(Delivery::Reached));
+        let mut deliveries = Vec::from_iter(self.has_started_over.then_some(Delivery::Reset));
+        deliveries.extend(self.watch.position().cloned().map(Delivery::Reached));
         loop {
             for delivery in deliveries.drain(..) {
                 if to.send(delivery).await.is_err() {
@@ -136,6 +156,12 @@ impl Follower<'_> {
                     deliveries.extend(reached.map(Delivery::Reached));
                 }
                 Ok(Update::Synced(position)) => deliveries.push(Delivery::Reached(position)),
+                Ok(Update::Waiting(waiting)) if !waiting.spaces.is_empty() => {
+                    let more = waiting.spaces.len().saturating_sub(SPACES_NAMED_MAX);
+                    let more = if more > 0 { format!(" and {more} more spaces") } else { String::new() };
+                    let named = waiting.spaces[..waiting.spaces.len().min(SPACES_NAMED_MAX)].join(", ");
+                    self.feed.note(&format!("waiting for the first sync of {named}{more}"));
+                }
                 Ok(_) => {}
                 Err(error) => {
                     if has_data && !marker_due {
@@ -159,7 +185,7 @@ impl Follower<'_> {
             if self.feed.other_store != OtherStore::End && is_of_another_store(&error) {
                 self.feed.report(&error);
                 is_other_store = true;
-            } else if !error.is_transient() {
+            } else if !may_pass(&error) {
                 return Err(error.into());
             } else if failures == 0 {
                 let after = self.watch.position().map_or_else(|| "now".to_owned(), ToString::to_string);
@@ -181,12 +207,18 @@ impl Follower<'_> {
 
     async fn begin_again(&mut self) -> Result<(), ClientError> {
         if self.feed.other_store == OtherStore::StartOver {
-            self.watch = self.feed.watch(self.feed.query.clone()).await?;
+            self.watch = self.feed.watch_current_state().await?;
             return Ok(());
         }
         self.watch.seek(self.feed.first_position().await?);
         self.watch.reconnect().await
     }
+}
+
+/// Returns true if a node that has answered before may answer again. While it restarts, a proxy may send any of these.
+pub(crate) fn may_pass(error: &ClientError) -> bool {
+    error.is_transient()
+        || matches!(error, ClientError::NotUnderstood { status: 404 | 408 | 429 | 500.., .. })
 }
 
 fn is_of_another_store(error: &ClientError) -> bool {

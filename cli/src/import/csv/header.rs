@@ -4,11 +4,11 @@
 //! of the table, the key may be a cell of its data, so the file is refused.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::from_fn;
 
 use super::LINE_BYTES_MAX;
-use super::rows::{Cursor, Flaw, Row};
+use super::rows::{Cursor, Flaw, Row, lines};
 use crate::import::{Fault, Origin};
 
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
@@ -25,6 +25,8 @@ pub(super) struct Header {
     pub(super) above: Vec<Row>,
     /// The column names in lower case.
     titles: BTreeSet<String>,
+    /// The fields of the columns whose name repeats an earlier one.
+    renamed: BTreeMap<usize, String>,
 }
 
 impl Header {
@@ -57,17 +59,25 @@ impl Header {
                 first.shown()
             ))
         }));
-        header.checked(origin)
+        header.checked(origin, warnings)
     }
 
-    pub(super) fn on_line(text: &str, key: &str, line: usize, origin: &Origin) -> Result<Self, Fault> {
+    pub(super) fn on_line(
+        text: &str,
+        key: &str,
+        line: usize,
+        origin: &Origin,
+        warnings: &mut Vec<Fault>,
+    ) -> Result<Self, Fault> {
         let candidates = SEPARATORS.into_iter().filter_map(|separator| {
             let mut cursor = Cursor::at_line(text, line, separator);
             cursor.row(text).map(|row| (row, cursor))
         });
-        let written = text.split(['\n', '\r']).nth(line.saturating_sub(1)).unwrap_or_default();
+        let written = lines(text).nth(line.saturating_sub(1)).unwrap_or_default();
         let header = Self::best(candidates, key);
-        header.ok_or_else(|| no_column(written, key, "in this row", &origin.at(line)))?.checked(origin)
+        header
+            .ok_or_else(|| no_column(written, key, "in this row", &origin.at(line)))?
+            .checked(origin, warnings)
     }
 
     /// A row with nothing but the key is a title, unless the table has one column.
@@ -78,7 +88,7 @@ impl Header {
             };
             let key_column = column(|title, key| title == key).or_else(|| column(is_same_title))?;
             let titles = row.titles().map(str::to_lowercase).collect();
-            Some(Self { row, key_column, end, above: Vec::new(), titles })
+            Some(Self { row, key_column, end, above: Vec::new(), titles, renamed: BTreeMap::new() })
         });
         candidates.min_by_key(|header| {
             let named = header.row.titles().count();
@@ -105,23 +115,57 @@ impl Header {
         (!is_title).then(|| rows.swap_remove(first))
     }
 
-    fn checked(self, origin: &Origin) -> Result<Self, Fault> {
-        let (origin, mut seen) = (origin.at(self.row.line), BTreeSet::new());
+    fn checked(mut self, origin: &Origin, warnings: &mut Vec<Fault>) -> Result<Self, Fault> {
+        let origin = origin.at(self.row.line);
         if matches!(self.row.flaw, Some(Flaw::OpenQuote { .. })) {
             return Err(origin.fault("invalid CSV: a quote in the header is not closed"));
         }
-        if let Some(twice) = (0..self.row.cells.len()).find_map(|column| seen.replace(self.field(column))) {
-            return Err(origin.fault(format!("the column `{twice}` appears twice; rename one")));
+        let fields = Vec::from_iter((0..self.row.cells.len()).map(|column| self.field(column)));
+        let (taken, mut counts) = (BTreeSet::from_iter(&fields), BTreeMap::new());
+        for (column, field) in fields.iter().enumerate() {
+            let count = counts.entry(field).or_insert(0_usize);
+            *count += 1;
+            if *count > 1 {
+                while taken.contains(&format!("{field} {count}")) {
+                    *count += 1;
+                }
+                self.renamed.insert(column, format!("{field} {count}"));
+            }
         }
+        warnings.extend(self.renamed.first_key_value().map(|(column, renamed)| {
+            origin.fault(format!(
+                "the column `{}` appears twice, so the second is imported as `{renamed}`",
+                fields[*column]
+            ))
+        }));
         Ok(self)
     }
 
     /// The field that holds a column's cells.
     pub(super) fn field(&self, column: usize) -> String {
-        match self.row.title(column) {
-            "" => format!("column {}", column + 1),
-            title => title.to_owned(),
+        match (self.renamed.get(&column), self.row.title(column)) {
+            (Some(renamed), _) => renamed.clone(),
+            (None, "") => format!("column {}", column + 1),
+            (None, title) => self.unescape(title).to_owned(),
         }
+    }
+
+    /// Returns true if the key is the first column and has the name that `starling export` gives it.
+    fn has_export_key(&self) -> bool {
+        self.key_column == 0 && self.row.title(0).trim_start_matches('_') == "doc"
+    }
+
+    /// In an export, removes the apostrophe that keeps a cell from being run as a formula.
+    pub(super) fn unescape<'a>(&self, cell: &'a str) -> &'a str {
+        if self.has_export_key() { crate::commands::export::csv::unescape(cell) } else { cell }
+    }
+
+    /// Returns true if the header is exactly as `starling export` writes it. Its key is then no field of the documents.
+    pub(super) fn is_export(&self, text: &str) -> bool {
+        self.has_export_key()
+            && (self.row.line, self.end.separator) == (1, ',')
+            && text[..self.end.at].ends_with("\r\n")
+            && self.row.cells[1..].iter().map(|cell| self.unescape(&cell.text)).is_sorted()
     }
 
     /// Returns true if a row names the key column and another one, as the header of a second table does.

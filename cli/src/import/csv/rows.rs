@@ -1,12 +1,26 @@
 //! Cuts CSV into rows and cells (RFC 4180), and marks the rows whose quotes are broken.
 //!
-//! Lines may end in LF or CR. Spaces around a quoted cell are padding. Any row may start with a byte order mark, as
+//! Lines may end in LF, CRLF or CR. Spaces around a quoted cell are padding. Any row may start with a byte order mark, as
 //! in files that were joined.
 
 use super::LINE_BYTES_MAX;
 use super::header::is_same_title;
 
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
+
+/// The lines of a text, each with its end.
+pub(super) fn lines(mut text: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let after = text.find(LINE_ENDS).map_or("", |at| after_line_end(&text[at..]));
+        let line = &text[..text.len() - after.len()];
+        text = after;
+        Some(line).filter(|line| !line.is_empty())
+    })
+}
+
+fn after_line_end(text: &str) -> &str {
+    text.strip_prefix("\r\n").or_else(|| text.strip_prefix(LINE_ENDS)).unwrap_or(text)
+}
 
 pub(super) struct Cell {
     pub(super) text: String,
@@ -61,14 +75,14 @@ impl Row {
 #[derive(Clone, Copy)]
 pub(super) struct Cursor {
     pub(super) separator: char,
-    at: usize,
+    pub(super) at: usize,
     line: usize,
 }
 
 impl Cursor {
     /// The start of a line, counted from 1.
     pub(super) fn at_line(text: &str, line: usize, separator: char) -> Self {
-        let at = text.split_inclusive(LINE_ENDS).take(line.saturating_sub(1)).map(str::len).sum();
+        let at = lines(text).take(line.saturating_sub(1)).map(str::len).sum();
         Self { separator, at, line }
     }
 
@@ -84,7 +98,7 @@ impl Cursor {
             let Some(next) = rest.strip_prefix(self.separator) else { break };
             rest = next;
         }
-        self.at = text.len() - rest.strip_prefix(LINE_ENDS).unwrap_or(rest).len();
+        self.at = text.len() - after_line_end(rest).len();
         self.line += 1;
         Some(row)
     }
@@ -96,9 +110,15 @@ impl Cursor {
         let length = |text: &str| text.find(ends).unwrap_or(text.len());
         if let Some(opened) = written.trim_start_matches(' ').strip_prefix('"') {
             let closed = closing_quote(opened).map(|at| (&opened[..at], &opened[at + 1..]));
-            let (inside, after) = closed.unwrap_or((opened.strip_suffix(LINE_ENDS).unwrap_or(opened), ""));
+            let (inside, after) = closed.unwrap_or((
+                opened.strip_suffix("\r\n").or_else(|| opened.strip_suffix(LINE_ENDS)).unwrap_or(opened),
+                "",
+            ));
             let (extra, after) = after.split_at(length(after));
-            let (has_extra, breaks) = (!extra.trim().is_empty(), inside.matches(LINE_ENDS).count());
+            let (has_extra, breaks) = (
+                !extra.trim().is_empty(),
+                inside.matches(LINE_ENDS).count() - inside.matches("\r\n").count(),
+            );
             let is_open = closed.is_none() || has_extra && breaks > 0;
             // After a space, quotes around only a part of the cell are ordinary characters.
             if is_open || !(is_padded && has_extra) {
@@ -124,5 +144,36 @@ fn closing_quote(text: &str) -> Option<usize> {
             return Some(at);
         }
         at += 2;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn valid_input_is_cut_as_the_csv_crate_cuts_it(
+            rows in prop::collection::vec(prop::collection::vec("[aé ,;\t\"\r\n]{0,5}", 2..5), 1..5),
+            separator in prop::sample::select(b",;\t".to_vec()),
+            end in prop::sample::select(vec![csv::Terminator::CRLF, csv::Terminator::Any(b'\n')]),
+            style in prop::sample::select(vec![csv::QuoteStyle::Always, csv::QuoteStyle::Necessary]),
+        ) {
+            let mut writer = csv::WriterBuilder::new();
+            let mut writer = writer.delimiter(separator).terminator(end).quote_style(style).flexible(true).from_writer(Vec::new());
+            rows.iter().for_each(|row| writer.write_record(row).unwrap());
+            let text = String::from_utf8(writer.into_inner().unwrap()).unwrap();
+            let mut reader = csv::ReaderBuilder::new();
+            let reader = reader.delimiter(separator).has_headers(false).flexible(true).from_reader(text.as_bytes());
+            let expected = Vec::from_iter(reader.into_records().map(|row| Vec::from_iter(row.unwrap().iter().map(str::to_owned))));
+
+            let mut cursor = Cursor::at_line(&text, 1, separator.into());
+            let found = Vec::from_iter(std::iter::from_fn(|| cursor.row(&text)));
+            prop_assert!(found.iter().all(|row| row.flaw.is_none()));
+            let found = found.into_iter().map(|row| Vec::from_iter(row.cells.into_iter().map(|cell| cell.text)));
+            prop_assert_eq!(Vec::from_iter(found), expected);
+        }
     }
 }

@@ -1,0 +1,264 @@
+//! A SQLite file whose table `docs` is a copy of some documents.
+//!
+//! A new state is collected in `starling_load`, and reaches `docs` in one transaction once it is complete. Readers
+//! therefore never see a part of it. Every transaction also stores the position of its rows.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, params};
+
+use super::index::Index;
+use crate::failure::Failure;
+
+const SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS starling_sync(key TEXT PRIMARY KEY, value TEXT NOT NULL);
+    CREATE TABLE IF NOT EXISTS starling_spaces(id TEXT PRIMARY KEY, space TEXT NOT NULL UNIQUE);";
+
+const BEGIN_LOAD: &str = "
+    DROP TABLE IF EXISTS starling_load;
+    DELETE FROM starling_sync WHERE key = 'position';
+    DELETE FROM starling_spaces;
+    CREATE TABLE starling_load(
+        space TEXT NOT NULL, name TEXT NOT NULL, heads TEXT NOT NULL, value TEXT NOT NULL, PRIMARY KEY (space, name));";
+
+/// Changes only the rows that differ, so that the user's indexes and triggers stay valid.
+const MERGE_LOAD: &str = "
+    DELETE FROM docs
+        WHERE NOT EXISTS (SELECT 1 FROM starling_load AS new WHERE new.space = docs.space AND new.name = docs.name);
+    INSERT INTO docs(space, name, heads, value) SELECT space, name, heads, value FROM starling_load WHERE true
+        ON CONFLICT (space, name) DO UPDATE SET heads = excluded.heads, value = excluded.value
+        WHERE heads != excluded.heads OR value != excluded.value;
+    DROP TABLE starling_load;";
+
+/// Time for which a statement waits for another program's lock.
+const BUSY_TIME_MAX: Duration = Duration::from_millis(200);
+
+pub(super) struct Database {
+    pub(super) connection: Connection,
+    indexes: Vec<Index>,
+    /// True while rows go to `starling_load`.
+    is_loading: bool,
+    /// The value of the column `space` for each space's ID.
+    spaces: BTreeMap<String, String>,
+}
+
+impl From<rusqlite::Error> for Failure {
+    fn from(error: rusqlite::Error) -> Self {
+        Self::failed("cannot update the SQLite file")
+            .because(error.to_string())
+            .next("fix the cause and start again; the sync resumes where it stopped")
+    }
+}
+
+fn is_busy(error: &rusqlite::Error) -> bool {
+    error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy)
+}
+
+impl Database {
+    /// Opens or creates a file. Call [`Self::prepare`] next.
+    pub(super) fn open(path: &Path, indexes: Vec<Index>) -> Result<Self, Failure> {
+        let unusable = |why: String| {
+            Failure::failed(format!("cannot use {} as a SQLite file", path.display()))
+                .because(why)
+                .next("fix the cause, or choose another path with --to")
+        };
+        // An absolute path is never read as a URI or as `:memory:`.
+        let absolute = std::path::absolute(path).map_err(|error| unusable(error.to_string()))?;
+        let connection = Connection::open(absolute).map_err(|error| unusable(error.to_string()))?;
+        let database = Self { connection, indexes, is_loading: false, spaces: BTreeMap::new() };
+        let has_table = |name| database.has_table(name).map_err(|error| unusable(error.to_string()));
+        if has_table("docs")? && !has_table("starling_sync")? {
+            return Err(unusable("it has a table `docs` that no sync made".to_owned()));
+        }
+        // The last setting lets a table be renamed while a view refers to its new name.
+        let settings = "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA secure_delete = ON;
+                        PRAGMA cache_size = -16384; PRAGMA legacy_alter_table = ON;";
+        database.connection.execute_batch(settings).map_err(|error| unusable(error.to_string()))?;
+        database.connection.busy_timeout(BUSY_TIME_MAX)?;
+        Ok(database)
+    }
+
+    /// A database that is deleted when it is dropped.
+    pub(super) fn temporary() -> Result<Self, Failure> {
+        let connection = Connection::open("")?;
+        connection.execute_batch("PRAGMA synchronous = OFF; PRAGMA cache_size = -65536;")?;
+        Ok(Self { connection, indexes: Vec::new(), is_loading: false, spaces: BTreeMap::new() })
+    }
+
+    /// Creates the tables and indexes, in a transaction that the caller has begun. `source` describes the documents. If
+    /// the file has those of another source, they are replaced only if `may_adopt` is true.
+    pub(super) fn prepare(&mut self, source: &str, may_adopt: bool) -> Result<(), Failure> {
+        self.connection.execute_batch(SCHEMA)?;
+        let other = self.setting("source")?.filter(|other| other != source);
+        if let Some(other) = other.as_ref().filter(|_| !may_adopt) {
+            return Err(Failure::usage("the file holds the documents of another sync")
+                .because(format!("they come from {other}"))
+                .next("choose another path with --to, or pass --adopt to replace them"));
+        }
+        self.set("source", source)?;
+        let (has_docs, has_load) = (self.has_table("docs")?, self.has_table("starling_load")?);
+        self.is_loading = has_load;
+        if other.is_some() || !(has_docs || has_load) {
+            self.begin_load()?;
+        }
+        for index in &self.indexes {
+            let key = format!("column {}", index.column);
+            if let Some(other) = self.setting(&key)?.filter(|other| *other != index.pointer) {
+                return Err(Failure::usage(format!(
+                    "--index {} and {other} both need the {key}",
+                    index.pointer
+                ))
+                .next("index one of them, and create your own index for the other"));
+            }
+            self.set(&key, &index.pointer)?;
+        }
+        if has_docs {
+            self.add_indexes()?;
+        }
+        let mut spaces = self.connection.prepare("SELECT id, space FROM starling_spaces")?;
+        self.spaces =
+            spaces.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    fn has_table(&self, name: &str) -> rusqlite::Result<bool> {
+        self.connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = ?1 COLLATE NOCASE")?.exists([name])
+    }
+
+    fn setting(&self, key: &str) -> rusqlite::Result<Option<String>> {
+        self.connection
+            .query_row("SELECT value FROM starling_sync WHERE key = ?1", [key], |row| row.get(0))
+            .optional()
+    }
+
+    fn set(&self, key: &str, value: &str) -> rusqlite::Result<()> {
+        self.connection
+            .prepare_cached("REPLACE INTO starling_sync VALUES (?1, ?2)")?
+            .execute([key, value])
+            .map(drop)
+    }
+
+    fn add_indexes(&self) -> rusqlite::Result<()> {
+        for Index { column, expression, .. } in &self.indexes {
+            let mut known =
+                self.connection.prepare("SELECT 1 FROM pragma_table_xinfo('docs') WHERE name = ?1")?;
+            if !known.exists([column])? {
+                self.connection
+                    .execute_batch(&format!("ALTER TABLE docs ADD COLUMN \"{column}\" AS ({expression})"))?;
+            }
+            self.connection.execute_batch(&format!(
+                "CREATE INDEX IF NOT EXISTS \"starling_by_{column}\" ON docs(\"{column}\")"
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// The position to resume from.
+    pub(super) fn position(&self) -> rusqlite::Result<Option<String>> {
+        self.setting("position")
+    }
+
+    /// The position at which `docs` was last complete.
+    pub(super) fn complete_at(&self) -> rusqlite::Result<Option<String>> {
+        self.setting("complete")
+    }
+
+    pub(super) fn is_loading(&self) -> bool {
+        self.is_loading
+    }
+
+    pub(super) fn is_in_transaction(&self) -> bool {
+        !self.connection.is_autocommit()
+    }
+
+    /// Begins a transaction, unless one is open. Returns false if another program is writing.
+    pub(super) fn begin(&self) -> rusqlite::Result<bool> {
+        if self.is_in_transaction() {
+            return Ok(true);
+        }
+        match self.connection.execute_batch("BEGIN IMMEDIATE") {
+            Err(error) if is_busy(&error) => Ok(false),
+            begun => begun.map(|()| true),
+        }
+    }
+
+    /// Commits the rows, which hold every change up to `position`.
+    pub(super) fn commit(&self, position: Option<&str>) -> rusqlite::Result<()> {
+        if let Some(position) = position {
+            self.set("position", position)?;
+            if !self.is_loading {
+                self.set("complete", position)?;
+            }
+        }
+        self.connection.execute_batch("COMMIT")
+    }
+
+    /// Starts to collect a state that will replace the present one.
+    pub(super) fn begin_load(&mut self) -> rusqlite::Result<()> {
+        (self.is_loading, self.spaces) = (true, BTreeMap::new());
+        self.connection.execute_batch(BEGIN_LOAD)
+    }
+
+    /// Makes the collected state the present one.
+    pub(super) fn finish_load(&mut self) -> rusqlite::Result<()> {
+        if std::mem::take(&mut self.is_loading) {
+            let has_docs = self.has_table("docs")?;
+            self.connection.execute_batch(if has_docs {
+                MERGE_LOAD
+            } else {
+                "ALTER TABLE starling_load RENAME TO docs"
+            })?;
+            self.add_indexes()?;
+        }
+        Ok(())
+    }
+
+    /// Writes a document's heads and value, or removes it. A space whose name is taken appears under its ID.
+    pub(super) fn write(
+        &mut self,
+        (id, space_name): (&str, &str),
+        name: &str,
+        row: Option<(&str, &str)>,
+    ) -> rusqlite::Result<()> {
+        if !self.spaces.contains_key(id) {
+            let label = if self.spaces.values().any(|taken| taken == space_name) { id } else { space_name };
+            self.connection.execute("REPLACE INTO starling_spaces VALUES (?1, ?2)", [id, label])?;
+            self.spaces.insert(id.to_owned(), label.to_owned());
+        }
+        let (space, table) = (&self.spaces[id], if self.is_loading { "starling_load" } else { "docs" });
+        match row {
+            Some((heads, value)) => {
+                let upsert = format!(
+                    "INSERT INTO {table}(space, name, heads, value) VALUES (?1, ?2, ?3, ?4)
+                     ON CONFLICT (space, name) DO UPDATE SET heads = ?3, value = ?4 WHERE heads != ?3 OR value != ?4"
+                );
+                self.connection.prepare_cached(&upsert)?.execute(params![space, name, heads, value])
+            }
+            None => {
+                let delete = format!("DELETE FROM {table} WHERE space = ?1 AND name = ?2");
+                self.connection.prepare_cached(&delete)?.execute(params![space, name])
+            }
+        }
+        .map(drop)
+    }
+
+    /// The IDs of the spaces that have had rows.
+    pub(super) fn spaces(&self) -> impl Iterator<Item = &String> {
+        self.spaces.keys()
+    }
+
+    pub(super) fn remove_space(&mut self, id: &str) -> rusqlite::Result<()> {
+        let Some(space) = self.spaces.remove(id) else { return Ok(()) };
+        let table = if self.is_loading { "starling_load" } else { "docs" };
+        self.connection.execute(&format!("DELETE FROM {table} WHERE space = ?1"), [space])?;
+        self.connection.execute("DELETE FROM starling_spaces WHERE id = ?1", [id]).map(drop)
+    }
+
+    /// Empties the WAL, which may hold replaced values. Returns false if another program's transaction prevents that.
+    pub(super) fn truncate_wal(&self) -> rusqlite::Result<bool> {
+        self.connection
+            .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0).map(|is_busy: bool| !is_busy))
+    }
+}
