@@ -3,7 +3,7 @@
 #
 #     docs/performance.sh [SECTION...]
 #
-# The sections are: fleet leaves metered sites writes scale statements memory histories revocation retention simulator.
+# The sections are: fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator.
 # Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
 # STARLING_OLD names a build of an earlier release, which the sections writes, scale and sites then run too.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
@@ -11,7 +11,7 @@
 set -uo pipefail
 old=()
 [[ -z ${STARLING_OLD:-} ]] || old=(--old "$(realpath "$STARLING_OLD")")
-(($#)) || set -- fleet leaves metered sites writes scale statements memory histories revocation retention simulator
+(($#)) || set -- fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -68,6 +68,7 @@ for section in "$@"; do
         run tools/bench/scale.py "$new" join 100000 1000000 "${old[@]}"
         run tools/bench/scale.py "$new" deleted 100000 "${old[@]}"
         ;;
+    sql) run tools/bench/scale.py "$new" sql 1000000 ;;
     statements) run tools/bench/scale.py "$new" statements 100 10000 ;;
     retention) run env STARLING_BENCH_DIR="$scratch" cargo bench --profile dist --locked -p starling-bench -F drivers --bench retention ;;
     memory) run tools/bench/scale.py "$new" churn 1000000 ;;
