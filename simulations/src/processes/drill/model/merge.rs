@@ -98,13 +98,17 @@ fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> B
             }
         }
     }
-    // A unique value that one side has put back is still the value that the other side knowingly replaced.
+    // A value that one side has put back is still the value that the other side knowingly replaced. It was put back
+    // if it is unique, or if an undo wrote it.
     for (this, that) in [(&own[0], &own[1]), (&own[1], &own[0])] {
-        let is_replaced = |item: &&Item| {
-            let mut removed = that.iter().flat_map(|operation| &operation.removed);
-            item.atom.number().is_some() && removed.any(|other| other.atom == item.atom)
-        };
-        optional.extend(this.iter().flat_map(|operation| &operation.added).filter(is_replaced));
+        for operation in this {
+            let is_replaced = |item: &&Item| {
+                let mut removed = that.iter().flat_map(|operation| &operation.removed);
+                (item.atom.number().is_some() || operation.undoes.is_some() && item.place == Place::List)
+                    && removed.any(|other| other.atom == item.atom)
+            };
+            optional.extend(operation.added.iter().filter(is_replaced));
+        }
     }
     let is_required = |item: &Item| {
         // Equal writes of a flag count once, so replacing one of them replaces both.

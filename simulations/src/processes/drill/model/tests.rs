@@ -60,6 +60,22 @@ fn equal_elements_each_count_once() {
 }
 
 #[test]
+fn an_element_that_an_undo_put_back_may_be_replaced_by_the_other_side() {
+    let mut log = Log::default();
+    let start = after(&mut log, Version::default(), &[tea()]);
+    let mut undone = after(&mut log, start.clone(), &[Edit::Delete]);
+    assert!(log.undo(&mut undone, 1));
+    let written_again = after(&mut log, start.clone(), &[Edit::Delete, tea()]);
+    let replaced = after(&mut log, start, &[set(Place::List, Atom::token(2))]);
+    let shown = Some(Content::of(&json!({ "list": ["value-00002"] })));
+    let evidence = Evidence { shown, conflicts: Vec::new() };
+    let faults = [undone, written_again].map(|side| {
+        log.merge([(&side, Delivery::Certain), (&replaced, Delivery::Certain)], &evidence).1.len()
+    });
+    assert_eq!(faults, [0, 1]);
+}
+
+#[test]
 fn the_loser_of_a_conflict_is_listed_or_in_quarantine() {
     let (edits, shown): ([&[Edit]; 3], _) =
         ([&[name(1)], &[name(2)], &[name(3)]], json!({ "name": "value-00003" }));
