@@ -112,12 +112,18 @@ fn named_node(global: &Global, text: &str) -> Result<Client, Failure> {
         return Ok(client);
     }
     let token = match &global.token_file {
-        Some(path) => starling_api::text::read_file(path, 64 << 10).map_err(|error| {
-            Failure::usage(format!("cannot read the token file {}", path.display())).caused_by(&error)
-        })?,
+        Some(path) => {
+            starling_api::text::read_file(path, starling_api::text::TOKEN_BYTES_MAX).map_err(|error| {
+                Failure::usage(format!("cannot read the token file {}", path.display())).caused_by(&error)
+            })?
+        }
         None => std::env::var("STARLING_TOKEN").unwrap_or_default(),
     };
-    Ok(if token.is_empty() { client } else { client.with_token(token.trim_start_matches('\u{feff}'))? })
+    let client = if token.is_empty() { client } else { client.with_token(&token)? };
+    Ok(match &global.token_file {
+        Some(path) => client.renewing_token_from(path),
+        None => client,
+    })
 }
 
 /// The variables that a child process needs to reach the same remote node.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Node, Ran, run_with_input, starling, until};
+use crate::support::{Node, Ran, run_with_input, starling, until, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -58,6 +58,35 @@ fn a_token_works_over_tls_and_sighup_reloads_the_certificate() {
     let stored = fs::read_to_string(data.join("tokens.json")).expect("a file");
     let listed = node.run(&["--output", "json", "token", "list"]).expect(0).stdout;
     assert!([stored, listed, node.log()].iter().all(|text| !text.contains(token.line())));
+}
+
+#[test]
+fn a_watch_continues_with_a_renewed_token_and_ends_with_a_revoked_one() {
+    let home = tempfile::tempdir().expect("a directory");
+    let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0", "--behind-proxy"]);
+    node.run(&["space", "create", "shop"]).expect(0);
+    until("it prints its URL", TIMEOUT, || node.log().contains("http://127.0.0.1:"));
+    let log = node.log();
+    let url = log.split_whitespace().find(|word| word.starts_with("http://127.0.0.1:")).expect("a URL");
+    let (token, output) = (home.path().join("token"), home.path().join("output"));
+    let renew = |name: &str| {
+        let created = node.run(&["token", "create", name, "--role", "reader"]).expect(0);
+        fs::write(&token, created.stdout).expect("a file");
+    };
+    let shows = |name: &str| {
+        node.run(&["put", name, "{}"]).expect(0);
+        until(name, TIMEOUT, || fs::read_to_string(&output).expect("a file").contains(name));
+    };
+    renew("old");
+    let mut command = starling(["--node", url, "watch", "--initial", "--token-file"]);
+    let mut watch =
+        command.arg(&token).stdout(fs::File::create(&output).expect("a file")).spawn().expect("a watch");
+    shows("before");
+    renew("new");
+    node.run(&["token", "revoke", "old"]).expect(0);
+    shows("after");
+    node.run(&["token", "revoke", "new"]).expect(0);
+    assert_eq!(wait_for(&mut watch, TIMEOUT).and_then(|status| status.code()), Some(4));
 }
 
 #[test]

@@ -67,7 +67,7 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 pub struct Client {
     always_sets: bool,
     annotation: Option<Box<AnnotationQuery>>,
-    authorization: Option<header::HeaderValue>,
+    authorization: Option<tokens::Authorization>,
     /// Precedes every route; empty unless a proxy serves the node below a path.
     base_path: String,
     connections: Connections,

@@ -11,6 +11,10 @@ const INVALID: u8 = 0xc0;
 /// Largest PEM file. A bundle of all public CAs has about 250 KiB.
 const PEM_BYTES_MAX: u64 = 16 << 20;
 
+/// Largest token file. The compatibility guarantees do not cover this constant.
+#[doc(hidden)]
+pub const TOKEN_BYTES_MAX: u64 = 64 << 10;
+
 /// An error from decoding bytes as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{cause}")]

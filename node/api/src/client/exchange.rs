@@ -51,7 +51,7 @@ impl Client {
         };
         let mut request = Request::builder();
         if let Some(authorization) = &self.authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
+            request = request.header(header::AUTHORIZATION, authorization.header());
         }
         request
             .method(method)

@@ -1,12 +1,38 @@
 //! Using and managing bearer tokens.
 
+use std::path::Path;
+
 use hyper::{Method, header::HeaderValue};
 
 use super::{Client, ClientError};
 use crate::{
-    route,
+    route, text,
     token::{CreateToken, Token, TokenList},
 };
+
+#[derive(Clone, Debug)]
+pub(super) struct Authorization {
+    given: HeaderValue,
+    file: Option<Box<Path>>,
+}
+
+impl Authorization {
+    pub(super) fn header(&self) -> HeaderValue {
+        // A pipe can be read only once.
+        let file = self.file.as_deref().filter(|file| file.is_file());
+        let secret = file.and_then(|file| text::read_file(file, text::TOKEN_BYTES_MAX).ok());
+        let renewed =
+            secret.filter(|secret| !secret.trim().is_empty()).and_then(|secret| bearer(&secret).ok());
+        renewed.unwrap_or_else(|| self.given.clone())
+    }
+}
+
+fn bearer(secret: &str) -> Result<HeaderValue, ClientError> {
+    let mut value = HeaderValue::try_from(format!("Bearer {}", secret.trim_start_matches('\u{feff}').trim()))
+        .map_err(|_| ClientError::BadRequest("the token must be a single line of text".to_owned()))?;
+    value.set_sensitive(true);
+    Ok(value)
+}
 
 impl Client {
     /// Sends this token with every request. Surrounding white space is ignored.
@@ -14,11 +40,21 @@ impl Client {
     /// # Errors
     /// [`ClientError::BadRequest`] if it cannot be sent in a header.
     pub fn with_token(mut self, secret: &str) -> Result<Self, ClientError> {
-        let mut value = HeaderValue::try_from(format!("Bearer {}", secret.trim()))
-            .map_err(|_| ClientError::BadRequest("the token must be a single line of text".to_owned()))?;
-        value.set_sensitive(true);
-        self.authorization = Some(value);
+        self.authorization = Some(Authorization { given: bearer(secret)?, file: None });
         Ok(self)
+    }
+
+    /// Reads this file before each request, so that a watch reconnects with a renewed token. The token that was given
+    /// to [`Client::with_token`] is used while the file has none.
+    ///
+    /// The compatibility guarantees do not cover this method.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn renewing_token_from(mut self, file: &Path) -> Self {
+        if let Some(authorization) = &mut self.authorization {
+            authorization.file = Some(file.into());
+        }
+        self
     }
 
     /// Creates a token. Only this response contains its secret.
