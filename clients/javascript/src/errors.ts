@@ -41,6 +41,20 @@ export class Unavailable extends StarlingError {
   }
 }
 
+/** Why a node does not report a follower as current yet. It is a follower's `reason`, and is never thrown. */
+export class Waiting extends StarlingError {
+  override readonly name = "Waiting";
+
+  /**
+   * @param spaces The names of the spaces that have not finished their first sync.
+   * @param entries True if expiring entries may still return after the node's start.
+   */
+  constructor(readonly spaces: string[], readonly entries: boolean) {
+    const causes = [spaces.length > 0 && `the first sync of ${spaces.join(", ")}`, entries && "expiring entries that may return"];
+    super(`the node is waiting for ${causes.filter(Boolean).join(" and ") || "its peers"}`);
+  }
+}
+
 function parseProblem(status: number, body: string): Problem {
   try {
     const problem = JSON.parse(body) as Problem;

@@ -1,19 +1,26 @@
 // A local copy of the values under a prefix, kept current in the background.
 
-import { isDeepStrictEqual } from "node:util";
 import { pauseMs, sleep } from "./backoff.js";
-import { connectionLost, isTransient, Refused } from "./errors.js";
-import { events } from "./events.js";
+import { type Change, describeChanges } from "./changes.js";
+import { connectionLost, Refused, StarlingError, Waiting } from "./errors.js";
+import { events, type Fields } from "./events.js";
 import type { JsonObject } from "./json.js";
+import { type Applied, LocalCopy, type WatchEvent } from "./local-copy.js";
+import { SILENCE_MAX_MS } from "./platform.js";
 import type { Request, Transport } from "./transport.js";
+
+/** Parameters of a watch that older nodes refuse. */
+const NEWER_PARAMETERS = ["replaces", "waiting"];
 
 type Values = Map<string, JsonObject>;
 
-interface Change {
-  name: string;
-  value?: JsonObject;
-  deleted?: boolean;
-  ttl_ms?: number;
+export interface FollowOptions {
+  /** A filter such as `@.port == 80`. */
+  where?: string;
+  /** Start with what the node has, even if it is still waiting for its peers. */
+  local?: boolean;
+  /** Receives the changes after the first state. A promise that it returns is not awaited. */
+  onChange?: (changes: Change[]) => unknown;
 }
 
 /**
@@ -23,66 +30,87 @@ interface Change {
 export class Follower {
   readonly #transport: Transport;
   readonly #path: string;
-  readonly #query: Request["query"];
+  readonly #prefix: string;
+  readonly #options: FollowOptions;
+  readonly #copy = new LocalCopy();
   readonly #closed = new AbortController();
-  #values: Values = new Map();
-  /** The position of the values, and which of them are expiring entries. */
-  #position?: string;
+  #connection?: AbortController;
   /** The position of a state that could not be resumed. The node holds back `synced` while it may be an empty replacement. */
   #replaces?: string;
-  #entries = new Set<string>();
-  #version = 0;
-  #isCurrent = false;
+  #unknownParameters: string[] = [];
+  #reason?: Error = new StarlingError("the node has not finished syncing");
   #failure?: Error;
-  #interruption = new Error("the node has not finished syncing");
-  #waiting: (() => void)[] = [];
+  /** True while the connection's events are applied as they arrive. */
+  #isLive = false;
+  /** By the wall clock, which also runs while the host is suspended. */
+  #heardAt = 0;
+  /** The number of `catchUp` calls, and how many of them preceded the last connection that went live. */
+  #catchUpsAsked = 0;
+  #catchUpsDone = 0;
+  #sleepers: (() => void)[] = [];
 
-  private constructor(transport: Transport, path: string, query: Request["query"]) {
+  private constructor(transport: Transport, path: string, prefix: string, options: FollowOptions) {
     this.#transport = transport;
     this.#path = path;
-    this.#query = { ...query, initial: true, entries: true };
+    this.#prefix = prefix;
+    this.#options = options;
   }
 
-  /** Returns a follower once it has all values. */
-  static async start(transport: Transport, path: string, query: Request["query"]): Promise<Follower> {
-    const follower = new Follower(transport, path, query);
+  /** Returns a follower once it has its first state. */
+  static async start(transport: Transport, path: string, prefix: string, options: FollowOptions): Promise<Follower> {
+    const { where, local, onChange, ...rest } = options;
+    // This is no error, because a program may share one object of options with `list`.
+    for (const name of Object.keys(rest)) console.warn(`follow ignores the unknown option "${name}": see FollowOptions`);
+    const follower = new Follower(transport, path, prefix, { where, local, onChange });
     void follower.#run();
-    const loaded = new AbortController();
-    // A longer timer would overflow and fire at once.
-    const timedOut = await Promise.race([follower.#changed(), sleep(Math.min(transport.retryMs, 2 ** 31 - 1), loaded.signal)]);
-    loaded.abort();
-    if (timedOut) {
+    try {
+      await follower.#wait(() => follower.#copy.version > 0);
+    } catch (error) {
       follower.close();
-      throw transport.unavailable(follower.#interruption);
+      throw error;
     }
-    if (follower.#failure) throw follower.#failure;
     return follower;
   }
 
-  /** False from a lost connection until the follower has caught up again. */
+  /** True while the follower has caught up with its node and is connected to it. */
   get isCurrent(): boolean {
-    return this.#isCurrent && !this.#closed.signal.aborted;
+    return !this.reason;
+  }
+
+  /** Why the follower is not current: `Waiting`, or the last error. Undefined if it is current. */
+  get reason(): Error | undefined {
+    if (this.#closed.signal.aborted) return new StarlingError("the follower is closed");
+    if (this.#reason || Math.abs(Date.now() - this.#heardAt) <= SILENCE_MAX_MS) return this.#reason;
+    return new StarlingError(`the follower has read nothing for ${SILENCE_MAX_MS / 1000} s`);
   }
 
   /** Returns the value of a full name, without a request. */
   get(name: string): JsonObject | undefined {
     if (this.#failure) throw this.#failure;
-    return this.#values.get(name);
+    return this.#copy.values.get(name);
   }
 
   /** Returns all values by name. */
   snapshot(): Values {
     if (this.#failure) throw this.#failure;
-    return new Map(this.#values);
+    return new Map(this.#copy.values);
+  }
+
+  /** Waits until the follower shows every write that its node has accepted so far, for up to `retryMs`. */
+  async catchUp(): Promise<void> {
+    // A write that changes nothing or misses the filter has no event to wait for. A resumed watch has a marker.
+    const asked = ++this.#catchUpsAsked;
+    if (this.#isLive) this.#connection?.abort();
+    await this.#wait(() => this.#catchUpsDone >= asked);
   }
 
   /** Yields a snapshot at once and after each change, until `close`. A slow loop skips to the latest. */
   async *[Symbol.asyncIterator](): AsyncGenerator<Values, void> {
     for (let seen = 0; !this.#closed.signal.aborted; ) {
-      if (seen === this.#version && !this.#failure) {
-        await this.#changed();
+      if (seen === this.#copy.version && !this.#failure) {
+        await this.#woken();
       } else {
-        seen = this.#version;
+        seen = this.#copy.version;
         yield this.snapshot();
       }
     }
@@ -90,88 +118,140 @@ export class Follower {
 
   close(): void {
     this.#closed.abort();
+    this.#connection?.abort();
     this.#wake();
   }
 
-  #changed(): Promise<void> {
-    return new Promise((resolve) => this.#waiting.push(resolve));
+  #woken(): Promise<void> {
+    return new Promise((resolve) => this.#sleepers.push(resolve));
   }
 
   #wake(): void {
-    for (const resolve of this.#waiting.splice(0)) resolve();
+    for (const resolve of this.#sleepers.splice(0)) resolve();
   }
 
-  #publish(): void {
-    this.#version++;
-    this.#wake();
+  async #wait(isDone: () => boolean): Promise<void> {
+    const ended = new AbortController();
+    const timeout = sleep(this.#transport.retryMs, ended.signal);
+    while (!isDone() && !this.#failure && !this.#closed.signal.aborted) {
+      if (await Promise.race([this.#woken(), timeout])) break;
+    }
+    ended.abort();
+    if (this.#failure) throw this.#failure;
+    if (!isDone()) throw this.#transport.unavailable(this.reason ?? new StarlingError("the follower has not caught up"));
   }
 
   async #run(): Promise<void> {
     const { signal } = this.#closed;
-    let failures = 0;
-    do {
+    for (let failures = 0; !signal.aborted; ) {
       const error = await this.#watch().catch((error: Error) => error);
-      if (this.#isCurrent) failures = 0;
-      this.#isCurrent = false;
-      if (signal.aborted || !this.#recover(error)) return;
-    } while (await sleep(pauseMs(failures++), signal));
+      const wasLive = this.#isLive;
+      this.#isLive = false;
+      if (wasLive) failures = 0;
+      if (!error || signal.aborted || (wasLive && this.#catchUpsAsked > this.#catchUpsDone)) continue;
+      if (this.#dropUnknownParameter(error)) continue;
+      if (!this.#recover(error)) return;
+      await sleep(pauseMs(failures++), signal);
+    }
+  }
+
+  #dropUnknownParameter(error: Error): boolean {
+    const detail = error instanceof Refused && error.code === "bad-request" ? error.message : "";
+    const named = NEWER_PARAMETERS.find((name) => detail.includes(`unknown field \`${name}\``) && !this.#unknownParameters.includes(name));
+    // After any other error, the node may return as a newer version.
+    this.#unknownParameters = named ? [...this.#unknownParameters, named] : [];
+    return named !== undefined;
   }
 
   /** Returns true if another connection is worth a try. */
   #recover(error: Error): boolean {
+    this.#reason = error;
     if (error instanceof Refused && error.code === "position-of-another-store") {
-      this.#replaces = this.#values.size > 0 ? this.#position : undefined;
-      this.#position = undefined;
-    } else if (error instanceof Refused && error.status === 400 && this.#replaces) {
-      // A node before 0.4.0 does not know the parameter.
-      this.#replaces = undefined;
-    } else if (!(isTransient(error) || (error instanceof Refused && error.status >= 500))) {
+      this.#replaces = this.#copy.values.size > 0 ? this.#copy.position : undefined;
+      this.#copy.position = undefined;
+    } else if (!this.#mayPass(error)) {
       this.#failure = error;
       this.#wake();
       return false;
     }
-    this.#interruption = error;
     this.#transport.onRetry(error);
     return true;
   }
 
-  async #watch(): Promise<never> {
-    const headers = this.#position ? { "Last-Event-ID": this.#position } : undefined;
-    const query = { ...this.#query, replaces: this.#replaces };
-    const request = { method: "GET", path: `${this.#path}/watch`, query, headers };
-    const { body } = await this.#transport.send(request, this.#closed.signal);
-    // Changes go into a copy until `synced`. It starts without entries, because the node resends the live ones.
-    const values = new Map([...this.#values].filter(([name]) => this.#position && !this.#entries.has(name)));
-    const entries = new Set<string>();
-    for await (const { event = "message", data, id } of events(body)) {
+  /** A proxy can answer anything while its backend restarts. Before the first state, its 404 more likely means a wrong URL. */
+  #mayPass(error: Error): boolean {
+    if (this.#transport.isTransient(error)) return true;
+    return error instanceof Refused && (error.status >= 500 || error.status === 429 || (!error.code && this.#copy.version > 0));
+  }
+
+  /** Returns if the next connection is due at once. */
+  async #watch(): Promise<void> {
+    const { position } = this.#copy;
+    const { where } = this.#options;
+    const query: Request["query"] = { prefix: this.#prefix, where, initial: true, entries: true, replaces: this.#replaces, waiting: true };
+    for (const name of this.#unknownParameters) delete query[name];
+    const headers = position ? { "Last-Event-ID": position } : undefined;
+    const catchUps = this.#catchUpsAsked;
+    this.#connection = new AbortController();
+    this.#copy.beginWatch();
+    const { body } = await this.#transport.send({ method: "GET", path: `${this.#path}/watch`, query, headers }, this.#connection.signal);
+    await this.#consume(events(body), catchUps);
+  }
+
+  async #consume(stream: AsyncIterable<Fields>, catchUps: number): Promise<void> {
+    let { position } = this.#copy;
+    // An unfinished state may add to the one that is held, but never replace it.
+    const takesUnfinished = this.#options.local && (position !== undefined || this.#copy.values.size === 0);
+    for await (const { event = "message", data = "", id } of stream) {
+      this.#heardAt = Date.now();
+      position = id ?? position;
       if (event === "message" && data) {
-        await this.#apply(JSON.parse(data) as Change, values, entries);
+        await this.#stage(JSON.parse(data) as WatchEvent);
+      } else if (event === "waiting") {
+        const { spaces = [], entries = false } = JSON.parse(data) as Partial<Waiting>;
+        this.#reason = new Waiting(spaces, entries);
+        this.#transport.onRetry(this.#reason);
       } else if (event === "synced") {
-        if (!this.#version || !isDeepStrictEqual(values, this.#values)) this.#publish();
-        [this.#values, this.#entries, this.#isCurrent] = [values, entries, true];
+        this.#copy.stageRemovalOfUnconfirmed();
+        this.#reason = this.#replaces = undefined;
       }
-      if (values === this.#values) this.#position = id ?? this.#position;
+      if (this.#closed.signal.aborted) return;
+      if (!(this.#isLive || event === "synced" || (event === "waiting" && takesUnfinished))) continue;
+      const applied = this.#copy.publish(position);
+      this.#catchUpsDone = catchUps;
+      this.#isLive = true;
+      this.#wake();
+      await this.#report(applied);
+      if (catchUps < this.#catchUpsAsked) return;
     }
     throw connectionLost("the node ended the watch");
   }
 
-  async #apply(change: Change, values: Values, entries: Set<string>): Promise<void> {
-    const { name } = change;
-    const value = change.deleted ? undefined : (change.value ?? (await this.#fetch(name)));
-    if (values === this.#values && !isDeepStrictEqual(values.get(name), value)) this.#publish();
-    if (value) values.set(name, value);
-    else values.delete(name);
-    if (value && change.ttl_ms) entries.add(name);
-    else entries.delete(name);
+  async #stage(event: WatchEvent): Promise<void> {
+    const path = event.space_name ? `/v1/spaces/${event.space}` : this.#path;
+    const document = encodeURIComponent(event.name);
+    const value = event.deleted ? undefined : (event.value ?? (await this.#fetch(`${path}/docs/${document}`)));
+    const version = value && event.heads.length > 0 && { heads: event.heads.join(), conflictsPath: `${path}/conflicts/${document}` };
+    this.#copy.stage(this.#copy.nameOf(event), { value, ...version });
   }
 
   /** Reads a value that is too large for an event. */
-  async #fetch(name: string): Promise<JsonObject | undefined> {
+  async #fetch(path: string): Promise<JsonObject | undefined> {
     try {
-      return (await this.#transport.attempt<JsonObject>({ method: "GET", path: `${this.#path}/docs/${encodeURIComponent(name)}` })).body;
+      return (await this.#transport.attempt<JsonObject>({ method: "GET", path })).body;
     } catch (error) {
-      if (error instanceof Refused && error.code === "unknown-document") return undefined;
+      if (error instanceof Refused && (error.code === "unknown-document" || error.code === "unknown-space")) return undefined;
       throw error;
     }
+  }
+
+  async #report(applied: Applied[]): Promise<void> {
+    const { onChange } = this.#options;
+    if (!onChange || applied.length === 0) return;
+    const changes = await describeChanges(this.#transport, applied);
+    if (this.#closed.signal.aborted) return;
+    Promise.resolve(changes)
+      .then(onChange)
+      .catch((error: unknown) => console.error("onChange failed:", error));
   }
 }

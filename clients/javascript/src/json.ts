@@ -1,18 +1,27 @@
 // JSON values, and encoders that refuse or undo what JavaScript would silently alter.
 
-import { randomUUID } from "node:crypto";
-
 /** Matches a string, or a float without a fraction as a node prints it. */
 const STRING_OR_WHOLE_FLOAT = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d+\.0(?![\de])/g;
+const BYTES_TAG = /^\[object (ArrayBuffer|SharedArrayBuffer|Blob|File)\]$/;
 
 export type Json = null | boolean | number | string | Json[] | JsonObject;
 export interface JsonObject {
   [field: string]: Json;
 }
 
+/** `T` if it holds only JSON, also where an interface describes it. A member with methods, such as a promise, does not fit. */
+export type Storable<T> = T extends Json | undefined
+  ? T
+  : T extends bigint | symbol | ((...parameters: never[]) => unknown)
+    ? never
+    : { [Field in keyof T]: Storable<T[Field]> };
+export type StorableObject<T> = JsonObject | (T & object & Storable<T>);
+
+/** Like `JSON.stringify`, but throws for promises, bytes, maps, sets and numbers that it would alter. */
 export function encode(value: unknown): string {
-  return JSON.stringify(value, (field, member: unknown) => {
-    if (member instanceof Map || member instanceof Set) throw new TypeError(`cannot write "${field}": use an object or an array`);
+  return JSON.stringify(value, function (this: Record<string, unknown>, field, member: unknown) {
+    const lost = whyLost(this[field], member);
+    if (lost) throw new TypeError(`cannot write ${field ? `"${field}"` : "the value"}: ${lost}`);
     if (typeof member !== "number") return member;
     if (!Number.isFinite(member)) throw new RangeError(`cannot write ${member} in "${field}": JSON has no such number`);
     // Reading rounds a 64-bit integer, and writing it back would replace the exact value.
@@ -23,12 +32,34 @@ export function encode(value: unknown): string {
   });
 }
 
+/** `member` is `original` after its `toJSON`, which a `Buffer` has. */
+function whyLost(original: unknown, member: unknown): string | undefined {
+  if ([original, member].some(isBytes)) return 'JSON has no bytes; use { $bytes: "BASE64" }';
+  if (isPromise(member)) return "it is a promise; await it first";
+  if (member instanceof Map || member instanceof Set) return "use an object or an array";
+  return undefined;
+}
+
+/** Tags also identify the objects of another realm, such as a frame. */
+const isBytes = (value: unknown): boolean =>
+  ArrayBuffer.isView(value) || (typeof value === "object" && BYTES_TAG.test(Object.prototype.toString.call(value)));
+
+export const isPromise = (value: unknown): boolean => typeof (value as Partial<PromiseLike<unknown>> | undefined)?.then === "function";
+
+/** Compares parsed values. The order of fields does not matter. */
+export function areEqual(first: Json | undefined, second: Json | undefined): boolean {
+  if (!first || !second || typeof first !== "object" || typeof second !== "object") return Object.is(first, second);
+  const members = Object.entries(first);
+  if (Array.isArray(first) !== Array.isArray(second) || members.length !== Object.keys(second).length) return false;
+  return members.every(([key, member]) => Object.hasOwn(second, key) && areEqual(member, (second as JsonObject)[key]));
+}
+
 /**
  * Encodes a revision of the document whose text is `read`. JavaScript turns 10.0 into 10, which a node would take for an edit,
  * so a whole number is written as a float if `read` has that float in the same field, at any list position.
+ * `mark` is a random text of letters, digits and hyphens.
  */
-export function encodeRevision(value: JsonObject, read: string): string {
-  const mark = randomUUID();
+export function encodeRevision(value: object, read: string, mark: string): string {
   const base = JSON.parse(read.replace(STRING_OR_WHOLE_FLOAT, (token) => (token.startsWith('"') ? token : `"${mark}${token}"`))) as Json;
   const floats = new Map<string, string>();
   mapLeaves(base, base, "", (leaf, _, field) => {

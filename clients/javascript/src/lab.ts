@@ -5,7 +5,9 @@
 import { isTransient, Refused, StarlingError, Unavailable } from "./errors.js";
 import { encode, type Json, type JsonObject } from "./json.js";
 import { host, type Hosted } from "./lab-process.js";
-import { Space, type Written } from "./space.js";
+import { Space } from "./node-space.js";
+import { nodePlatform } from "./platform-node.js";
+import type { Written } from "./space.js";
 import { describe, type Options, type Request, Transport } from "./transport.js";
 
 /** The origin, and the secret as the path. */
@@ -73,7 +75,7 @@ export class Lab {
     if (!parts || !parses(parts[0])) throw new TypeError("invalid lab URL: use the one that `starling lab status` prints");
     this.#url = parts[0];
     this.#origin = parts[1];
-    this.#transport = new Transport(this.#url, {});
+    this.#transport = new Transport(nodePlatform, this.#url, {});
   }
 
   /** Starts a private lab. It stops at `close`, or when this process ends. */

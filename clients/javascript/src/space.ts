@@ -1,13 +1,14 @@
 // Reads, writes, listings and expiring entries of one space.
 
-import { randomUUID } from "node:crypto";
+import { type BatchLine, type BatchOptions, type BatchResult, sendBatch } from "./batch.js";
+import { type Conflict, type ConflictItem, parseConflict } from "./conflicts.js";
 import { Refused } from "./errors.js";
-import { Follower } from "./follower.js";
-import { encode, encodeRevision, type Json, type JsonObject } from "./json.js";
+import { Follower, type FollowOptions } from "./follower.js";
+import { encode, encodeRevision, isPromise, type Json, type JsonObject, type Storable, type StorableObject } from "./json.js";
+import { refuseUnknown } from "./options.js";
 import { register, type Registration } from "./registration.js";
-import { type Options, type Request, Transport } from "./transport.js";
-
-const CONFIRM_DEFAULT_MS = 5000;
+import { awaitConfirmation, CONFIRM_DEFAULT_MS, type Confirmation, type ConfirmOptions, type Freshness, readFreshness } from "./replication.js";
+import type { Request, Transport } from "./transport.js";
 
 export interface Document {
   value: JsonObject;
@@ -61,19 +62,18 @@ export interface Written {
   base?: string[];
 }
 
-interface Page {
-  items: Item[];
+interface Page<T> {
+  items: T[];
   next?: string;
 }
 
-/** One space on one node. An error response throws `Refused`, and a node that stays unreachable `Unavailable`. */
-export class Space {
+/** The calls of a `Space`, which are the same on every platform. */
+export class SpaceClient {
   readonly #transport: Transport;
   readonly #path: string;
 
-  /** `node` is `unix:PATH`, `http://HOST:PORT` or `https://HOST:PORT`. */
-  constructor(node: string, name: string, options: Options = {}) {
-    this.#transport = new Transport(node, options);
+  protected constructor(transport: Transport, name: string) {
+    this.#transport = transport;
     this.#path = `/v1/spaces/${encodeURIComponent(name)}`;
   }
 
@@ -88,40 +88,40 @@ export class Space {
       throw error;
     }
     // The heads did not fit into the header. A listing has them, with the value of the same version.
-    const [item] = (await this.#page({ prefix: name, values: true, limit: 1 })).items;
+    const [item] = (await this.#page<Item>("docs", { prefix: name, values: true, limit: 1 })).items;
     return item?.name === name && item.value ? { value: item.value, heads: item.heads } : undefined;
   }
 
   /** Yields the documents under a prefix in order of name, through all pages. */
   async *list(prefix = "", options: ListOptions = {}): AsyncGenerator<Item, void> {
-    let after: string | undefined;
-    do {
-      const page = await this.#page({ ...options, prefix, after });
-      yield* page.items;
-      after = page.next;
-    } while (after !== undefined);
+    yield* this.#items<Item>("docs", { ...options, prefix });
   }
 
   /** Writes a document. With the heads that you read as `base`, changes made since then are kept. */
-  async put(name: string, value: JsonObject, { base, ...options }: WriteOptions & { base?: string[] } = {}): Promise<Written> {
-    const body = base?.length ? encodeRevision(value, await this.#textAt(name, base)) : encode(value);
+  async put<T>(name: string, value: StorableObject<T>, { base, ...options }: WriteOptions & { base?: string[] } = {}): Promise<Written> {
+    const body = base?.length ? encodeRevision(value, await this.#textAt(name, base), this.#transport.randomId()) : encode(value);
     return this.#write({ method: "PUT", path: this.#route("docs", name), query: { base: base?.join() }, body }, options);
   }
 
   /** Applies a merge patch (RFC 7396), in which null removes a field. */
-  async merge(name: string, patch: JsonObject, options: WriteOptions = {}): Promise<Written> {
+  async merge<T>(name: string, patch: StorableObject<T>, options: WriteOptions = {}): Promise<Written> {
     const headers = { "Content-Type": "application/merge-patch+json" };
     return this.#write({ method: "PATCH", path: this.#route("docs", name), headers, body: encode(patch) }, options);
   }
 
   /** Applies a JSON Patch (RFC 6902) atomically. */
-  async patch(name: string, steps: JsonObject[], options: WriteOptions = {}): Promise<Written> {
+  async patch<T>(name: string, steps: StorableObject<T>[], options: WriteOptions = {}): Promise<Written> {
     const headers = { "Content-Type": "application/json-patch+json" };
     return this.#write({ method: "PATCH", path: this.#route("docs", name), headers, body: encode(steps) }, options);
   }
 
   /** Replaces one value. With `always`, the write is recorded even if the node already has that value. */
-  async set(name: string, pointer: string, value: Json, { always, ...options }: WriteOptions & { always?: boolean } = {}): Promise<Written> {
+  async set<T>(
+    name: string,
+    pointer: string,
+    value: Json | (T & Storable<T>),
+    { always, ...options }: WriteOptions & { always?: boolean } = {},
+  ): Promise<Written> {
     const body = encode({ op: "set", pointer, value });
     return this.#write({ method: "POST", path: this.#route("ops", name), query: { always }, body }, options);
   }
@@ -136,19 +136,55 @@ export class Space {
     return this.#write({ method: "DELETE", path: this.#route("docs", name) }, options);
   }
 
+  /** Applies each line as a separate write, and returns their results in order. A line that fails throws nothing, so check each `error`. */
+  async batch<T>(lines: Iterable<BatchLine<T>>, options: BatchOptions = {}): Promise<BatchResult[]> {
+    return sendBatch(this.#transport, `${this.#path}/batch`, lines, options);
+  }
+
+  /** Returns the open conflicts of a document. An absent document has none. */
+  async conflicts(name: string): Promise<Conflict[]> {
+    try {
+      const { body } = await this.#transport.call<Page<ConflictItem>>({ method: "GET", path: this.#route("conflicts", name) });
+      return body.items.map((item) => parseConflict(name, item));
+    } catch (error) {
+      if (error instanceof Refused && error.code === "unknown-document") return [];
+      throw error;
+    }
+  }
+
+  /** Yields the open conflicts under a prefix, through all pages. */
+  async *listConflicts(prefix = ""): AsyncGenerator<Conflict, void> {
+    for await (const item of this.#items<ConflictItem & { doc: string }>("conflicts", { prefix })) yield parseConflict(item.doc, item);
+  }
+
+  /** Ends a conflict with `value`, or with the value that a read shows. */
+  async resolve<T>(name: string, pointer: string, value?: Json | (T & Storable<T>), options: WriteOptions = {}): Promise<Written> {
+    return this.#write({ method: "POST", path: this.#route("ops", name), body: encode({ op: "resolve", pointer, value }) }, options);
+  }
+
+  /** Waits until other nodes have this node's version of a document, or of the whole space. */
+  async confirm(name?: string, options: ConfirmOptions = {}): Promise<Confirmation> {
+    return awaitConfirmation(this.#transport, this.#path, name, options);
+  }
+
+  /** Reports how old the node's copy of the space is. */
+  async freshness(): Promise<Freshness> {
+    return readFreshness(this.#transport, this.#path);
+  }
+
   /** Puts an expiring entry once. A TTL of 0 removes it. */
-  async putEntry(name: string, value: JsonObject, ttlMs: number): Promise<void> {
+  async putEntry<T>(name: string, value: StorableObject<T>, ttlMs: number): Promise<void> {
     await this.#transport.call(this.#entry(name, value, ttlMs));
   }
 
   /** Keeps an expiring entry alive until the registration is closed. */
-  async register(name: string, value: JsonObject, ttlMs: number): Promise<Registration> {
+  async register<T>(name: string, value: StorableObject<T>, ttlMs: number): Promise<Registration> {
     return register(this.#transport, this.#entry(name, value, ttlMs), ttlMs);
   }
 
   /** Loads the documents and entries under a prefix into a local copy that stays current until the follower is closed. */
-  async follow(prefix = "", { where }: Pick<ListOptions, "where"> = {}): Promise<Follower> {
-    return Follower.start(this.#transport, this.#path, { prefix, where });
+  async follow(prefix = "", options: FollowOptions = {}): Promise<Follower> {
+    return Follower.start(this.#transport, this.#path, prefix, options);
   }
 
   /** The text of a version, or an empty object if the node refuses to show it. The write then reports any fault in the heads. */
@@ -162,22 +198,30 @@ export class Space {
   }
 
   #route(kind: string, name: string): string {
+    if (isPromise(name)) throw new TypeError("the name is a promise; await it first");
     return `${this.#path}/${kind}/${encodeURIComponent(name)}`;
   }
 
-  #entry(name: string, value: JsonObject, ttlMs: number): Request {
+  #entry(name: string, value: object, ttlMs: number): Request {
     return { method: "PUT", path: this.#route("docs", name), query: { ttl: duration(ttlMs) }, body: encode(value) };
   }
 
-  async #page(query: Request["query"]): Promise<Page> {
-    return (await this.#transport.call<Page>({ method: "GET", path: `${this.#path}/docs`, query })).body;
+  async #page<T>(kind: string, query: Request["query"]): Promise<Page<T>> {
+    return (await this.#transport.call<Page<T>>({ method: "GET", path: `${this.#path}/${kind}`, query })).body;
+  }
+
+  async *#items<T>(kind: string, query: Request["query"]): AsyncGenerator<T, void> {
+    let after: string | undefined;
+    do {
+      const page: Page<T> = await this.#page(kind, { ...query, after });
+      yield* page.items;
+      after = page.next;
+    } while (after !== undefined);
   }
 
   async #write(request: Request, options: WriteOptions): Promise<Written> {
-    const { ifHeads, ifAbsent, confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = randomUUID(), ...rest } = options;
-    // A misspelt precondition must not become an unconditional write.
-    const [unknown] = Object.keys(rest);
-    if (unknown) throw new TypeError(`unknown write option "${unknown}": see WriteOptions`);
+    const { ifHeads, ifAbsent, confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = this.#transport.randomId(), ...rest } = options;
+    refuseUnknown("WriteOptions", rest);
     const confirming = confirm !== undefined;
     type Response = Pick<Written, "heads" | "changed" | "base"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
     const { body } = await this.#transport.call<Response>({

@@ -1,22 +1,17 @@
-// HTTP requests to a node, over its socket, TCP or TLS.
+// Requests to a node: tokens, errors and retries. The platform carries them.
 
-import http from "node:http";
-import https from "node:https";
-import { text } from "node:stream/consumers";
-import { urlToHttpOptions } from "node:url";
 import { pauseMs, sleep } from "./backoff.js";
-import { connectionLost, isTransient, Refused, Unavailable } from "./errors.js";
-
-/** Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s. */
-const SILENCE_MAX_MS = 45_000;
+import { connectionLost, isTransient, Refused, Unavailable, Waiting } from "./errors.js";
+import { type Exchange, type Platform, SILENCE_MAX_MS } from "./platform.js";
 
 export interface Options {
-  token?: string;
+  /** A function is called for each request, and a 401 is then retried. */
+  token?: string | (() => string | Promise<string>);
   /** PEM certificates to trust in place of Node.js's own. */
   ca?: string | Uint8Array;
   /** Time for which a call retries before it throws `Unavailable`. Default: 60 s. */
   retryMs?: number;
-  /** Receives the errors of followers and registrations that are retried in the background. Default: standard error. */
+  /** Receives the errors of followers and registrations that are retried in the background, and `Waiting`. Default: the console. */
   onRetry?: (error: Error) => void;
 }
 
@@ -44,58 +39,61 @@ export interface Decoded<Body> extends Answer<Body> {
 export class Transport {
   readonly retryMs: number;
   readonly onRetry: (error: Error) => void;
+  readonly randomId: () => string;
   readonly #node: string;
-  readonly #options: https.RequestOptions;
-  readonly #root: string = "";
-  readonly #headers: Record<string, string>;
+  readonly #exchange: Exchange;
+  readonly #token: Options["token"];
 
-  constructor(node: string, { token, ca, retryMs = 60_000, onRetry }: Options) {
+  constructor(platform: Platform, node: string, { token, ca, retryMs = 60_000, onRetry }: Options) {
     this.#node = node;
+    this.#exchange = platform.open(node, ca);
+    this.#token = token;
+    this.randomId = platform.randomId;
     this.retryMs = retryMs;
-    this.onRetry = onRetry ?? ((error) => console.warn(`${node}: ${describe(error)}; retrying`));
-    this.#headers = { "Content-Type": "application/json", ...(token && { Authorization: `Bearer ${token.trim()}` }) };
-    if (/^unix:./.test(node)) {
-      this.#options = { socketPath: node.slice("unix:".length) };
-    } else if (/^https?:\/\/./.test(node)) {
-      const url = new URL(node);
-      this.#options = { ...urlToHttpOptions(url), ca: ca && Buffer.from(ca) };
-      this.#root = url.pathname.replace(/\/$/, "");
-    } else {
-      throw new TypeError(`invalid node address "${node}": use unix:PATH, http://HOST:PORT or https://HOST:PORT`);
-    }
+    this.onRetry = onRetry ?? ((error) => console.warn(`${node}: ${describe(error)}${error instanceof Waiting ? "" : "; retrying"}`));
   }
 
   /** Makes one attempt, and returns the body of a successful response in pieces. */
   async send({ method, path, query = {}, body, headers, waitMs = 0 }: Request, signal?: AbortSignal): Promise<Answer<AsyncIterable<string>>> {
     const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== false);
     const search = given.map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`).join("&");
-    const options = { ...this.#options, method, path: `${this.#root}${path}?${search}`, headers: { ...this.#headers, ...headers } };
-    const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
-      const protocol = options.protocol === "https:" ? https : http;
-      const request = protocol.request({ ...options, signal, timeout: SILENCE_MAX_MS + waitMs }, resolve);
-      request.on("timeout", () => request.destroy(connectionLost("the node does not answer")));
-      request.on("error", reject).end(body);
+    const response = await this.#exchange({
+      method,
+      target: `${path}?${search}`,
+      headers: { "Content-Type": "application/json", ...(await this.#authorization()), ...headers },
+      body,
+      silenceMaxMs: SILENCE_MAX_MS + waitMs,
+      signal,
     });
-    const status = response.statusCode ?? 0;
-    if (status >= 300) throw new Refused(status, await text(response));
-    return { body: response.setEncoding("utf8"), headers: response.headers };
+    if (response.status >= 300) throw new Refused(response.status, await text(response.body));
+    return response;
+  }
+
+  /** Makes one attempt, and reads the whole response. */
+  async read(request: Request): Promise<Answer<string>> {
+    const { body, headers } = await this.send(request);
+    return { body: await text(body), headers };
   }
 
   /** Makes one attempt, and decodes the response. */
   async attempt<Body>(request: Request): Promise<Decoded<Body>> {
-    const { body, headers } = await this.send(request);
-    const received = await text(body);
-    return { body: JSON.parse(received) as Body, headers, text: received };
+    const { body, headers } = await this.read(request);
+    return { body: JSON.parse(body) as Body, headers, text: body };
+  }
+
+  /** Like `attempt`, with retries. */
+  call<Body>(request: Request): Promise<Decoded<Body>> {
+    return this.retry(request, () => this.attempt<Body>(request));
   }
 
   /** Repeats an idempotent request until it gets a final answer or `retryMs` has passed. */
-  async call<Body>(request: Request): Promise<Decoded<Body>> {
+  async retry<Result>(request: Request, attempt: () => Promise<Result>): Promise<Result> {
     const deadline = performance.now() + this.retryMs;
     for (let failures = 0; ; failures++) {
       try {
-        return await this.attempt<Body>(request);
+        return await attempt();
       } catch (error) {
-        if (!isTransient(error)) throw error;
+        if (!this.isTransient(error)) throw error;
         const remaining = deadline - performance.now();
         if (remaining <= 0) throw this.unavailable(error as Error, request.headers?.["Idempotency-Key"]);
         await sleep(Math.min(pauseMs(failures), remaining));
@@ -103,10 +101,32 @@ export class Transport {
     }
   }
 
+  /** A refused token is worth a retry if a function can supply another. */
+  isTransient(error: unknown): boolean {
+    return isTransient(error) || (typeof this.#token === "function" && error instanceof Refused && error.status === 401);
+  }
+
   unavailable(why: Error, requestId?: string): Unavailable {
     const message = `${this.#node} is unavailable after ${this.retryMs / 1000} s: ${describe(why)}; check it with \`starling status\``;
     return new Unavailable(message, why, requestId);
   }
+
+  async #authorization(): Promise<Record<string, string>> {
+    let token = this.#token;
+    try {
+      if (typeof token === "function") token = await token();
+    } catch (error) {
+      // The token's source can be away for a while, as the node can.
+      throw connectionLost(`the token function failed: ${error}`);
+    }
+    return token ? { Authorization: `Bearer ${token.trim()}` } : {};
+  }
+}
+
+async function text(pieces: AsyncIterable<string>): Promise<string> {
+  let whole = "";
+  for await (const piece of pieces) whole += piece;
+  return whole;
 }
 
 /** A failure to connect to any of a host's addresses has a code, but no message. */

@@ -1,13 +1,23 @@
 """A client for the HTTP API of a Starling node. Start with `Space`."""
 
-from .errors import Refused, StarlingError, Unavailable
+from .batch import BatchResult
+from .changes import Change
+from .conflicts import Conflict, ConflictValue
+from .errors import Refused, StarlingError, Unavailable, Waiting
 from .follower import Follower
 from .lab import Lab, LabCopy, LabLink, LabNode, LabStatus
+from .replication import Confirmation, Freshness
 from .space import Document, Item, Space, WriteOptions, Written
 
 __all__ = [
+    "BatchResult",
+    "Change",
+    "Confirmation",
+    "Conflict",
+    "ConflictValue",
     "Document",
     "Follower",
+    "Freshness",
     "Item",
     "Lab",
     "LabCopy",
@@ -18,6 +28,7 @@ __all__ = [
     "Space",
     "StarlingError",
     "Unavailable",
+    "Waiting",
     "WriteOptions",
     "Written",
 ]

@@ -3,6 +3,7 @@
 import http.client
 import json
 import ssl
+from typing import Any
 
 # A timed-out request, a busy or stopping node, and a proxy that cannot reach the node.
 TRANSIENT_STATUSES = (408, 502, 503, 504)
@@ -40,6 +41,27 @@ class Unavailable(StarlingError):
     def __init__(self, message: str, request_id: str | None = None) -> None:
         super().__init__(message)
         self.request_id = request_id
+
+
+class Waiting(StarlingError):
+    """Why a node does not report a follower as current yet. It is a follower's `reason`, and is never raised."""
+
+    def __init__(self, spaces: list[str], entries: bool) -> None:
+        super().__init__(spaces, entries)
+        # The names of the spaces that have not finished their first sync.
+        self.spaces = spaces
+        # True if expiring entries may still return after the node's start.
+        self.entries = entries
+
+    @classmethod
+    def from_event(cls, data: dict[str, Any]) -> "Waiting":
+        return cls(data.get("spaces", []), data.get("entries", False))
+
+    def __str__(self) -> str:
+        causes = [f"the first sync of {', '.join(self.spaces)}"] if self.spaces else []
+        if self.entries:
+            causes.append("expiring entries that may return")
+        return f"the node is waiting for {' and '.join(causes) or 'its peers'}"
 
 
 def is_transient(error: BaseException) -> bool:

@@ -2,93 +2,134 @@
 
 import json
 import logging
+import os
 import socket
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
-from threading import Condition, Event, Thread
+from dataclasses import dataclass
+from threading import Condition, RLock, Thread, current_thread
 from typing import Any
 from urllib.parse import quote
 
 from .backoff import pauses
-from .errors import Refused, is_transient
+from .changes import Change, describe
+from .errors import Refused, StarlingError, Waiting
 from .events import events
-from .transport import Request, Transport
+from .local_copy import Applied, LocalCopy, Update, Value
+from .transport import SILENCE_MAX_S, Request, Transport
 
-Value = dict[str, Any]
+# Parameters of a watch that older nodes refuse.
+NEWER_PARAMETERS = ("replaces", "waiting")
 
 log = logging.getLogger(__package__)
+
+# All followers share one lock, which is held during a fork so that the child gets no half-applied state.
+_lock = RLock()
+_open: set["Follower"] = set()
+
+
+@dataclass(frozen=True)
+class FollowOptions:
+    prefix: str
+    where: str | None
+    local: bool
+    on_change: Callable[[list[Change]], object] | None
 
 
 class Follower:
     """Made by `Space.follow`. While the node is away, it keeps the last values and reconnects.
 
     After an error that a retry cannot cure, such as a revoked token, every read raises that error. Values are shared
-    between reads, so do not modify them.
+    between reads, so do not modify them. In a forked child it continues with its own thread and connection.
     """
 
-    def __init__(self, transport: Transport, path: str, prefix: str, where: str | None) -> None:
-        self._transport, self._path = transport, path
-        self._query = {"prefix": prefix, "where": where, "initial": True, "entries": True}
-        # Only the thread uses these: the position of `_values`, and which of them are expiring entries.
-        self._position: str | None = None
-        self._entries: set[str] = set()
-        # `_changed` guards these.
-        self._changed = Condition()
-        self._values: dict[str, Value] = {}
-        self._version = 0
-        self._is_current = False
+    def __init__(self, transport: Transport, path: str, options: FollowOptions) -> None:
+        self._transport, self._path, self._options = transport, path, options
+        # The position of a state that could not be resumed. The node holds back `synced` while it may be an empty
+        # replacement.
+        self._replaces: str | None = None
+        self._unknown_parameters: set[str] = set()
+        # `_changed` guards the rest.
+        self._changed = Condition(_lock)
+        self._copy = LocalCopy()
+        self._reason: Exception | None = StarlingError("the node has not finished syncing")
         self._failure: Exception | None = None
         self._socket: socket.socket | None = None
-        self._interruption: object = "the node has not finished syncing"
-        self._closed = Event()
-        Thread(target=self._run, daemon=True).start()
+        self._is_closed = False
+        # True while the connection's events are applied as they arrive.
+        self._is_live = False
+        # By the wall clock, which also runs while the host is suspended.
+        self._heard_at = 0.0
+        # The number of `catch_up` calls, and how many of them preceded the last connection that went live.
+        self._catch_ups_asked = self._catch_ups_done = 0
         try:
             with self._changed:
-                if not self._changed.wait_for(lambda: self._version or self._failure, transport.retry_s):
-                    raise transport.unavailable(self._interruption)
-                self._raise_failure()
+                _open.add(self)
+                self._start()
+                self._wait(lambda: self._copy.version > 0)
         except BaseException:
             self.close()
             raise
 
     @property
     def is_current(self) -> bool:
-        """False from a lost connection until the follower has caught up again."""
-        return self._is_current
+        """True while the follower has caught up with its node and is connected to it."""
+        return self.reason is None
+
+    @property
+    def reason(self) -> Exception | None:
+        """Why the follower is not current: `Waiting`, or the last error. None if it is current."""
+        if self._is_closed:
+            return StarlingError("the follower is closed")
+        if self._pid != os.getpid():
+            return StarlingError("the process was forked without Python's fork hooks")
+        if not self._reason and abs(time.time() - self._heard_at) > SILENCE_MAX_S:
+            return StarlingError(f"the follower has read nothing for {SILENCE_MAX_S:g} s")
+        return self._reason
 
     def get(self, name: str) -> Value | None:
         """Returns the value of a full name, without a request."""
         with self._changed:
             self._raise_failure()
-            return self._values.get(name)
+            return self._copy.values.get(name)
 
     def snapshot(self) -> dict[str, Value]:
         """Returns all values by name."""
         with self._changed:
             self._raise_failure()
-            return dict(self._values)
+            return dict(self._copy.values)
+
+    def catch_up(self) -> None:
+        """Waits until the follower shows every write that its node has accepted so far, for up to `retry_s`."""
+        if current_thread() is self._thread:
+            raise RuntimeError("catch_up cannot be called from on_change, which runs on the follower's thread")
+        # A write that changes nothing or misses the filter has no event to wait for. A resumed watch has a marker.
+        with self._changed:
+            self._catch_ups_asked += 1
+            asked = self._catch_ups_asked
+            if self._is_live:
+                self._disconnect()
+            self._wait(lambda: self._catch_ups_done >= asked)
 
     def __iter__(self) -> Iterator[dict[str, Value]]:
         """Yields a snapshot at once and after each change, until `close`. A slow loop skips to the latest."""
         seen = 0
         while True:
             with self._changed:
-                while self._version == seen and not self._failure and not self._closed.is_set():
+                while self._copy.version == seen and not self._failure and not self._is_closed:
                     self._changed.wait()
-                if self._closed.is_set():
+                if self._is_closed:
                     return
-                seen, values = self._version, self.snapshot()
+                seen, values = self._copy.version, self.snapshot()
             yield values
 
     def close(self) -> None:
         with self._changed:
-            self._closed.set()
-            self._is_current = False
+            self._is_closed = True
+            _open.discard(self)
             self._changed.notify_all()
-            if self._socket:
-                # This ends the thread's read. The connection may have ended already.
-                with suppress(OSError):
-                    self._socket.shutdown(socket.SHUT_RDWR)
+            self._disconnect()
 
     def __enter__(self) -> "Follower":
         return self
@@ -96,96 +137,163 @@ class Follower:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _wait(self, is_done: Callable[[], bool]) -> None:
+        self._changed.wait_for(lambda: is_done() or self._failure or self._is_closed, self._transport.retry_s)
+        self._raise_failure()
+        if not is_done():
+            raise self._transport.unavailable(self.reason or "the follower has not caught up") from self.reason
+
     def _raise_failure(self) -> None:
         if self._failure:
             raise self._failure.with_traceback(None)
 
+    def _start(self) -> None:
+        self._pid = os.getpid()
+        self._thread = Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def _restart_in_child(self) -> None:
+        if self._socket:
+            # A shutdown would end the parent's watch too.
+            with suppress(OSError):
+                os.close(self._socket.detach())
+        self._socket, self._is_live = None, False
+        self._reason = StarlingError("the follower is reconnecting after a fork")
+        self._start()
+
+    def _disconnect(self) -> None:
+        """Ends the thread's read. The connection may have ended already."""
+        if self._socket and self._pid == os.getpid():
+            with suppress(OSError):
+                # A TLS socket's own method would make the thread read ciphertext.
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+
     def _run(self) -> None:
         backoff = pauses()
-        while not self._closed.is_set():
+        while not self._is_closed and not self._failure:
             try:
                 self._watch()
             except Exception as error:
-                if self._is_current:
+                with self._changed:
+                    was_live, self._is_live = self._is_live, False
+                    if self._is_closed or (was_live and self._catch_ups_asked > self._catch_ups_done):
+                        continue
+                if was_live:
                     backoff = pauses()
-                self._is_current = False
-                if self._closed.is_set() or not self._recover(error):
-                    return
-            self._closed.wait(next(backoff))
+                if not self._drop_unknown_parameter(error):
+                    self._recover(error, next(backoff))
 
-    def _recover(self, error: Exception) -> bool:
-        """Returns true if another connection is worth a try."""
-        if isinstance(error, Refused) and error.code == "position-of-another-store":
-            # The node then holds back `synced` while it may be an empty replacement.
-            self._query["replaces"] = self._position if self._values else None
-            self._position = None
-        elif isinstance(error, Refused) and error.status == 400 and self._query.get("replaces"):
-            # A node before 0.4.0 does not know the parameter.
-            del self._query["replaces"]
-        elif not (is_transient(error) or isinstance(error, Refused) and error.status >= 500):
-            with self._changed:
+    def _drop_unknown_parameter(self, error: Exception) -> bool:
+        detail = error.detail if isinstance(error, Refused) and error.code == "bad-request" else ""
+        named = {name for name in NEWER_PARAMETERS if f"unknown field `{name}`" in detail} - self._unknown_parameters
+        # After any other error, the node may return as a newer version.
+        self._unknown_parameters = self._unknown_parameters | named if named else set()
+        return bool(named)
+
+    def _recover(self, error: Exception, pause_s: float) -> None:
+        """Pauses before the next connection, or records the error as final."""
+        with self._changed:
+            self._reason = error
+            if isinstance(error, Refused) and error.code == "position-of-another-store":
+                self._replaces = self._copy.position if self._copy.values else None
+                self._copy.position = None
+            elif not self._may_pass(error):
                 self._failure = error
+                _open.discard(self)
                 self._changed.notify_all()
-            return False
-        self._interruption = error
+                return
         log.warning("%s: %s; reconnecting", self._transport.node, error)
-        return True
+        with self._changed:
+            self._changed.wait_for(lambda: self._is_closed, pause_s)
+
+    def _may_pass(self, error: Exception) -> bool:
+        if self._transport.is_transient(error):
+            return True
+        if not isinstance(error, Refused):
+            return False
+        # A proxy can answer anything while its backend restarts. Before the first state, its 404 more likely means a
+        # wrong URL.
+        return error.status >= 500 or error.status == 429 or (error.code is None and self._copy.version > 0)
 
     def _watch(self) -> None:
-        headers = {"Last-Event-ID": self._position} if self._position else {}
+        """Returns if the next connection is due at once."""
+        query = {"prefix": self._options.prefix, "where": self._options.where, "initial": True, "entries": True}
+        newer = {"replaces": self._replaces, "waiting": True}
+        query.update({name: value for name, value in newer.items() if name not in self._unknown_parameters})
+        headers = {"Last-Event-ID": self._copy.position} if self._copy.position else {}
         with closing(self._transport.connection()) as connection:
             connection.connect()
             with self._changed:
-                if self._closed.is_set():
+                if self._is_closed:
                     return
-                self._socket = connection.sock
-            request = Request("GET", f"{self._path}/watch", self._query, headers=headers)
+                self._socket, catch_ups = connection.sock, self._catch_ups_asked
+                self._copy.begin_watch()
+            request = Request("GET", f"{self._path}/watch", query, headers=headers)
             with self._transport.send(connection, request) as response:
-                self._consume(events(response))
+                self._consume(events(response), catch_ups)
+
+    def _consume(self, stream: Iterable[dict[str, str]], catch_ups: int) -> None:
+        position = self._copy.position
+        # An unfinished state may add to the one that is held, but never replace it.
+        takes_unfinished = self._options.local and bool(position or not self._copy.values)
+        for event in stream:
+            self._heard_at = time.time()
+            kind, position = event.get("event", "message"), event.get("id", position)
+            if kind == "message" and event.get("data"):
+                self._stage(json.loads(event["data"]))
+            elif kind == "waiting":
+                self._reason = Waiting.from_event(json.loads(event["data"]))
+                log.warning("%s: %s", self._transport.node, self._reason)
+            if not (self._is_live or kind == "synced" or (kind == "waiting" and takes_unfinished)):
+                continue
+            with self._changed:
+                if self._is_closed:
+                    return
+                if kind == "synced":
+                    self._copy.stage_removal_of_unconfirmed()
+                applied = self._copy.publish(position)
+                if kind == "synced":
+                    self._reason = self._replaces = None
+                self._catch_ups_done = catch_ups
+                is_live = self._is_live = catch_ups == self._catch_ups_asked
+                self._changed.notify_all()
+            self._report(applied)
+            if not is_live:
+                return
         raise ConnectionError("the node ended the watch")
 
-    def _consume(self, stream: Iterable[dict[str, str]]) -> None:
-        # Changes go into a copy until `synced`. It starts without entries, because the node resends the live ones.
-        values = {name: value for name, value in self._values.items() if self._position and name not in self._entries}
-        entries: set[str] = set()
-        for event in stream:
-            kind = event.get("event", "message")
-            if kind == "message" and event.get("data"):
-                self._apply(json.loads(event["data"]), values, entries)
-            elif kind == "synced":
-                with self._changed:
-                    differs = not self._version or _differ(values, self._values)
-                    self._values, self._entries, self._is_current = values, entries, not self._closed.is_set()
-                    self._version += differs
-                    self._changed.notify_all()
-            if values is self._values:
-                self._position = event.get("id", self._position)
+    def _stage(self, event: dict[str, Any]) -> None:
+        path = f"/v1/spaces/{event['space']}" if "space_name" in event else self._path
+        document = quote(event["name"], safe="")
+        value = None if event.get("deleted") else event.get("value")
+        if value is None and not event.get("deleted"):
+            value = self._fetch(f"{path}/docs/{document}")
+        heads = ",".join(event["heads"]) if value is not None else ""
+        update = Update(value, heads, f"{path}/conflicts/{document}" if heads else None)
+        self._copy.stage(self._copy.name_of(event), update)
 
-    def _apply(self, change: dict[str, Any], values: dict[str, Value], entries: set[str]) -> None:
-        name = change["name"]
-        value = None if change.get("deleted") else change["value"] if "value" in change else self._fetch(name)
-        with self._changed:
-            if values is self._values and _differ(values.get(name), value):
-                self._version += 1
-                self._changed.notify_all()
-            entries.discard(name)
-            if value is None:
-                values.pop(name, None)
-            else:
-                values[name] = value
-                if "ttl_ms" in change:
-                    entries.add(name)
-
-    def _fetch(self, name: str) -> Any:
+    def _fetch(self, path: str) -> Any:
         """Reads a value that is too large for an event."""
         try:
-            return self._transport.attempt(Request("GET", f"{self._path}/docs/{quote(name, safe='')}"))[0]
+            return self._transport.attempt(Request("GET", path))[0]
         except Refused as error:
-            if error.code == "unknown-document":
+            if error.code in ("unknown-document", "unknown-space"):
                 return None
             raise
 
+    def _report(self, applied: list[Applied]) -> None:
+        if self._options.on_change and applied:
+            try:
+                self._options.on_change(describe(self._transport, applied))
+            except Exception:
+                log.exception("on_change failed")
 
-def _differ(first: object, second: object) -> bool:
-    # Python's own comparison takes 1 and True to be equal.
-    return json.dumps(first, sort_keys=True) != json.dumps(second, sort_keys=True)
+
+def _restart_all_in_child() -> None:
+    for follower in list(_open):
+        follower._restart_in_child()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_lock.release)
+    os.register_at_fork(after_in_child=_restart_all_in_child)

@@ -1,6 +1,7 @@
 """Refreshes an expiring entry from a thread."""
 
 import logging
+import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -27,16 +28,23 @@ def registered(transport: Transport, put: Request, ttl_s: float) -> Iterator[Non
     stop = Event()
     thread = Thread(target=_refresh, args=(transport, put, min(ttl_s / REFRESHES, INTERVAL_MAX_S), stop), daemon=True)
     thread.start()
+    owner = os.getpid()
     try:
         yield
     finally:
-        stop.set()
-        # A refresh that arrived after the removal would bring the entry back.
-        thread.join()
-        try:
-            transport.attempt(replace(put, query={**put.query, "ttl": "0s"}))
-        except Exception as error:
-            log.warning("cannot remove %s, so it stays until it expires: %s", put.path, error)
+        # A forked child leaves the block too, but the entry is its parent's.
+        if os.getpid() == owner:
+            stop.set()
+            # A refresh that arrived after the removal would bring the entry back.
+            thread.join()
+            _remove(transport, put)
+
+
+def _remove(transport: Transport, put: Request) -> None:
+    try:
+        transport.attempt(replace(put, query={**put.query, "ttl": "0s"}))
+    except Exception as error:
+        log.warning("cannot remove %s, so it stays until it expires: %s", put.path, error)
 
 
 def _claim(transport: Transport, put: Request) -> Request:

@@ -1,22 +1,30 @@
 """Reads, writes, listings and expiring entries of one space."""
 
+import builtins
 import os
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from urllib.parse import quote
 
+from .batch import BatchResult, send
+from .changes import Change
+from .conflicts import Conflict, parse_conflict
+from .encoding import as_object
 from .errors import Refused
-from .follower import Follower
+from .follower import Follower, FollowOptions
 from .registration import registered
-from .transport import Request, Transport
+from .replication import Confirmation, Freshness, await_confirmation, read_freshness
+from .transport import Request, Token, Transport
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 CONFIRM_DEFAULT_S = 5.0
+# The default of `resolve`, in which None is a value.
+_SHOWN = object()
 
 
 @dataclass(frozen=True)
@@ -72,7 +80,7 @@ class Space:
 
     `node` is `unix:PATH`, `http://HOST:PORT` or `https://HOST:PORT`. `ca_cert` is a PEM file to trust in place of the
     system's certificates. A call retries for `retry_s` seconds and then raises `Unavailable`. An error response raises
-    `Refused`.
+    `Refused`. A `token` that is a function is called for each request, and a 401 is then retried.
     """
 
     def __init__(
@@ -80,7 +88,7 @@ class Space:
         node: str,
         name: str,
         *,
-        token: str | None = None,
+        token: Token | None = None,
         ca_cert: str | os.PathLike[str] | None = None,
         retry_s: float = 60,
     ) -> None:
@@ -107,14 +115,8 @@ class Space:
         self, prefix: str = "", *, where: str | None = None, values: bool = False, entries: bool = False
     ) -> Iterator[Item]:
         """Yields the documents under a prefix in order of name, through all pages."""
-        query = {"prefix": prefix, "where": where, "values": values, "entries": entries}
-        while True:
-            page, _ = self._transport.call(Request("GET", f"{self._path}/docs", query))
-            for item in page["items"]:
-                yield Item(item["name"], item["heads"], *map(item.get, ["author", "modified", "value", "ttl_ms"]))
-            if "next" not in page:
-                return
-            query["after"] = page["next"]
+        for item in self._items("docs", {"prefix": prefix, "where": where, "values": values, "entries": entries}):
+            yield Item(item["name"], item["heads"], *map(item.get, ["author", "modified", "value", "ttl_ms"]))
 
     def put(
         self,
@@ -125,13 +127,13 @@ class Space:
         **options: "Unpack[WriteOptions]",
     ) -> Written:
         """Writes a document. With the heads that you read as `base`, changes made since then are kept."""
-        request = Request("PUT", self._route("docs", name), {"base": _joined(base)}, dict(value))
+        request = Request("PUT", self._route("docs", name), {"base": _joined(base)}, as_object(value))
         return self._write(request, options)
 
     def merge(self, name: str, patch: Mapping[str, Any], **options: "Unpack[WriteOptions]") -> Written:
         """Applies a merge patch (RFC 7396), in which None removes a field."""
         kind = {"Content-Type": "application/merge-patch+json"}
-        return self._write(Request("PATCH", self._route("docs", name), body=dict(patch), headers=kind), options)
+        return self._write(Request("PATCH", self._route("docs", name), body=as_object(patch), headers=kind), options)
 
     def patch(self, name: str, steps: Sequence[Mapping[str, Any]], **options: "Unpack[WriteOptions]") -> Written:
         """Applies a JSON Patch (RFC 6902) atomically."""
@@ -154,6 +156,52 @@ class Space:
         """Deletes a document."""
         return self._write(Request("DELETE", self._route("docs", name)), options)
 
+    def batch(
+        self,
+        lines: Iterable[Mapping[str, Any]],
+        *,
+        message: str | None = None,
+        always: bool = False,
+        request_id: str | None = None,
+    ) -> builtins.list[BatchResult]:
+        """Applies lines such as `{"op": "put", "doc": name, "value": value}`, each as a separate write.
+
+        Returns one result for each line, in order. A line that fails raises nothing, so check each `error`.
+        """
+        headers = {"Content-Type": "application/x-ndjson", "Idempotency-Key": request_id or uuid.uuid4().hex}
+        request = Request("POST", f"{self._path}/batch", {"message": message, "always": always}, headers=headers)
+        return send(self._transport, request, lines)
+
+    def conflicts(self, name: str) -> builtins.list[Conflict]:
+        """Returns the open conflicts of a document. An absent document has none."""
+        try:
+            answer, _ = self._transport.call(Request("GET", self._route("conflicts", name)))
+        except Refused as error:
+            if error.code == "unknown-document":
+                return []
+            raise
+        return [parse_conflict(name, item) for item in answer["items"]]
+
+    def list_conflicts(self, prefix: str = "") -> Iterator[Conflict]:
+        """Yields the open conflicts under a prefix, through all pages."""
+        for item in self._items("conflicts", {"prefix": prefix}):
+            yield parse_conflict(item["doc"], item)
+
+    def resolve(self, name: str, pointer: str, value: object = _SHOWN, **options: "Unpack[WriteOptions]") -> Written:
+        """Ends a conflict with `value`, or with the value that a read shows."""
+        operation = {"op": "resolve", "pointer": pointer, **({} if value is _SHOWN else {"value": value})}
+        return self._write(Request("POST", self._route("ops", name), body=operation), options)
+
+    def confirm(
+        self, name: str | None = None, *, nodes: int | Literal["all"] = 1, timeout_s: float = CONFIRM_DEFAULT_S
+    ) -> Confirmation:
+        """Waits until `nodes` other nodes have this node's version of a document, or of the whole space."""
+        return await_confirmation(self._transport, self._path, name, nodes, timeout_s)
+
+    def freshness(self) -> Freshness:
+        """Reports how old the node's copy of the space is."""
+        return read_freshness(self._transport, self._path)
+
     def put_entry(self, name: str, value: Mapping[str, Any], ttl_s: float) -> None:
         """Puts an expiring entry once. A TTL of 0 removes it."""
         self._transport.call(self._entry(name, value, ttl_s))
@@ -162,15 +210,34 @@ class Space:
         """Keeps an expiring entry alive during a `with` block, and removes it at the end."""
         return registered(self._transport, self._entry(name, value, ttl_s), ttl_s)
 
-    def follow(self, prefix: str = "", *, where: str | None = None) -> Follower:
-        """Loads the documents and entries under a prefix into a local copy that stays current until it is closed."""
-        return Follower(self._transport, self._path, prefix, where)
+    def follow(
+        self,
+        prefix: str = "",
+        *,
+        where: str | None = None,
+        local: bool = False,
+        on_change: Callable[[builtins.list[Change]], object] | None = None,
+    ) -> Follower:
+        """Loads the documents and entries under a prefix into a local copy that stays current until it is closed.
+
+        With `local`, it returns what the node has even if the node is still waiting for its peers. `on_change` receives
+        the changes after that first state, on the follower's thread.
+        """
+        return Follower(self._transport, self._path, FollowOptions(prefix, where, local, on_change))
+
+    def _items(self, kind: str, query: Mapping[str, object]) -> Iterator[dict[str, Any]]:
+        while True:
+            page, _ = self._transport.call(Request("GET", f"{self._path}/{kind}", query))
+            yield from page["items"]
+            if "next" not in page:
+                return
+            query = {**query, "after": page["next"]}
 
     def _route(self, kind: str, name: str) -> str:
         return f"{self._path}/{kind}/{quote(name, safe='')}"
 
     def _entry(self, name: str, value: Mapping[str, Any], ttl_s: float) -> Request:
-        return Request("PUT", self._route("docs", name), {"ttl": _duration(ttl_s)}, dict(value))
+        return Request("PUT", self._route("docs", name), {"ttl": _duration(ttl_s)}, as_object(value))
 
     def _write(self, request: Request, options: WriteOptions) -> Written:
         # A misspelt precondition must not become an unconditional write.

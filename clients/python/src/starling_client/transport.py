@@ -6,17 +6,21 @@ import os
 import socket
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from .backoff import pauses
+from .encoding import encode
 from .errors import Refused, Unavailable, is_transient
 
 # Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s.
 SILENCE_MAX_S = 45.0
+
+Token = str | Callable[[], str]
+Result = TypeVar("Result")
 
 
 @dataclass
@@ -29,6 +33,8 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
     # Time for which the request asks the node to wait.
     wait_s: float = 0
+    # An encoded body, in place of `body`.
+    content: bytes | None = None
 
     def target(self) -> str:
         given = {name: value for name, value in self.query.items() if value is not None and value is not False}
@@ -47,7 +53,7 @@ class UnixConnection(http.client.HTTPConnection):
 
 
 class Transport:
-    def __init__(self, node: str, token: str | None, ca_cert: str | os.PathLike[str] | None, retry_s: float) -> None:
+    def __init__(self, node: str, token: Token | None, ca_cert: str | os.PathLike[str] | None, retry_s: float) -> None:
         self.node = node
         self.retry_s = retry_s
         self._url = urlsplit(node)
@@ -55,7 +61,7 @@ class Transport:
         if not (self._socket or self._url.scheme in ("http", "https") and self._url.hostname):
             raise ValueError(f"invalid node address {node!r}: use unix:PATH, http://HOST:PORT or https://HOST:PORT")
         self._tls = ssl.create_default_context(cafile=ca_cert) if self._url.scheme == "https" else None
-        self._headers = {"Authorization": f"Bearer {token.strip()}"} if token else {}
+        self._token = token
 
     def connection(self, wait_s: float = 0) -> http.client.HTTPConnection:
         timeout = SILENCE_MAX_S + wait_s
@@ -68,36 +74,55 @@ class Transport:
     def send(self, connection: http.client.HTTPConnection, request: Request) -> http.client.HTTPResponse:
         """Makes one attempt, and returns a successful response before its body is read."""
         root = "" if self._socket else self._url.path.rstrip("/")
-        headers = {"Content-Type": "application/json", **self._headers, **request.headers}
-        body = None
-        if request.body is not None:
-            body = json.dumps(request.body, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+        headers = {"Content-Type": "application/json", **self._authorization(), **request.headers}
+        body = request.content if request.body is None else encode(request.body)
         connection.request(request.method, root + request.target(), body, headers)
         response = connection.getresponse()
         if response.status >= 300:
             raise Refused(response.status, response.read())
         return response
 
-    def attempt(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
-        """Makes one attempt, and returns the decoded body and the headers."""
+    def read(self, request: Request) -> tuple[bytes, http.client.HTTPMessage]:
+        """Makes one attempt, and returns the body and the headers."""
         with closing(self.connection(request.wait_s)) as connection:
             response = self.send(connection, request)
-            return json.loads(response.read()), response.headers
+            return response.read(), response.headers
+
+    def attempt(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
+        """Makes one attempt, and returns the decoded body and the headers."""
+        body, headers = self.read(request)
+        return json.loads(body), headers
 
     def call(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
+        """Like `attempt`, with retries."""
+        return self.retry(request, self.attempt)
+
+    def retry(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
         """Repeats an idempotent request until it gets a final answer or `retry_s` has passed."""
         deadline, backoff = time.monotonic() + self.retry_s, pauses()
         while True:
             try:
-                return self.attempt(request)
+                return attempt(request)
             except Exception as error:
-                if not is_transient(error):
+                if not self.is_transient(error):
                     raise
                 remaining = deadline - time.monotonic()
                 if remaining <= 0:
                     raise self.unavailable(error, request.headers.get("Idempotency-Key")) from error
                 time.sleep(min(next(backoff), remaining))
 
+    def is_transient(self, error: Exception) -> bool:
+        """A refused token is worth a retry if a function can supply another."""
+        return is_transient(error) or (callable(self._token) and isinstance(error, Refused) and error.status == 401)
+
     def unavailable(self, why: object, request_id: str | None = None) -> Unavailable:
         message = f"{self.node} is unavailable after {self.retry_s:g} s: {why}; check it with `starling status`"
         return Unavailable(message, request_id)
+
+    def _authorization(self) -> dict[str, str]:
+        try:
+            token = self._token() if callable(self._token) else self._token
+        except Exception as error:
+            # The token's source can be away for a while, as the node can.
+            raise ConnectionError(f"the token function failed: {error!r}") from error
+        return {"Authorization": f"Bearer {token.strip()}"} if token else {}

@@ -1,0 +1,80 @@
+// Sends many writes as whole requests of bounded size, which pass through proxies and are safe to repeat.
+
+import { connectionLost, Refused } from "./errors.js";
+import { encode, type Json, type Storable, type StorableObject } from "./json.js";
+import { refuseUnknown } from "./options.js";
+import type { Request, Transport } from "./transport.js";
+
+/** Below nginx's default limit of 1 MB. A longer line is sent alone. */
+const REQUEST_BYTES_MAX = 512 * 1024;
+/** The results must fit into the connection's buffers, because a browser reads them only after the request is sent. */
+const REQUEST_LINES_MAX = 256;
+
+export type BatchLine<T = never> = { doc: string } & (
+  | { op: "put"; value: StorableObject<T>; base?: string[] }
+  | { op: "merge"; patch: StorableObject<T> }
+  | { op: "patch"; patch: StorableObject<T>[] }
+  | { op: "set" | "insert"; pointer: string; value: Json | (T & Storable<T>) }
+  | { op: "remove"; pointer: string }
+  | { op: "increment"; pointer: string; by: number }
+  | { op: "splice"; pointer: string; at: number; delete?: number; insert?: string }
+  | { op: "delete" }
+);
+
+export interface BatchOptions {
+  /** A line for the history. */
+  message?: string;
+  /** Record each `set` even if the node already has its value. */
+  always?: boolean;
+  /** The idempotency key. Default: a random one, which covers the retries of this call. */
+  requestId?: string;
+}
+
+/** The outcome of one line: the heads after the write, or an error. */
+export interface BatchResult {
+  /** Undefined if the node could not parse the line. */
+  name?: string;
+  heads: string[];
+  error?: Refused;
+}
+
+export async function sendBatch(transport: Transport, path: string, lines: Iterable<object>, options: BatchOptions): Promise<BatchResult[]> {
+  const { message, always, requestId = transport.randomId(), ...rest } = options;
+  refuseUnknown("BatchOptions", rest);
+  // A value that cannot be encoded must stop the batch before its first write.
+  const encoded = [...lines].map((line) => `${encode(line)}\n`);
+  const headers = { "Content-Type": "application/x-ndjson", "Idempotency-Key": requestId };
+  const results: BatchResult[] = [];
+  for (const part of parts(encoded)) {
+    const query = { message, always, first: results.length > 0 && results.length + 1 };
+    const request = { method: "POST", path, query, headers, body: part.join("") };
+    results.push(...(await transport.retry(request, () => attempt(transport, request, part.length))));
+  }
+  return results;
+}
+
+function* parts(lines: string[]): Generator<string[], void> {
+  const encoder = new TextEncoder();
+  let part: string[] = [];
+  let size = 0;
+  for (const line of lines) {
+    const bytes = encoder.encode(line).length;
+    if (part.length > 0 && (size + bytes > REQUEST_BYTES_MAX || part.length === REQUEST_LINES_MAX)) {
+      yield part;
+      part = [];
+      size = 0;
+    }
+    part.push(line);
+    size += bytes;
+  }
+  if (part.length > 0) yield part;
+}
+
+async function attempt(transport: Transport, request: Request, count: number): Promise<BatchResult[]> {
+  const lines = (await transport.read(request)).body.split("\n").slice(0, -1);
+  if (lines.length !== count) throw connectionLost(`the batch ended with ${lines.length} results for ${count} lines`);
+  return lines.map((line) => {
+    const { doc, heads = [], error } = JSON.parse(line) as { doc?: string; heads?: string[]; error?: { status: number } };
+    return { name: doc, heads, error: error && new Refused(error.status, JSON.stringify(error)) };
+  });
+}

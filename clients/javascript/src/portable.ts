@@ -1,0 +1,12 @@
+// The exports that Node.js and browsers share.
+
+export type { BatchLine, BatchOptions, BatchResult } from "./batch.js";
+export type { Change } from "./changes.js";
+export type { Conflict, ConflictValue } from "./conflicts.js";
+export { Refused, StarlingError, Unavailable, Waiting } from "./errors.js";
+export type { Follower, FollowOptions } from "./follower.js";
+export type { Json, JsonObject, Storable, StorableObject } from "./json.js";
+export type { Registration } from "./registration.js";
+export type { Confirmation, ConfirmOptions, Freshness } from "./replication.js";
+export type { Document, Item, ListOptions, WriteOptions, Written } from "./space.js";
+export type { Options } from "./transport.js";
