@@ -23,12 +23,23 @@ check_javascript() {
     # Node.js finds a package from the importing file, so the tests run from copies beside the installed one.
     cp --parents clients/javascript/test/* examples/javascript/* tools/release/web/nodes.mjs "$scratch"
     npm install --loglevel=error --no-audit --no-fund --prefix "$scratch" "$scratch"/starling-client-*.tgz
-    node "$scratch/clients/javascript/test/client.mjs" "$TEST_BINARY"
-    node "$scratch/clients/javascript/test/lab.mjs"
+    npm exec --no --workspace clients/javascript -- tsc --noEmit --strict --target es2022 --module nodenext --skipLibCheck \
+        "$scratch/clients/javascript/test/types.mts"
+    for name in client writes follower lab; do
+        node "$scratch/clients/javascript/test/$name.mjs" "$TEST_BINARY"
+    done
 }
 
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=starling \
     -addext subjectAltName=DNS:localhost,IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
     -keyout "$TEST_KEY" -out "$TEST_CERTIFICATE"
-check_python
-check_javascript
+# The tests mostly wait for nodes, so the languages run side by side.
+check_python >"$scratch/python.log" 2>&1 &
+python=$!
+check_javascript &
+javascript=$!
+failed=0
+wait "$javascript" || failed=1
+wait "$python" || failed=1
+cat "$scratch/python.log"
+exit "$failed"

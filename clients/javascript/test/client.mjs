@@ -10,28 +10,9 @@ import { describe, it } from "node:test";
 import { fileURLToPath } from "node:url";
 import { Space, Unavailable } from "starling-client";
 import { freePort, Node, until } from "../../../tools/release/web/nodes.mjs";
+import { all, QUIET, shop, start } from "./fixtures.mjs";
 
 const { TEST_CERTIFICATE, TEST_KEY } = process.env;
-const QUIET = { onRetry() {} };
-let started = 0;
-
-async function start(test, ...flags) {
-  const node = await new Node(`node-${started++}`).start(...flags);
-  test.after(() => node.kill());
-  return [node, `unix:${node.directory}/api.sock`];
-}
-
-async function shop(test, ...flags) {
-  const [node, address] = await start(test, ...flags);
-  node.run("space", "create", "shop");
-  return { node, address, space: new Space(address, "shop", QUIET) };
-}
-
-async function all(iterable) {
-  const items = [];
-  for await (const item of iterable) items.push(item);
-  return items;
-}
 
 describe("the client", { concurrency: true, timeout: 300_000 }, () => {
   it("changes a document, and preconditions guard it", async (test) => {

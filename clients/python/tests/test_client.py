@@ -1,49 +1,23 @@
 """The installed package against real nodes. `clients/check.sh` runs this."""
 
 import json
-import os
 import shutil
 import signal
 import ssl
 import subprocess
 import sys
-import tempfile
-import unittest
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 
-from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port, until
+from fixtures import CERTIFICATE, TIMEOUT, NodeTest
+from nodes import until
 
-from starling_client import Refused, Space, Unavailable
+from starling_client import Space, Unavailable
 
-BINARY, CERTIFICATE, KEY = (os.environ[name] for name in ["TEST_BINARY", "TEST_CERTIFICATE", "TEST_KEY"])
 EXAMPLES = Path(__file__).parents[3] / "examples/python"
-TIMEOUT = 60
-
-
-class NodeTest(unittest.TestCase):
-    def setUp(self):
-        self.stack = ExitStack()
-        self.addCleanup(self.stack.close)
-        self.home = Path(self.stack.enter_context(tempfile.TemporaryDirectory()))
-        port = free_loopback_port()
-        self.url = f"https://localhost:{port}"
-        self.node = self.start("one", f"--http=127.0.0.1:{port}", f"--tls-cert={CERTIFICATE}", f"--tls-key={KEY}")
-        self.node.run("space", "create", "shop")
-        self.address = f"unix:{self.node.directory}/api.sock"
-        self.space = Space(self.address, "shop")
-
-    def start(self, name, *flags):
-        flags = ["--listen", ANY_LOOPBACK_PORT, *flags]
-        return Node(BINARY, self.home / name, flags, timeout=TIMEOUT).start_in(self.stack)
-
-    def refused(self, call, *args, **options):
-        with self.assertRaises(Refused) as caught:
-            call(*args, **options)
-        return caught.exception
 
 
 class Requests(NodeTest):

@@ -1,0 +1,55 @@
+// A node with the space `shop` for each test, and a proxy that fails on request.
+
+import { once } from "node:events";
+import http from "node:http";
+import { pipeline } from "node:stream";
+import { Space } from "starling-client";
+import { freePort, Node } from "../../../tools/release/web/nodes.mjs";
+
+export const QUIET = { onRetry() {} };
+let started = 0;
+
+export async function start(test, ...flags) {
+  const node = await new Node(`node-${started++}`).start(...flags);
+  test.after(() => node.kill());
+  return [node, `unix:${node.directory}/api.sock`];
+}
+
+export async function shop(test, ...flags) {
+  const [node, address] = await start(test, ...flags);
+  node.run("space", "create", "shop");
+  return { node, address, space: new Space(address, "shop", QUIET) };
+}
+
+/** Like `shop`, with a `url` that requires a token. */
+export async function remoteShop(test) {
+  const host = `127.0.0.1:${await freePort()}`;
+  return { ...(await shop(test, `--http=${host}`, "--behind-proxy")), url: `http://${host}` };
+}
+
+export async function follow(test, space, options) {
+  const follower = await space.follow("", options);
+  test.after(() => follower.close());
+  return follower;
+}
+
+/** Relays requests to a node. While its `status` is set, it answers new ones with that error. */
+export async function startProxy(test, node) {
+  const server = http.createServer((request, response) => {
+    if (proxy.status) return response.writeHead(proxy.status).end("<html>");
+    const { method, url: path, headers } = request;
+    const relay = (answer) => pipeline(answer, response.writeHead(answer.statusCode, answer.headers), () => {});
+    const upstream = http.request({ socketPath: `${node.directory}/api.sock`, method, path, headers }, relay);
+    request.pipe(upstream).on("error", () => response.destroy());
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  test.after(() => server.close());
+  const proxy = { url: `http://127.0.0.1:${server.address().port}`, status: undefined };
+  return proxy;
+}
+
+export async function all(iterable) {
+  const items = [];
+  for await (const item of iterable) items.push(item);
+  return items;
+}

@@ -1,0 +1,131 @@
+// Followers through proxies, new tokens and waiting nodes. `clients/check.sh` runs this.
+
+import assert from "node:assert/strict";
+import { describe, it } from "node:test";
+import { Space, Unavailable, Waiting } from "starling-client";
+import { Space as FetchSpace } from "starling-client/browser";
+import { until } from "../../../tools/release/web/nodes.mjs";
+import { follow, QUIET, remoteShop, shop, start, startProxy } from "./fixtures.mjs";
+
+const values = (follower) => Object.fromEntries(follower.snapshot());
+
+describe("a follower", { concurrency: true, timeout: 300_000 }, () => {
+  for (const [platform, Client] of [["Node.js", Space], ["fetch", FetchSpace]]) {
+    it(`outlasts the errors of a proxy, with ${platform}`, async (test) => {
+      const { node, space } = await shop(test);
+      const proxy = await startProxy(test, node);
+      const remote = new Client(proxy.url, "shop", QUIET);
+      await remote.put("old", {});
+      const follower = await follow(test, remote);
+      proxy.status = 404;
+      await assert.rejects(remote.follow(), { name: "Refused", status: 404 });
+      await node.kill();
+      for (proxy.status of [404, 429, 500]) {
+        await until("it is refused", () => follower.reason?.status === proxy.status);
+        assert.deepEqual([values(follower), follower.isCurrent], [{ old: {} }, false]);
+      }
+      await node.start();
+      await space.delete("old");
+      await space.increment("new", "/n", 3);
+      proxy.status = undefined;
+      await follower.catchUp();
+      assert.deepEqual([values(follower), follower.isCurrent], [{ new: { n: { $counter: 3 } } }, true]);
+    });
+
+    it(`waits for the caller's own writes in catchUp, with ${platform}`, async (test) => {
+      const { node, url } = await remoteShop(test);
+      const space = new Client(url, "shop", { ...QUIET, token: node.run("token", "create", "till", "--role", "writer") });
+      const follower = await follow(test, space, { where: "@.on == true" });
+      for (let n = 0; n < 20; n++) {
+        const value = { on: n % 3 > 0, n: Math.floor(n / 2) };
+        await space.put("d", value);
+        await follower.catchUp();
+        assert.deepEqual([follower.get("d"), follower.isCurrent], [value.on ? value : undefined, true]);
+      }
+      follower.close();
+      assert.equal(follower.isCurrent, false);
+      await assert.rejects(follower.catchUp(), Unavailable);
+    });
+  }
+
+  it("continues with a renewed token", async (test) => {
+    const { node, space, url } = await remoteShop(test);
+    let token = node.run("token", "create", "first");
+    const remote = new Space(url, "shop", { ...QUIET, token: async () => token });
+    const follower = await follow(test, remote);
+    node.run("token", "revoke", "first");
+    await until("it is refused", () => follower.reason?.status === 401);
+    await space.put("d", { n: 1 });
+    assert.deepEqual([values(follower), follower.isCurrent], [{}, false]);
+    token = node.run("token", "create", "second");
+    await follower.catchUp();
+    assert.deepEqual([follower.get("d"), (await remote.get("d")).value], [{ n: 1 }, { n: 1 }]);
+  });
+
+  it("keeps the spaces of a pattern apart", async (test) => {
+    const [node, address] = await start(test);
+    const [first, second, pattern] = ["shop-1", "shop-2", "shop-*"].map((name) => new Space(address, name, QUIET));
+    node.run("space", "create", "shop-1");
+    await first.put("sale", { cents: 100 });
+    const follower = await follow(test, pattern);
+    node.run("space", "create", "shop-2");
+    await second.put("sale", { cents: 250 });
+    await second.putEntry("till", {}, 3_600_000);
+    await follower.catchUp();
+    const rest = { "shop-2/sale": { cents: 250 }, "shop-2/till": {} };
+    assert.deepEqual(values(follower), { "shop-1/sale": { cents: 100 }, ...rest });
+    await first.delete("sale");
+    await follower.catchUp();
+    assert.deepEqual(values(follower), rest);
+  });
+
+  it("starts from the local state while a space is joining", async (test) => {
+    const { node, space } = await shop(test);
+    await space.put("d", { n: 1 });
+    const ticket = node.run("invite");
+    node.child.kill("SIGSTOP");
+    const [joining, address] = await start(test, "--join", ticket);
+    await until("the join is pending", () => joining.run("space", "list").includes("shop"));
+    const follower = await follow(test, new Space(address, "shop", QUIET), { local: true });
+    assert(follower.reason instanceof Waiting);
+    assert.deepEqual([values(follower), follower.isCurrent, follower.reason.spaces], [{}, false, ["shop"]]);
+    node.child.kill("SIGCONT");
+    await until("it is current", () => follower.isCurrent);
+    assert.deepEqual(values(follower), { d: { n: 1 } });
+  });
+
+  it("gives a callback names, previous values and conflicts", async (test) => {
+    const { node, space } = await shop(test);
+    const logged = test.mock.method(console, "error", () => {});
+    const calls = [];
+    function onChange(changes) {
+      calls.push(changes);
+      throw new Error("the follower must outlast this");
+    }
+    async function expect(value, previous, conflict) {
+      await until("the callback runs", () => calls.length > 0);
+      assert.deepEqual(calls.shift(), [{ name: "d", value, previous, conflict }]);
+    }
+    const base = (await space.put("d", { a: 0 })).heads;
+    await follow(test, space, { onChange });
+    await space.put("d", { a: 1 });
+    await expect({ a: 1 }, { a: 0 }, false);
+    await space.put("d", { a: 2 }, { base });
+    const shown = (await space.get("d")).value;
+    await expect(shown, { a: 1 }, true);
+    await space.resolve("d", "/a");
+    await expect(shown, shown, false);
+    await node.kill();
+    await node.start();
+    await space.delete("d");
+    await expect(undefined, shown, false);
+    assert.equal(logged.mock.calls[0].arguments[0], "onChange failed:");
+  });
+
+  it("warns of a misspelt option", async (test) => {
+    const { space } = await shop(test);
+    const warned = test.mock.method(console, "warn", () => {});
+    await follow(test, space, { were: "@.on == true" });
+    assert.match(warned.mock.calls[0].arguments[0], /unknown option "were"/);
+  });
+});

@@ -1,0 +1,20 @@
+// What the installed package's types accept and refuse. `clients/check.sh` compiles this and does not run it.
+
+import { type Json, type JsonObject, Space } from "starling-client";
+
+interface Service {
+  port: number;
+  tags?: string[];
+}
+
+export async function write(space: Space, service: Service, object: JsonObject, value: Json): Promise<void> {
+  await space.put("d", service);
+  await space.put("d", { ...object, value });
+  await space.set("d", "/value", value);
+  await space.patch("d", [{ op: "add", path: "/a", value }, { op: "remove", path: "/b" }]);
+  await space.batch([{ op: "put", doc: "d", value: service }, { op: "put", doc: "e", value: { a: 1 } }, { op: "delete", doc: "f" }]);
+  // @ts-expect-error A promise is not a document.
+  await space.put("d", Promise.resolve(service));
+  // @ts-expect-error JSON has no bytes.
+  await space.put("d", { key: new Uint8Array(1) });
+}

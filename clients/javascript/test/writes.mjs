@@ -1,0 +1,93 @@
+// Batches, conflicts, confirmations and refused values. `clients/check.sh` runs this.
+
+import assert from "node:assert/strict";
+import { Blob } from "node:buffer";
+import { describe, it } from "node:test";
+import { Space } from "starling-client";
+import { until } from "../../../tools/release/web/nodes.mjs";
+import { all, remoteShop, shop, start } from "./fixtures.mjs";
+
+describe("writes", { concurrency: true, timeout: 300_000 }, () => {
+  it("report each line of a batch", async (test) => {
+    const { node, space } = await shop(test);
+    await space.put("old", {});
+    const lines = [
+      { op: "put", doc: "d", value: { a: 1 } },
+      { op: "increment", doc: "d", pointer: "/n", by: 2 },
+      { op: "put", doc: "bad", value: 1 },
+      { op: "delete", doc: "old" },
+    ];
+    const results = await space.batch(lines, { message: "stock take" });
+    const outcomes = results.map(({ name, error }) => `${name} ${error?.code ?? "ok"}`);
+    assert.deepEqual(outcomes, ["d ok", "d ok", "bad root-not-object", "old ok"]);
+    const found = (await all(space.list("", { values: true }))).map(({ name, value, heads }) => [name, value, heads]);
+    assert.deepEqual(found, [["d", { a: 1, n: { $counter: 2 } }, results[1].heads]]);
+    assert.match(node.run("history", "d"), /stock take/);
+    assert.deepEqual(await space.batch([]), []);
+  });
+
+  it("count a batch of several requests once when it is repeated after a restart", async (test) => {
+    const { node, space } = await shop(test);
+    const lines = Array.from({ length: 300 }, (_, n) => ({ op: "increment", doc: `d/${n % 20}`, pointer: "/n", by: 1 }));
+    await space.batch(lines.slice(0, 270), { requestId: "sales" });
+    await node.kill();
+    await node.start();
+    assert.deepEqual((await space.batch(lines, { requestId: "sales" })).map(({ error }) => error), Array(300).fill(undefined));
+    assert.deepEqual((await all(space.list("", { values: true }))).map(({ value }) => value.n.$counter), Array(20).fill(15));
+  });
+
+  it("list conflicts until they are resolved", async (test) => {
+    const { space } = await shop(test);
+    const base = (await space.put("d", { a: 0, b: 0 })).heads;
+    await space.put("d", { a: 1, b: 1 });
+    await space.put("d", { a: 2, b: 2 }, { base });
+    const conflicts = await space.conflicts("d");
+    const shown = (await space.get("d")).value;
+    const sides = conflicts.map(({ name, pointer, values }) => [name, pointer, values.map(({ value }) => value).sort()]);
+    assert.deepEqual(sides, [["d", "/a", [1, 2]], ["d", "/b", [1, 2]]]);
+    assert.equal(conflicts[0].values[0].value, shown.a);
+    assert.deepEqual(await all(space.listConflicts()), conflicts);
+    await space.resolve("d", "/a");
+    await space.resolve("d", "/b", null);
+    assert.deepEqual((await space.get("d")).value, { a: shown.a, b: null });
+    assert.deepEqual([await space.conflicts("d"), await space.conflicts("absent")], [[], []]);
+  });
+
+  it("refuse promises and bytes", async (test) => {
+    const { space } = await shop(test);
+    const base = (await space.put("d", { port: 80 })).heads;
+    const promise = Promise.resolve({ port: 81 });
+    for (const value of [promise, { then() {} }, new Uint8Array([1]), Buffer.from("a"), new ArrayBuffer(1), new Blob(["a"])]) {
+      await assert.rejects(space.put("d", value), TypeError);
+      await assert.rejects(space.put("d", { list: [value] }, { base }), TypeError);
+      await assert.rejects(space.set("d", "/port", value), TypeError);
+      await assert.rejects(space.batch([{ op: "delete", doc: "d" }, { op: "put", doc: "e", value }]), TypeError);
+    }
+    await assert.rejects(space.put(Promise.resolve("d"), {}), TypeError);
+    await space.merge("d", { at: new Date(0), absent: undefined, method() {}, list: [undefined], then: "later" });
+    assert.deepEqual((await space.get("d")).value, { port: 80, at: "1970-01-01T00:00:00.000Z", list: [null], then: "later" });
+  });
+
+  it("report confirmation and freshness by another node", async (test) => {
+    const { node, space, url } = await remoteShop(test);
+    assert.deepEqual(await space.freshness(), { ageMs: undefined, state: "unconfirmed", others: 0, connected: 0 });
+    const [two, address] = await start(test);
+    two.run("join", node.run("invite"));
+    await space.increment("d", "/n");
+    assert.deepEqual(await space.confirm("d", { timeoutMs: 60_000 }), { confirmed: true, holders: [two.name], missing: [] });
+    const joined = new Space(address, "shop");
+    await until("the copy is confirmed", async () => (await joined.freshness()).state === "confirmed");
+    assert.equal(typeof (await joined.freshness()).ageMs, "number");
+
+    const narrow = new Space(url, "shop", { token: node.run("token", "create", "till") });
+    await until("a heartbeat matches", async () => (await narrow.freshness()).ageMs !== undefined);
+    const { state, others, connected } = await narrow.freshness();
+    assert.deepEqual([state, others, connected], [undefined, 1, 1]);
+
+    two.child.kill("SIGSTOP");
+    await space.delete("d");
+    for (const nodes of [1, "all"]) {
+      assert.deepEqual(await space.confirm(undefined, { nodes, timeoutMs: 10 }), { confirmed: false, holders: [], missing: [two.name] });
+    }
+  });
+});

@@ -1,0 +1,85 @@
+"""Batches, conflicts, confirmations and refused values. `clients/check.sh` runs this."""
+
+import asyncio
+import signal
+from contextlib import closing
+
+from fixtures import CERTIFICATE, TIMEOUT, NodeTest
+from nodes import until
+
+from starling_client import Confirmation, Freshness, Space
+
+
+class Writes(NodeTest):
+    def test_a_batch_reports_each_line(self) -> None:
+        self.space.put("old", {})
+        results = self.space.batch(
+            [
+                {"op": "put", "doc": "d", "value": {"a": 1}},
+                {"op": "increment", "doc": "d", "pointer": "/n", "by": 2},
+                {"op": "put", "doc": "bad", "value": 1},
+                {"op": "delete", "doc": "old"},
+            ],
+            message="stock take",
+        )
+        outcomes = [(result.name, result.error and result.error.code) for result in results]
+        self.assertEqual(outcomes, [("d", None), ("d", None), ("bad", "root-not-object"), ("old", None)])
+        found = [(item.name, item.value, item.heads) for item in self.space.list(values=True)]
+        self.assertEqual(found, [("d", {"a": 1, "n": {"$counter": 2}}, results[1].heads)])
+        self.assertIn("stock take", self.node.run("history", "d"))
+        self.assertEqual(self.space.batch([]), [])
+
+    def test_a_batch_of_several_requests_counts_once_when_it_is_repeated_after_a_restart(self) -> None:
+        lines = [{"op": "increment", "doc": f"d/{n % 20}", "pointer": "/n", "by": 1} for n in range(300)]
+        self.space.batch(lines[:270], request_id="sales")
+        self.node.stop()
+        self.node.start()
+        self.assertEqual([result.error for result in self.space.batch(lines, request_id="sales")], [None] * 300)
+        self.assertEqual([item.value for item in self.space.list(values=True)], [{"n": {"$counter": 15}}] * 20)
+
+    def test_conflicts_are_listed_until_they_are_resolved(self) -> None:
+        space = self.space
+        base = space.put("d", {"a": 0, "b": 0}).heads
+        space.put("d", {"a": 1, "b": 1})
+        space.put("d", {"a": 2, "b": 2}, base=base)
+        conflicts, shown = space.conflicts("d"), space.get("d").value
+        sides = [(each.name, each.pointer, sorted(side.value for side in each.values)) for each in conflicts]
+        self.assertEqual(sides, [("d", "/a", [1, 2]), ("d", "/b", [1, 2])])
+        self.assertEqual(conflicts[0].values[0].value, shown["a"])
+        self.assertEqual([*space.list_conflicts()], conflicts)
+        space.resolve("d", "/a")
+        space.resolve("d", "/b", None)
+        self.assertEqual(space.get("d").value, {"a": shown["a"], "b": None})
+        self.assertEqual((space.conflicts("d"), space.conflicts("absent")), ([], []))
+
+    def test_bytes_and_awaitables_are_refused(self) -> None:
+        self.space.put("d", {"port": 80})
+        with closing(asyncio.new_event_loop()) as loop:
+            future = loop.create_future()
+            future.set_result({"port": 81})
+        for value in [future, b"", {"key": b"\x01"}, {"later": future}]:
+            self.assertRaises(TypeError, self.space.put, "d", value)
+            lines = [{"op": "delete", "doc": "d"}, {"op": "put", "doc": "e", "value": value}]
+            self.assertRaises(TypeError, self.space.batch, lines)
+        self.space.merge("d", {2024: (1, 2)})
+        self.assertEqual(self.space.get("d").value, {"port": 80, "2024": [1, 2]})
+
+    def test_confirmation_and_freshness_follow_another_node(self) -> None:
+        self.assertEqual(self.space.freshness(), Freshness(None, "unconfirmed", others=0, connected=0))
+        two = self.start("two")
+        two.run("join", self.node.run("invite"))
+        self.space.increment("d", "/n")
+        self.assertEqual(self.space.confirm("d", timeout_s=TIMEOUT), Confirmation(True, ["two"], []))
+        joined = Space(f"unix:{two.directory}/api.sock", "shop")
+        until("the copy is confirmed", lambda: joined.freshness().state == "confirmed", TIMEOUT)
+        self.assertIsInstance(joined.freshness().age_s, float)
+
+        narrow = Space(self.url, "shop", token=self.node.run("token", "create", "till"), ca_cert=CERTIFICATE)
+        until("a heartbeat matches", lambda: narrow.freshness().age_s is not None, TIMEOUT)
+        freshness = narrow.freshness()
+        self.assertEqual((freshness.state, freshness.others, freshness.connected), (None, 1, 1))
+
+        two.send(signal.SIGSTOP)
+        self.space.delete("d")
+        for nodes in [1, "all"]:
+            self.assertEqual(self.space.confirm(nodes=nodes, timeout_s=0.01), Confirmation(False, [], ["two"]))
