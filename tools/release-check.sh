@@ -121,6 +121,7 @@ check_recipes() {
 # The web console in a browser, through a partition and a heal.
 check_console() {
     run_web_script console.mjs "$cache/screenshots"
+    run_web_script browser.mjs "$cache/screenshots" "$PWD"
     echo "screenshots: $cache/screenshots"
 }
 
