@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|arm|macos|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
-# STARLING_PACKAGE_BINARY names a ready binary to package, instead of an optimised build.
+# STARLING_PACKAGE_BINARY names a ready binary to package, instead of an optimised build, and STARLING_ARM_BINARY one for
+# ARM64 Linux. Both must be built from this checkout.
 set -euo pipefail
 package_binary=${STARLING_PACKAGE_BINARY:+$(realpath "$STARLING_PACKAGE_BINARY")}
+arm_binary=${STARLING_ARM_BINARY:+$(realpath "$STARLING_ARM_BINARY")}
 cd "$(dirname "$0")/.."
 
 releases=(
@@ -131,11 +133,15 @@ check_lab() {
     echo "screenshots: $cache/screenshots"
 }
 
+install_cargo_deb() {
+    export PATH=$cache/bin:$PATH
+    command -v cargo-deb >/dev/null || cargo install --locked --root "$cache" cargo-deb
+}
+
 # Fills dist/ once, so that every check sees the files that are released.
 build_packages() {
     [[ ! -e $scratch/packaged.done ]] || return 0
-    export PATH=$cache/bin:$PATH
-    command -v cargo-deb >/dev/null || cargo install --locked --root "$cache" cargo-deb
+    install_cargo_deb
     deploy/package.sh "$package_binary"
     touch "$scratch/packaged.done"
 }
@@ -157,6 +163,38 @@ check_systemd() {
     checkout_release "$last"
     "$cache/$last/deploy/package.sh" "$cache/$last.starling"
     tools/release/systemd.sh "$cache/debian" "$cache/$last/dist" dist
+}
+
+# Runs a command with a Rust toolchain that has the standard libraries of the other platforms. It has a target directory
+# of its own, because two compilers would rebuild each other's output. Needs micromamba.
+with_cross_toolchain() { # COMMAND...
+    if [[ ! -x $cache/rust/bin/cargo ]]; then
+        micromamba create --yes --quiet --prefix "$cache/rust" --override-channels --channel conda-forge \
+            rust=1.94 rust-std-aarch64-unknown-linux-gnu=1.94 rust-std-aarch64-apple-darwin=1.94
+    fi
+    PATH=$cache/rust/bin:$PATH CARGO_TARGET_DIR=$cache/cross "$@"
+}
+
+# The ARM64 packages build, and their binary agrees with the x86-64 one under QEMU. Needs Linux 6.7 on x86-64, and
+# Debian's dpkg-dev, iproute2, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user-static.
+check_arm() {
+    local triple=aarch64-unknown-linux-gnu
+    install_cargo_deb
+    with_cross_toolchain deploy/package.sh --target $triple "$arm_binary"
+    [[ $(dpkg-deb --field dist/$triple/*.deb Architecture) == arm64 ]]
+    # cargo-deb only warns if it cannot resolve the libraries.
+    dpkg-deb --field dist/$triple/*.deb Depends | grep libc6
+    mkdir -p "$scratch/arm"
+    tar -xzf dist/$triple/*.tar.gz --strip-components=1 -C "$scratch/arm"
+    [[ $package_binary ]] || cargo build --locked
+    python3 tools/release/arm.py "${package_binary:-$target/debug/starling}" "$scratch/arm/bin/starling"
+}
+
+# The workspace type-checks for macOS. Nothing is linked or run. Zig compiles the C code of the dependencies.
+check_macos() {
+    python3 -m venv "$cache/venv"
+    "$cache/venv/bin/pip" --quiet install cargo-zigbuild==0.24.1 ziglang==0.17.1
+    PATH=$cache/venv/bin:$PATH with_cross_toolchain cargo-zigbuild check --locked --workspace --target aarch64-apple-darwin
 }
 
 # A shop behind Squid reaches a hub behind nginx. The CLI works through three reverse proxies. Needs root, traefik, and
@@ -187,10 +225,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc install deploy systemd proxies clients recipes console lab drill torture
+(($#)) || set -- upgrade semver rustdoc install deploy systemd arm macos proxies clients recipes console lab drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, proxies, clients, recipes, console, lab, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, arm, macos, proxies, clients, recipes, console, lab, drill or torture" >&2
         exit 2
     fi
     # Playwright refuses an older one. Say so before the other checks have run for an hour.
