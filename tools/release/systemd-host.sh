@@ -14,6 +14,11 @@ version() { dpkg-deb --field /srv/"$1"/*.deb Version | cut -d - -f 1; }
 logged() { journalctl -u starling --grep "$1" &>/dev/null; }
 is() { [[ $(unit "$1") == "$2" ]]; }
 
+# The system has no curl.
+metric() { # NAME
+    { printf 'GET /metrics HTTP/1.0\r\n\r\n' >&0 && sed -n "s/^$1 //p"; } <>/dev/tcp/127.0.0.1/4712
+}
+
 eventually() { # COMMAND...
     local deadline=$((SECONDS + 120))
     until "$@"; do
@@ -44,6 +49,19 @@ serves() { # PROGRAM old|new
     [[ $(starling id 2>/dev/null | grep -v ^addresses) == "$(</root/id)" ]]
 }
 
+# The unit hides /proc/meminfo from the node, which must still find a memory limit.
+knows_memory() {
+    local limit host_kib
+    mkdir /run/systemd/system/starling.service.d
+    printf '[Service]\nEnvironment=STARLING_METRICS_LISTEN=127.0.0.1:4712\n' >/run/systemd/system/starling.service.d/metrics.conf
+    systemctl daemon-reload
+    systemctl restart starling
+    limit=$(metric starling_memory_limit_bytes)
+    host_kib=$(sed -n 's/^MemTotal: *\([0-9]*\) kB/\1/p' /proc/meminfo)
+    echo "memory limit: $limit bytes; host: $host_kib KiB"
+    ((limit > 0 && limit / 1024 <= host_kib))
+}
+
 fresh() {
     package install /srv/new/*.deb
     is ActiveState inactive
@@ -56,6 +74,8 @@ fresh() {
     serves /usr/bin/starling new
     is WatchdogUSec 5min
     ok "the node serves, reloads and verifies in the unit's sandbox"
+    knows_memory
+    ok "the memory limit is at most the host's memory"
 }
 
 fresh_rebooted() {
