@@ -26,7 +26,25 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: cargo run --locked -- demo
+      # The tests of the node and the CLI rely on Linux's namespaces and /proc.
+      - run: cargo test --locked --no-fail-fast -p starling-crdt -p starling-store -p starling-api
+      - run: cargo test --locked -p starling-simulations --lib
 
   dependencies:
     runs-on: ubuntu-24.04
@@ -46,11 +64,15 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Build with the rust-version of Cargo.toml
+      - name: Install the rust-version of Cargo.toml
         run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
-          cargo "+$version" build --locked --workspace
+          rustup default "$version"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: cargo build --locked --workspace
 
   rustdoc:
     runs-on: ubuntu-24.04
@@ -60,6 +82,9 @@ jobs:
         with:
           persist-credentials: false
       - run: sudo apt-get -q update && sudo apt-get -qy install protobuf-compiler libprotobuf-dev
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: tools/release-check.sh rustdoc
 
   deploy-files:

@@ -40,8 +40,25 @@ jobs:
           name: ${{ matrix.runner }}
           path: dist/starling*
 
+  macos-archive:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: deploy/package.sh
+      - name: Run the demo from the archive
+        run: |
+          tar -xzf dist/starling-*-macos-aarch64.tar.gz --strip-components=1 -C "$RUNNER_TEMP"
+          "$RUNNER_TEMP/bin/starling" demo
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: dist/starling*
+
   draft:
-    needs: [ci, packages]
+    needs: [ci, packages, macos-archive]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
