@@ -6,6 +6,8 @@ RUN cargo build --locked --profile dist -p starling-cli
 
 FROM debian:bookworm-slim
 COPY --from=build /src/target/dist/starling /usr/local/bin/starling
+# For `--node https://...`. The build image has the bundle, so this stage needs no package manager.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 RUN install -d -o 10001 -g 10001 -m 700 /var/lib/starling
 USER 10001:10001
 ENV STARLING_DATA_DIR=/var/lib/starling

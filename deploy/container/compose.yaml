@@ -6,6 +6,8 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   read_only: true
+  # Commands such as `export --format csv` use temporary files.
+  tmpfs: ["/tmp:mode=1777"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   secrets: [bootstrap]

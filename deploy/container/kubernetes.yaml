@@ -69,7 +69,11 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/starling}
             - {name: bootstrap, mountPath: /run/secrets/starling, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        # Commands such as `export --format csv` use temporary files.
+        - name: tmp
+          emptyDir: {}
         - name: bootstrap
           secret: {secretName: starling-bootstrap, defaultMode: 0440}
   volumeClaimTemplates:

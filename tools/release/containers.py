@@ -8,9 +8,9 @@ from pathlib import Path
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 
-# Arguments: shared directory, host name, secret path, user, command.
+# Arguments: shared directory, host name, secret path, user, mount options of /tmp, command.
 SANDBOX = """
-shared=$1 name=$2 secret=$3 user=$4; shift 4
+shared=$1 name=$2 secret=$3 user=$4 tmp=$5; shift 5
 hostname "$name"
 mount --bind "$shared/hosts" /etc/hosts
 mount --bind "$shared/bin" /usr/local/bin
@@ -19,7 +19,7 @@ install -D -m 440 -g "${user#*:}" "$shared/secrets/bootstrap" "$secret"
 mount -t tmpfs tmpfs /var/lib
 mkdir /var/lib/starling
 mount --bind "$shared/$name" /var/lib/starling
-mount -t tmpfs -o ro tmpfs /tmp
+mount -t tmpfs -o "$tmp" tmpfs /tmp
 for path in / /run /var/lib; do mount -o remount,bind,ro $path; done
 cd /
 exec setpriv --reuid "${user%:*}" --regid "${user#*:}" --clear-groups \\
@@ -54,6 +54,7 @@ class Container:
     number: int
     environment: dict[str, str] = field(default_factory=dict)
     args: list[str] | None = None
+    writable_tmp: bool = False
 
     def __post_init__(self) -> None:
         self.address = f"10.77.0.{self.number}"
@@ -82,9 +83,10 @@ class Container:
         secret = environment.get("STARLING_BOOTSTRAP", "/run/secrets/bootstrap")
         enter = f"ip netns exec {self.name} unshare --mount --uts sh -ec".split()
         sandbox = [SANDBOX, "-", str(self.shared), self.name, secret]
+        tmp = "rw" if self.writable_tmp else "ro"
         with (self.shared / f"{self.name}.log").open("a") as log:
             return subprocess.Popen(
-                enter + sandbox + dockerfile("USER") + command,
+                enter + sandbox + dockerfile("USER") + [tmp] + command,
                 env=environment,
                 stdout=log,
                 stderr=log,

@@ -23,6 +23,8 @@ from containers import DEPLOY, Container, create_bridge, shell
 
 FLEET_CONFIG = 'bootstrap = "/run/secrets/bootstrap"\njoin = ["fleet.test"]\n'
 FORMATION_SECONDS_MAX = 15
+# A command that needs a temporary file.
+EXPORT_CSV = ["starling", "export", "--format", "csv"]
 
 
 def until(what: str, condition: Callable[[], bool], seconds: float = 90) -> None:
@@ -75,10 +77,12 @@ def check_compose(shared: Path) -> None:
         nodes.append(
             Container(shared, service["hostname"], number, service["environment"])
         )
+        nodes[-1].writable_tmp = any(x.split(":")[0] == "/tmp" for x in service["tmpfs"])
         nodes[-1].publish(name)
     assert not nodes[0].is_healthy()
     start(nodes, "the Compose services")
     assert all(node.is_healthy() for node in nodes)
+    assert nodes[0].succeeds(EXPORT_CSV)
     stop(nodes)
 
 
@@ -94,6 +98,7 @@ def check_kubernetes(shared: Path) -> None:
         for index in range(stateful_set["spec"]["replicas"])
     ]
     for node in nodes:
+        node.writable_tmp = any(x["mountPath"] == "/tmp" for x in spec["volumeMounts"])
         node.publish(service["metadata"]["name"])
         os.chown(node.volume, 0, pod["securityContext"]["fsGroup"])
     for what in ["new pods", "restarted pods"]:
@@ -103,6 +108,7 @@ def check_kubernetes(shared: Path) -> None:
         for kind in ["startupProbe", "livenessProbe", "readinessProbe"]:
             probe = spec[kind]["httpGet"]
             assert get(nodes[0].address, ports[probe["port"]], probe["path"]), kind
+        assert nodes[0].succeeds(EXPORT_CSV)
         stop(nodes)
 
 
