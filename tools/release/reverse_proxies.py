@@ -32,7 +32,7 @@ def nginx(root: Path, port: int) -> list[str]:
 
 
 def caddy(_: Path, port: int) -> list[str]:
-    return ["caddy", "reverse-proxy", "--from", f"http://127.0.0.1:{port}", "--to", API]
+    return ["caddy", "reverse-proxy", "--from", f":{port}", "--to", API]
 
 
 def traefik(root: Path, port: int) -> list[str]:

@@ -44,7 +44,8 @@ pub(super) async fn run(
 ) -> Result<Response, ServiceError> {
     let (parts, mut body) = request.into_parts();
     // A proxy may stop forwarding a request once the response begins, so a small one is read first.
-    if body.size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX as u64) {
+    let is_whole = body.size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX as u64);
+    if is_whole {
         body = read_whole(Request::new(body), WHOLE_BYTES_MAX, BODY_TIME_MAX).await?.into();
     }
     let annotation = input::annotation(query.message, query.unit)?;
@@ -55,13 +56,21 @@ pub(super) async fn run(
         always: query.always,
     };
     let lines = Lines::new(body.into_data_stream(), service.stopping()).into_stream();
-    let batch = service.batch(&space, options, lines.map(decode))?;
-    let results = stream::unfold(batch, |mut batch| async move {
-        let results = batch.results().await?;
-        Some((Ok::<_, Infallible>(encode(&results)), batch))
-    });
-    Ok(([(header::CONTENT_TYPE, NDJSON_MEDIA_TYPE)], [UNBUFFERED], Body::from_stream(results))
-        .into_response())
+    let mut batch = service.batch(&space, options, lines.map(decode))?;
+    let headers = ([(header::CONTENT_TYPE, NDJSON_MEDIA_TYPE)], [UNBUFFERED]);
+    // Caddy and Traefik can cut off a streamed response that begins right after the request, so its results are
+    // collected too.
+    let mut first = Vec::new();
+    while is_whole && first.len() < WHOLE_BYTES_MAX {
+        let Some(results) = batch.results().await else {
+            return Ok((headers.0, headers.1, Body::from(first)).into_response());
+        };
+        first.extend(encode(&results));
+    }
+    let rest =
+        stream::unfold(batch, |mut batch| async move { Some((encode(&batch.results().await?), batch)) });
+    let results = stream::iter(is_whole.then_some(first)).chain(rest).map(Ok::<_, Infallible>);
+    Ok((headers.0, headers.1, Body::from_stream(results)).into_response())
 }
 
 fn decode(line: Result<Vec<u8>, ServiceError>) -> BatchItem {
