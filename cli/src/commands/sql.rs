@@ -5,6 +5,7 @@ mod database;
 mod index;
 
 use std::fs::{File, TryLockError};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
@@ -154,12 +155,29 @@ pub(crate) async fn sync(global: &Global, selection: Selection, to: SyncTo<'_>) 
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
     let job = async {
         let database = Database::open(to.path, to.indexes)?;
-        Copy::open(&session, "sync", selection, database, to.adopt).await?.run(to.once).await
+        let opened = file_id(to.path);
+        let mut copy = Copy::open(&session, "sync", selection, database, to.adopt).await?;
+        tokio::select! {
+            ended = copy.run(to.once) => ended,
+            failure = removal(to.path, opened) => Err(failure),
+        }
     };
     tokio::select! {
         ended = job => ended.map(|()| Exit::Done),
         () = signals.received() => Ok(if to.once { Exit::Interrupted } else { Exit::Done }),
     }
+}
+
+fn file_id(path: &Path) -> Option<(u64, u64)> {
+    path.metadata().ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// Waits until the path no longer names the opened file. SQLite would go on writing to it.
+async fn removal(path: &Path, opened: Option<(u64, u64)>) -> Failure {
+    while file_id(path) == opened {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+    Failure::failed(format!("{} was removed or replaced", path.display())).next("start the sync again")
 }
 
 /// Keeps a second sync out. It locks another file, because closing the database's would drop SQLite's own locks.

@@ -97,3 +97,29 @@ fn a_pattern_keeps_spaces_apart_and_drops_one_that_was_left() {
     node.run(&["space", "leave", "site-1", "--force", "--yes"]).expect(0);
     shows("site-2");
 }
+
+#[test]
+fn the_users_triggers_keep_their_conflict_clauses_and_a_removed_file_ends_the_sync() {
+    let (_home, node) = node_with_shop("one");
+    let work = tempfile::tempdir().expect("a directory");
+    let file = work.path().join("s.db");
+    let sync = ["sync", "s/", "--sqlite", "--to", file.to_str().expect("UTF-8")];
+    let write_and_sync = |value| {
+        node.run(&["put", "s/1", value]).expect(0);
+        node.run(&[&sync[..], &["--once"]].concat()).expect(0);
+    };
+    write_and_sync(r#"{"n":0.5}"#);
+    let own = "create table dirty(name primary key); create index whole on docs(floor(value->>'n'));
+               create trigger t after update on docs begin insert or ignore into dirty values (new.name); end";
+    Connection::open(&file).and_then(|connection| connection.execute_batch(own)).expect("a file");
+    [r#"{"n":1.5}"#, r#"{"n":2.5}"#].into_iter().for_each(write_and_sync);
+    assert_eq!(ask(&file, "select group_concat(name) from dirty").as_deref(), Some("s/1"));
+
+    std::thread::scope(|scope| {
+        let running = scope.spawn(|| node.run(&sync));
+        node.run(&["put", "s/2", "{}"]).expect(0);
+        until("it runs", TIMEOUT, || ask(&file, "select count(*) from docs").as_deref() == Some("2"));
+        fs::remove_file(&file).expect("a file");
+        assert!(running.join().expect("no panic").expect(1).stderr.contains("was removed"));
+    });
+}

@@ -27,9 +27,10 @@ const BEGIN_LOAD: &str = "
 const MERGE_LOAD: &str = "
     DELETE FROM docs
         WHERE NOT EXISTS (SELECT 1 FROM starling_load AS new WHERE new.space = docs.space AND new.name = docs.name);
-    INSERT INTO docs(space, name, heads, value) SELECT space, name, heads, value FROM starling_load WHERE true
-        ON CONFLICT (space, name) DO UPDATE SET heads = excluded.heads, value = excluded.value
-        WHERE heads != excluded.heads OR value != excluded.value;
+    UPDATE docs SET heads = new.heads, value = new.value FROM starling_load AS new
+        WHERE new.space = docs.space AND new.name = docs.name AND (new.heads != docs.heads OR new.value != docs.value);
+    INSERT INTO docs(space, name, heads, value) SELECT space, name, heads, value FROM starling_load AS new
+        WHERE NOT EXISTS (SELECT 1 FROM docs WHERE new.space = docs.space AND new.name = docs.name);
     DROP TABLE starling_load;";
 
 /// Time for which a statement waits for another program's lock.
@@ -230,11 +231,18 @@ impl Database {
         let (space, table) = (&self.spaces[id], if self.is_loading { "starling_load" } else { "docs" });
         match row {
             Some((heads, value)) => {
-                let upsert = format!(
-                    "INSERT INTO {table}(space, name, heads, value) VALUES (?1, ?2, ?3, ?4)
-                     ON CONFLICT (space, name) DO UPDATE SET heads = ?3, value = ?4 WHERE heads != ?3 OR value != ?4"
+                // An upsert would override the conflict clauses in the user's triggers.
+                let row = params![space, name, heads, value];
+                let insert = format!(
+                    "INSERT INTO {table}(space, name, heads, value) VALUES (?1, ?2, ?3, ?4) ON CONFLICT (space, name) DO NOTHING"
                 );
-                self.connection.prepare_cached(&upsert)?.execute(params![space, name, heads, value])
+                if self.connection.prepare_cached(&insert)?.execute(row)? > 0 {
+                    return Ok(());
+                }
+                let update = format!(
+                    "UPDATE {table} SET heads = ?3, value = ?4 WHERE space = ?1 AND name = ?2 AND (heads != ?3 OR value != ?4)"
+                );
+                self.connection.prepare_cached(&update)?.execute(row)
             }
             None => {
                 let delete = format!("DELETE FROM {table} WHERE space = ?1 AND name = ?2");
