@@ -146,7 +146,9 @@ impl Identity {
     /// [`PemError`] if the block is missing or holds something else, or the line above it does not match.
     pub fn from_pem(text: &str) -> Result<Self, PemError> {
         let (above, block) = text.split_at(text.find(BLOCK_START).ok_or(PemError::NotPem)?);
-        let identity = Self::from_block(block.trim())?;
+        let identity = Self::from_block(&Zeroizing::new(
+            Vec::from_iter(block.trim().lines().map(str::trim)).join("\n"),
+        ))?;
         match above.trim() {
             "" => Ok(identity),
             line if line == format!("{PUBLIC_LINE}{}", identity.key()) => Ok(identity),
