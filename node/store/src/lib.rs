@@ -31,6 +31,8 @@ mod medium;
 mod open;
 mod pace;
 mod pages;
+mod platform;
+mod read_only;
 mod reserve;
 mod salvage;
 mod seen;

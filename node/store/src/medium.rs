@@ -9,7 +9,6 @@ use std::fs::File;
 use std::io::{Error as IoError, ErrorKind, Result as IoResult};
 use std::num::NonZeroU64;
 use std::ops::Bound;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
@@ -20,6 +19,7 @@ use crate::check::ReadCheck;
 use crate::image::{BLOCK_BYTES, Image};
 use crate::layout::Layout;
 use crate::pace::Throttle;
+use crate::platform;
 use crate::reserve::{self, Reserve};
 
 /// Free bytes required before a commit is retried on a disk that was full. If too small, a commit fails halfway and
@@ -79,7 +79,7 @@ impl Medium {
     /// the WAL's own descriptor also waits only for its own blocks, not for redb's.
     fn append_wal(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
         match &self.file {
-            Some(on_file) => on_file.wal.write_all_at(bytes, offset),
+            Some(on_file) => platform::write_durably(&on_file.wal, offset, bytes),
             None => {
                 self.backend.write(offset, bytes)?;
                 self.backend.sync_data()
@@ -105,7 +105,7 @@ impl Medium {
     pub(crate) fn evict_page_cache(&self) {
         if let Some(on_file) = &self.file {
             // Only a hint. If it is ignored, the next sync still reports any errors it can.
-            let _ = rustix::fs::fadvise(&on_file.file, 0, None, rustix::fs::Advice::DontNeed);
+            platform::evict(&on_file.file, None);
         }
     }
 
@@ -115,7 +115,7 @@ impl Medium {
         if let Some(on_file) = &self.file {
             let bytes = NonZeroU64::new(layout.pages_start());
             // Only a hint. If it is ignored, commits are slightly slower.
-            let _ = rustix::fs::fadvise(&on_file.file, 0, bytes, rustix::fs::Advice::DontNeed);
+            platform::evict(&on_file.file, bytes);
         }
     }
 }

@@ -21,6 +21,8 @@ use crate::image::BLOCK_BYTES;
 use crate::layout::WAL_BLOCKS_MAX;
 use crate::medium::{Medium, OnFile};
 use crate::open::{OpenError, StoreOptions, WhenMissing};
+use crate::platform;
+use crate::read_only::ReadOnlyFile;
 use crate::salvage::Salvage;
 use crate::wal::OnDamage;
 
@@ -129,14 +131,27 @@ impl RedbStore {
     pub fn read(path: &Path) -> Result<Arc<dyn StoreRead>, OpenError> {
         let place = path.display().to_string();
         let refused = |failure| OpenError::at(place.clone(), failure);
-        let backend = FileBackend::new(open_file(path, WhenMissing::Refuse, &place)?)
-            .map_err(|error| refused(error.into()))?;
-        let (medium, settings) = (Medium::new(Box::new(backend), None), read_only_settings(OnDamage::Refuse));
+        let (medium, settings) = (medium_to_read(path, &place)?, read_only_settings(OnDamage::Refuse));
         if let Some(generation) = Generation::checking_reads(&medium, settings).map_err(refused)? {
             return Ok(Arc::new(Shared::new(medium, settings, generation)));
         }
         drop(medium);
-        Ok(Arc::new(Self::open(path, StoreOptions::existing())?))
+        Self::read_verified(path)
+    }
+
+    /// Like [`Self::read`], but verifies every page first, as [`Self::open`] does. Both work on a read-only disk.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn read_verified(path: &Path) -> Result<Arc<dyn StoreRead>, OpenError> {
+        let Some(file) = ReadOnlyFile::open(path) else {
+            return Ok(Arc::new(Self::open(path, StoreOptions::existing())?));
+        };
+        let (medium, settings) = (Medium::new(Box::new(file), None), read_only_settings(OnDamage::Refuse));
+        let generation = Generation::check(&medium, settings)
+            .and_then(|()| Generation::read_only(&medium, settings))
+            .map_err(|refusal| OpenError::at(path.display().to_string(), refusal))?;
+        Ok(Arc::new(Shared::new(medium, settings, generation)))
     }
 
     /// Opens a store that [`Self::open`] rejects as damaged, to salvage its readable rows. Never writes to it.
@@ -145,9 +160,7 @@ impl RedbStore {
     /// [`OpenError`] if nothing can be read as a store.
     pub fn read_damaged(path: &Path) -> Result<Salvage, OpenError> {
         let place = path.display().to_string();
-        let file = open_file(path, WhenMissing::Refuse, &place)?;
-        let backend = FileBackend::new(file).map_err(|error| OpenError::at(place.clone(), error.into()))?;
-        Salvage::of(Medium::new(Box::new(backend), None), place)
+        Salvage::of(medium_to_read(path, &place)?, place)
     }
 
     /// [`Self::read_damaged`] on any backend.
@@ -267,6 +280,15 @@ fn to_store_error(refusal: OpenFailure) -> StoreError {
     }
 }
 
+fn medium_to_read(path: &Path, place: &str) -> Result<Arc<Medium>, OpenError> {
+    if let Some(file) = ReadOnlyFile::open(path) {
+        return Ok(Medium::new(Box::new(file), None));
+    }
+    let backend = FileBackend::new(open_file(path, WhenMissing::Refuse, place)?)
+        .map_err(|error| OpenError::at(place.to_owned(), error.into()))?;
+    Ok(Medium::new(Box::new(backend), None))
+}
+
 fn open_file(path: &Path, when_missing: WhenMissing, place: &str) -> Result<File, OpenError> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     if let Some(directory) = directory.filter(|directory| matches!(directory.try_exists(), Ok(false))) {
@@ -288,8 +310,7 @@ fn open_file(path: &Path, when_missing: WhenMissing, place: &str) -> Result<File
 /// Opens the store's file a second time for WAL appends, which are durable when the write returns. Locks stay with the
 /// first descriptor.
 fn open_wal(path: &Path, file: &File) -> Result<File, IoError> {
-    // rustix's `OFlags::DSYNC` is `O_SYNC`, which also waits for the file's timestamps.
-    let wal = OpenOptions::new().write(true).custom_flags(libc::O_DSYNC).open(path)?;
+    let wal = OpenOptions::new().write(true).custom_flags(platform::DURABLE_FLAGS).open(path)?;
     let place = |file: &File| file.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
     if place(&wal)? == place(file)? {
         Ok(wal)
@@ -464,7 +485,7 @@ impl Drop for RedbStore {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

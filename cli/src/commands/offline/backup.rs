@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_crdt::backup::{BackupError, BackupReader, BackupWriter, Header, Part, host_frame};
-use starling_crdt::store::{Store, StoreRead};
 use starling_crdt::time::WallTime;
 
 use super::host_files::{self, Collected};
@@ -110,11 +109,10 @@ fn left_out(global: &Global, header: &Header) -> Vec<String> {
 }
 
 fn of_stopped(directory: &Path, file: &mut BackupFile) -> Result<(), Failure> {
-    let store = verify::open(directory)?;
+    let reader = verify::read(directory)?;
     let key = id::known(directory)?.ok_or_else(id::gone)?;
     let now = WallTime(jiff::Timestamp::now().as_millisecond());
-    let reader = store.reader();
-    let mut writer = BackupWriter::new(reader.as_ref() as &dyn StoreRead, key, now);
+    let mut writer = BackupWriter::new(reader.as_ref(), key, now);
     while let Some(bytes) = writer.next_bytes().map_err(stopped::damaged)? {
         file.take(&bytes)?;
     }

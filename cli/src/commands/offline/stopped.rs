@@ -13,7 +13,7 @@ use starling_crdt::store::{StoreError, StoreRead};
 use starling_crdt::time::WallTime;
 use starling_crdt::view::Reader;
 use starling_node::service::{ServiceError, read};
-use starling_store::{OpenError, RedbStore, StoreOptions};
+use starling_store::{OpenError, RedbStore};
 
 use super::store_path;
 use crate::failure::Failure;
@@ -35,7 +35,7 @@ impl StoppedNode {
 
     /// Opens the store as a starting node would, which verifies every page.
     pub(crate) fn open_verified(directory: &Path) -> Result<Self, Failure> {
-        Self::open_with(directory, |path| Ok(Arc::new(RedbStore::open(path, StoreOptions::existing())?)))
+        Self::open_with(directory, RedbStore::read_verified)
     }
 
     fn open_with(

@@ -1,11 +1,13 @@
 //! `starling verify`: checks and repairs the store of a running or stopped node.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::keep::{Finding, Loss, Repaired, Verification, Verified, Verify};
 use starling_crdt::store::Store;
+use starling_crdt::store::StoreRead;
 use starling_crdt::verify::{Report, verify};
 use starling_node::aside::AsideFile;
 use starling_node::service::verified;
@@ -59,13 +61,20 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
     let directory = directory_or_own(global, failure)?;
     // Without a readable key, losses are just not attributed to this node.
     let own = id::known(&directory).ok().flatten();
+    if !args.repair {
+        return match RedbStore::read_verified(&store_path(&directory)) {
+            // An unreadable sector counts as damage too: the rest of the file can be salvaged.
+            Err(OpenError::Corrupt { why, .. } | OpenError::Io { why, .. }) => {
+                print(&verified(&rebuild::verify_damaged(&directory, &why), own), out)?;
+                note(
+                    "`starling verify --repair` copies the readable data to a new store and keeps the old file",
+                );
+                Ok(Exit::CheckFailed)
+            }
+            store => check(store.map_err(unopened)?.as_ref(), own, out),
+        };
+    }
     let mut store = match RedbStore::open(&store_path(&directory), StoreOptions::existing()) {
-        // An unreadable sector counts as damage too: the rest of the file can be salvaged.
-        Err(OpenError::Corrupt { why, .. } | OpenError::Io { why, .. }) if !args.repair => {
-            print(&verified(&rebuild::verify_damaged(&directory, &why), own), out)?;
-            note("`starling verify --repair` copies the readable data to a new store and keeps the old file");
-            return Ok(Exit::CheckFailed);
-        }
         Err(OpenError::Corrupt { why, .. } | OpenError::Io { why, .. }) => {
             let Rebuilt { copied, kept } = rebuild::rebuild(&directory)?;
             note(&format!(
@@ -84,14 +93,15 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
         Ok(store) => store,
         Err(_) => open(&directory)?,
     };
-    if args.repair {
-        let (report, aside) = repair(&mut store, &directory)?;
-        let aside = aside.map(|path| path.display().to_string());
-        let repaired = Repaired { repaired: verified(&report, own), aside };
-        print_repaired(&repaired, FETCHED_LATER, out)?;
-    }
+    let (report, aside) = repair(&mut store, &directory)?;
+    let aside = aside.map(|path| path.display().to_string());
+    print_repaired(&Repaired { repaired: verified(&report, own), aside }, FETCHED_LATER, out)?;
+    check(store.reader().as_ref(), own, out)
+}
+
+fn check(store: &dyn StoreRead, own: Option<starling_crdt::id::AuthorKey>, out: &mut Output) -> Outcome {
     let working = activity_indicator("checking");
-    let report = verify(store.reader().as_ref(), None).map_err(stopped::damaged)?;
+    let report = verify(store, None).map_err(stopped::damaged)?;
     drop(working);
     let found = verified(&report, own);
     print(&found, out)?;
@@ -100,12 +110,21 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
 
 /// Opens the store of a stopped node for a check.
 pub(super) fn open(directory: &Path) -> Result<RedbStore, Failure> {
-    RedbStore::open(&store_path(directory), StoreOptions::existing()).map_err(|error| match error {
+    RedbStore::open(&store_path(directory), StoreOptions::existing()).map_err(unopened)
+}
+
+/// The same for reading only, which also works on a read-only disk.
+pub(super) fn read(directory: &Path) -> Result<Arc<dyn StoreRead>, Failure> {
+    RedbStore::read_verified(&store_path(directory)).map_err(unopened)
+}
+
+fn unopened(error: OpenError) -> Failure {
+    match error {
         OpenError::Corrupt { .. } | OpenError::NotAStore { .. } => {
             Failure::new(Exit::CheckFailed, "store-damaged", "the store is damaged").caused_by(&error)
         }
         other => stopped::refused(other),
-    })
+    }
 }
 
 /// Repairs the store. Returns the findings and the file of rows that were set aside, if any.
