@@ -10,7 +10,7 @@ use crate::clock::Clock;
 use crate::config::{ConfigFault, Explained};
 use crate::http::{Exposure, socket_group_exists};
 use crate::network::address;
-use crate::node::check_join_value;
+use crate::node::{check_join_value, seeds};
 use crate::telemetry;
 
 impl Explained {
@@ -50,6 +50,21 @@ impl Explained {
             fault("bootstrap", Secrets::check(&path).err());
         }
         faults
+    }
+
+    /// Returns a fault if the settings allow a dial to none of the addresses in `join`. A node still starts with them,
+    /// since others may dial it.
+    #[must_use]
+    pub fn unusable_seeds(&self) -> Option<ConfigFault> {
+        let ((tickets, seeds), egress) = (seeds(&self.config.join).ok()?, self.extras().egress());
+        let texts = tickets.iter().flat_map(|ticket| &ticket.addresses).chain(&seeds);
+        let found = texts.filter_map(|text| address::parse(text.as_str()).ok()).flatten();
+        let reasons: Vec<_> = found.map(|found| egress.refusal(&found.address)).collect::<Option<_>>()?;
+        let message = format!(
+            "no address can be dialled: {}; change dial_transports or the addresses",
+            reasons.first()?
+        );
+        Some(ConfigFault { key: "join", origin: self.origin("join"), message })
     }
 
     /// Returns the warnings that a node would raise about the configured TLS certificate, if it started now.

@@ -24,6 +24,7 @@
 
 pub mod address;
 mod behaviour;
+mod bypass;
 mod canary;
 mod command;
 mod counters;
@@ -64,8 +65,10 @@ mod sweep;
 mod task;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod topics;
 mod traffic;
+mod transfers;
 mod transport;
 mod websocket;
 
@@ -76,6 +79,7 @@ use starling_crdt::limits::{CONNECTIONS_INBOUND_MAX, CONNECTIONS_MAX, CONNECTION
 use tokio::runtime::Handle;
 use zeroize::Zeroizing;
 
+pub use bypass::{Bypass, BypassError};
 pub use command::{Command, MessageToken, Verdict};
 pub use counters::NetworkCounts;
 #[cfg(test)]

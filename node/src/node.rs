@@ -156,7 +156,7 @@ fn open_sync_record(
 }
 
 /// Splits the `--join` values into tickets and seed addresses.
-fn seeds(join: &[String]) -> Result<(Vec<Ticket>, Vec<Address>), StartError> {
+pub(crate) fn seeds(join: &[String]) -> Result<(Vec<Ticket>, Vec<Address>), StartError> {
     let (mut tickets, mut addresses) = (Vec::new(), Vec::new());
     for text in join {
         if text.contains("starling-ticket") {

@@ -301,7 +301,9 @@ impl World {
             Event::DialFailed { node, process, target } => {
                 self.hand_over(node, process, Input::DialFailed { target: *target });
             }
-            Event::AskTimeout { node, process, peer, id } => self.ask_timed_out(node, process, peer, id),
+            Event::AskTimeout { node, process, peer, id, sent_at } => {
+                self.ask_timed_out(node, process, peer, id, sent_at)
+            }
             Event::Heartbeat { node, process } => self.heartbeat(node, process),
             Event::Silence { connection, cut } => self.silence(connection, cut),
             Event::Lost { node, process, peer, connection } => self.lost(node, process, peer, connection),

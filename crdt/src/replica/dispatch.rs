@@ -55,6 +55,7 @@ impl Core {
                 step.effects.push(Effect::Verdict { token, verdict });
             }
             Event::Write { ticket, write, annotation } => self.write(step, ticket, &write, &annotation),
+            Event::GossipDropped(peer) => self.membership().report_progress(peer),
             Event::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
             Event::Loaded(result) => self.loaded(step, result),
             Event::Command { ticket, space, command } => {

@@ -74,6 +74,8 @@ pub enum Event {
         /// The screened response.
         answer: RetentionAnswer,
     },
+    /// The shell has dropped gossip that was queued for this neighbour, which is told to sync.
+    GossipDropped(AuthorKey),
 }
 
 impl Event {
@@ -123,7 +125,7 @@ impl Event {
             Self::Input(input) => input.space(),
             Self::Command { space, .. } => Some(*space),
             Self::Write { write, .. } => Some(write.space),
-            Self::Snapshot(_) | Self::Loaded(_) | Self::Answer { .. } => None,
+            Self::Snapshot(_) | Self::Loaded(_) | Self::Answer { .. } | Self::GossipDropped(_) => None,
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),
         }

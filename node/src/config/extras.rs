@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use crate::network::{Egress, Proxy, Transports};
+use crate::network::{Bypass, Egress, Proxy, Transports};
 
 /// Describes one key of [`Extras`].
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +85,10 @@ extras! {
     /// Dial peers through this HTTP proxy: `http://[USER:PASSWORD@]HOST:PORT`. Keep a password in the file or the
     /// environment, because other users can see flags.
     proxy: Proxy = "STARLING_PROXY", "URL";
+    /// Dial these hosts without the proxy: addresses, networks such as 10.1.0.0/16, and domains (default: NO_PROXY).
+    no_proxy: Bypass = "STARLING_NO_PROXY", "LIST";
+    /// Accept the certificate of a wss address whatever its dates, on a host without a reliable clock.
+    ignore_certificate_dates: bool = "STARLING_IGNORE_CERTIFICATE_DATES", "BOOL";
     /// Dial only these transports: tcp, quic, websocket (default: all; with the profile metered, all but quic).
     dial_transports: Transports = "STARLING_DIAL_TRANSPORTS", "LIST";
 }
@@ -103,14 +107,17 @@ impl Extras {
     /// Returns true for a key that takes several values. Its text has one on each line.
     #[must_use]
     pub fn is_repeatable(key: &str) -> bool {
-        ["bootstrap", "dial_transports", "allow_origin"].contains(&key)
+        ["bootstrap", "dial_transports", "allow_origin", "no_proxy"].contains(&key)
     }
 
     /// The settings for outbound connections.
     #[must_use]
     pub fn egress(&self) -> Egress {
         let by_profile = if self.is_metered { Transports::without_quic() } else { Transports::default() };
-        Egress::new(self.proxy.clone(), self.dial_transports.clone().unwrap_or(by_profile))
+        let mut egress = Egress::new(self.proxy.clone(), self.dial_transports.clone().unwrap_or(by_profile));
+        egress.bypass = self.no_proxy.clone().unwrap_or_else(Bypass::from_environment);
+        egress.ignores_certificate_dates = self.ignore_certificate_dates == Some(true);
+        egress
     }
 
     /// Every file and directory of bootstrap secrets.
@@ -142,6 +149,22 @@ mod tests {
         assert_eq!(explained.extras().behind_proxy, Some(false));
         explained.set_extra("behind_proxy", "true", Origin::Flag("--behind-proxy".to_owned()));
         assert_eq!(explained.extras().behind_proxy, Some(true));
+    }
+
+    #[test]
+    fn seeds_that_can_never_be_dialled_are_reported() {
+        let fault = |file: &str| load(file, "").unusable_seeds().map(|fault| fault.to_string());
+        assert_eq!(fault("dial_transports = 'quic'"), None);
+        assert_eq!(fault("dial_transports = 'quic'\njoin = ['wss://hub', 'hub:4710']"), None);
+        for file in [
+            "dial_transports = 'tcp'\njoin = ['wss://hub']",
+            "proxy = 'p:1'\njoin = ['/dns/hub/udp/1/quic-v1']",
+        ] {
+            assert!(
+                fault(file).is_some_and(|text| text.contains("starling.toml:2: join: no address")),
+                "{file}"
+            );
+        }
     }
 
     #[test]

@@ -418,6 +418,7 @@ impl Intake {
             Event::SlowPeer { peer, messages } => {
                 tracing::debug!(event = "slow_peer", %peer, messages, "gossip to a slow peer was dropped");
                 self.metrics.slow_peer(*peer);
+                self.inbox.push_unchecked(starling_crdt::replica::Event::GossipDropped(*peer));
                 None
             }
             Event::Follows { .. }

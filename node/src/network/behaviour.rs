@@ -11,7 +11,7 @@ use super::direct::DirectOnly;
 use super::directory::{NonDiallingKademlia, directory};
 use super::exchange::{DEFLATE_PROTOCOL, EXCHANGE_PROTOCOL, FrameCodec};
 use super::gossip::{Gossip, SubscribedTopics, gossip};
-use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIMEOUT};
+use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIME_MAX, REQUEST_TIMEOUT};
 use super::members::Members;
 use super::nat::Nat;
 use super::pings::{METERED_PROTOCOL, Pings};
@@ -57,21 +57,19 @@ impl Protocols {
         }
         let announced = [DEFLATE_PROTOCOL].into_iter().chain(link.is_metered.then_some(METERED_PROTOCOL));
         let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
-        let exchange = request_response::Config::default()
-            .with_request_timeout(REQUEST_TIMEOUT)
-            .with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
+        let exchange = request_response::Config::default().with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
         Ok(Self {
             blocked: allow_block_list::Behaviour::default(),
             places: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
             gossip: DirectOnly::new(gossip(subscribed, config.patience)?),
             push: DirectOnly::new(request_response::Behaviour::new(
                 [(PUSH_PROTOCOL, ProtocolSupport::Full)],
-                exchange.clone(),
+                exchange.clone().with_request_timeout(REQUEST_TIMEOUT),
             )),
             nat,
             exchange: request_response::Behaviour::new(
                 announced.chain([(EXCHANGE_PROTOCOL, ProtocolSupport::Full)]),
-                exchange,
+                exchange.with_request_timeout(REQUEST_TIME_MAX),
             ),
             identify: identify::Behaviour::new(identify),
             ping: Pings::new(config.patience),

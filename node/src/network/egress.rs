@@ -20,7 +20,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::compat::TokioAsyncReadCompatExt as _;
 
 use super::address::{self, TransportKind, host::text_of};
-use super::proxy::{Proxy, authority};
+use super::bypass::Bypass;
+use super::proxy::{Logins, Proxy, authority};
 use super::traffic::Totals;
 use super::websocket;
 
@@ -78,6 +79,9 @@ impl fmt::Display for Transports {
 #[derive(Clone, Debug, Default)]
 pub struct Egress {
     proxy: Option<Proxy>,
+    pub(crate) bypass: Bypass,
+    pub(crate) ignores_certificate_dates: bool,
+    logins: Logins,
     transports: Transports,
     uses_small_segments: Arc<AtomicBool>,
     pub(super) totals: Totals,
@@ -90,7 +94,25 @@ impl Egress {
         Self { proxy, transports, ..Self::default() }
     }
 
-    /// The proxy that every outbound connection passes, if any.
+    /// These settings with another proxy and other transports.
+    #[must_use]
+    pub fn with(&self, proxy: Option<Proxy>, transports: Transports) -> Self {
+        Self { proxy, transports, ..self.clone() }
+    }
+
+    /// The proxy that a connection to this multiaddr passes, if any.
+    #[must_use]
+    pub fn proxy_for(&self, address: &str) -> Option<&Proxy> {
+        self.proxy_to(&address.parse().ok()?)
+    }
+
+    /// Hosts are listed as they are dialled: by name, if the address has one.
+    pub(super) fn proxy_to(&self, address: &Multiaddr) -> Option<&Proxy> {
+        let host = address.iter().map_while(|part| text_of(&part)).last();
+        self.proxy.as_ref().filter(|_| !host.is_some_and(|host| self.bypass.has(&host)))
+    }
+
+    /// The proxy that outbound connections pass, except those to the hosts of `no_proxy`.
     #[must_use]
     pub fn proxy(&self) -> Option<&Proxy> {
         self.proxy.as_ref()
@@ -156,7 +178,7 @@ impl Egress {
         let (host, port) =
             address.iter().next().as_ref().and_then(text_of).zip(port).ok_or(io::ErrorKind::Unsupported)?;
         let target = authority(&host, port);
-        let stream: Stream = match &self.proxy {
+        let stream: Stream = match self.proxy_to(address) {
             None => {
                 let silence = || "no answer: the host is down, or a firewall drops the traffic".to_owned();
                 Box::pin(
@@ -164,23 +186,28 @@ impl Egress {
                 )
             }
             Some(proxy) => {
+                self.logins.check(Instant::now())?;
                 let connecting =
                     within(deadline, || "no answer".to_owned(), self.connect(&proxy.host, proxy.port));
                 let failed =
                     |error| io::Error::other(format!("cannot connect to the proxy {proxy}: {error}"));
                 let stream = connecting.await.map_err(failed)?;
                 let silence = || format!("the proxy {proxy} opens no tunnel to {target} in time");
-                Box::pin(
-                    self.totals
-                        .counted(within(deadline, silence, proxy.tunnel(stream, &target)).await?.compat()),
-                )
+                Box::pin(self.totals.counted(
+                    within(deadline, silence, proxy.tunnel(stream, &target, &self.logins)).await?.compat(),
+                ))
             }
         };
         if TransportKind::of(address) != TransportKind::WebSocket {
             return Ok(stream);
         }
         let silence = || "the connection opens, but the TLS or WebSocket handshake gets no answer".to_owned();
-        within(deadline, silence, websocket::upgrade(stream, address::without_peer(address))).await
+        within(
+            deadline,
+            silence,
+            websocket::upgrade(stream, address::without_peer(address), self.ignores_certificate_dates),
+        )
+        .await
     }
 
     async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {

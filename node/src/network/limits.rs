@@ -52,6 +52,11 @@ const _: () = assert!(TOPICS_MAX * 80 <= GOSSIP_CONTROL_BYTES_MAX);
 pub(super) const PUSH_QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Size at which a push takes no further message. A link of 50 kbit/s sends it within [`REQUEST_TIMEOUT`].
 pub(super) const PUSH_BATCH_BYTES: usize = 64 * 1024;
+/// A push that takes longer shows a slow link.
+pub(super) const PUSH_SLOW: Duration = Duration::from_secs(2);
+/// Maximum bytes of one topic that stay queued for a slow link. A longer backlog is dropped, because a sync sends it
+/// compressed and does not delay confirmations.
+pub(super) const PUSH_SLOW_BACKLOG_BYTES_MAX: usize = 16 * 1024;
 /// Maximum IDs in the duplicate cache of pushes. Beyond it the oldest are dropped.
 pub(super) const PUSH_SEEN_MAX: usize = 32_768;
 
@@ -75,8 +80,11 @@ pub(super) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * EXCHANGE_FRAME_BY
 /// requests cannot starve this node's anti-entropy.
 pub(super) const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 const _: () = assert!(REQUEST_BYTES_MAX > 16 * EXCHANGE_FRAME_BYTES_MAX);
-/// Timeout from the first byte of a request to the last byte of its response.
+/// Timeout of a request, counted from the last progress of a transfer with its peer. Also the timeout of a push, and the
+/// time in which this node must begin a response.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout of a request whatever the progress. A link of 16 kbit/s carries the largest change within it.
+pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Maximum dials in progress. Further dials fail with "too many".
 pub(super) const DIALS_MAX: usize = 64;

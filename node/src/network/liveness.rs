@@ -89,6 +89,11 @@ impl Liveness {
         }
     }
 
+    /// Restarts a connection's timeout at the last progress of a transfer, behind which its pings may be waiting.
+    pub(super) fn progressed(&mut self, connection: ConnectionId, at: Instant) {
+        self.answered.entry(connection).and_modify(|answer| answer.at = answer.at.max(at));
+    }
+
     /// Records a ping response. Ignores connections that are not tracked.
     pub(super) fn answered(&mut self, connection: ConnectionId, now: Instant) {
         if let Some(answered) = self.answered.get_mut(&connection) {

@@ -5,28 +5,31 @@
 use std::fmt;
 use std::io;
 use std::str::FromStr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::Empty;
-use hyper::body::Bytes;
-use hyper::header::{HOST, HeaderValue, PROXY_AUTHORIZATION};
-use hyper::upgrade::Upgraded;
-use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use super::address::host::{split_host_or, text_of};
 
 const DEFAULT_PORT: u16 = 80;
+/// Limits on the head of a response.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+const HEADERS_MAX: usize = 128;
+/// The first and the longest pause after rejected credentials. Frequent tries could lock the account for every site.
+const LOGIN_PAUSE: (Duration, Duration) = (Duration::from_secs(2 * 60), Duration::from_secs(16 * 60));
 
 /// An HTTP proxy, parsed from `http://[USER:PASSWORD@]HOST[:PORT]`. It is displayed without its credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proxy {
     pub(super) host: String,
     pub(super) port: u16,
-    authorization: Option<HeaderValue>,
+    authorization: Option<String>,
 }
 
 /// Error from parsing a [`Proxy`]. It does not repeat the text, which may hold a password.
@@ -55,12 +58,10 @@ impl FromStr for Proxy {
             rest.rsplit_once('@').map_or((None, rest), |(left, right)| (Some(left), right));
         let (host, port) =
             split_host_or(address.trim_end_matches('/'), DEFAULT_PORT).map_err(|_| ProxyError::Address)?;
-        let authorization = credentials.and_then(|credentials| {
+        let authorization = credentials.map(|credentials| {
             let mut pair = Vec::from_iter(percent_decode_str(credentials));
             pair.extend((!credentials.contains(':')).then_some(b':'));
-            let mut value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(pair))).ok()?;
-            value.set_sensitive(true);
-            Some(value)
+            format!("Basic {}", STANDARD.encode(pair))
         });
         Ok(Self { host: text_of(&host).ok_or(ProxyError::Address)?, port, authorization })
     }
@@ -83,48 +84,95 @@ pub(super) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-impl Proxy {
-    /// Asks the proxy at the other end of `stream` for a tunnel to `target`, which is `HOST:PORT`.
-    pub(super) async fn tunnel(&self, stream: TcpStream, target: &str) -> io::Result<TokioIo<Upgraded>> {
-        let not_http = |error| io::Error::other(format!("{self} does not answer as an HTTP proxy: {error}"));
-        let mut request = Request::connect(target).header(HOST, target);
-        if let Some(authorization) = &self.authorization {
-            request = request.header(PROXY_AUTHORIZATION, authorization);
-        }
-        let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
-        let handshake = hyper::client::conn::http1::Builder::new()
-            .title_case_headers(true)
-            .handshake(TokioIo::new(stream));
-        let (mut sender, connection) = handshake.await.map_err(not_http)?;
-        let tunnel = async move {
-            let response = sender.send_request(request).await.map_err(not_http)?;
-            if !response.status().is_success() {
-                return Err(io::Error::other(self.refusal(response.status(), target)));
-            }
-            hyper::upgrade::on(response).await.map(TokioIo::new).map_err(not_http)
-        };
-        // The connection ends with the upgrade, or with an error that the request reports too.
-        let connection = async {
-            connection.with_upgrades().await.ok();
-            std::future::pending().await
-        };
-        tokio::select! {
-            tunnel = tunnel => tunnel,
-            never = connection => never,
+/// The last rejection of a proxy's credentials. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Logins(Arc<Mutex<Option<Rejection>>>);
+
+#[derive(Debug)]
+struct Rejection {
+    at: Instant,
+    pause: Duration,
+    message: String,
+}
+
+impl Logins {
+    /// Repeats the last rejection until the next try is due.
+    pub(super) fn check(&self, now: Instant) -> io::Result<()> {
+        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(last) if now < last.at + last.pause => Err(io::Error::other(last.message.clone())),
+            _ => Ok(()),
         }
     }
 
-    fn refusal(&self, status: StatusCode, target: &str) -> String {
-        let cause = match status.as_u16() {
-            407 if self.authorization.is_some() => {
+    fn record(&self, rejection: Option<String>, now: Instant) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let pause = match &*last {
+            None => LOGIN_PAUSE.0,
+            // Dials that were already in progress count as one try.
+            Some(last) if now < last.at + last.pause => last.pause,
+            Some(last) => LOGIN_PAUSE.1.min(2 * last.pause),
+        };
+        *last = rejection.map(|message| Rejection { at: now, pause, message });
+    }
+}
+
+/// Reads the head of a response and returns its status. It reads single bytes, because the tunnel's data follows.
+async fn read_status(stream: &mut TcpStream) -> io::Result<u16> {
+    let mut head = Vec::new();
+    while head.len() < HEAD_BYTES_MAX {
+        head.push(stream.read_u8().await?);
+        if head.ends_with(b"\n") {
+            let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+            let mut response = httparse::Response::new(&mut headers);
+            let is_complete = response.parse(&head).map_err(io::Error::other)?.is_complete();
+            match response.code.filter(|_| is_complete) {
+                Some(100..200) => head.clear(),
+                Some(status) => return Ok(status),
+                None => {}
+            }
+        }
+    }
+    Err(io::Error::other("the head of its response is too long"))
+}
+
+impl Proxy {
+    /// Asks the proxy at the other end of `stream` for a tunnel to `target`, which is `HOST:PORT`.
+    pub(super) async fn tunnel(
+        &self,
+        mut stream: TcpStream,
+        target: &str,
+        logins: &Logins,
+    ) -> io::Result<TcpStream> {
+        // A member may announce any name.
+        if !target.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(io::Error::other(format!("{target:?} is not a host name")));
+        }
+        let not_http = |error| io::Error::other(format!("{self} does not answer as an HTTP proxy: {error}"));
+        let login = self.authorization.as_ref().map(|value| format!("Proxy-Authorization: {value}\r\n"));
+        let request =
+            format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{}\r\n", login.unwrap_or_default());
+        stream.write_all(request.as_bytes()).await.map_err(not_http)?;
+        let status = read_status(&mut stream).await.map_err(not_http)?;
+        let is_rejected = matches!(status, 401 | 407) && self.authorization.is_some();
+        logins.record(is_rejected.then(|| self.refusal(status, target)), Instant::now());
+        if (200..300).contains(&status) {
+            Ok(stream)
+        } else {
+            Err(io::Error::other(self.refusal(status, target)))
+        }
+    }
+
+    fn refusal(&self, status: u16, target: &str) -> String {
+        let cause = match status {
+            401 | 407 if self.authorization.is_some() => {
                 "rejects the credentials; check the user and password, and that it accepts Basic authentication".to_owned()
             }
-            407 => "needs credentials; set proxy to http://USER:PASSWORD@HOST:PORT".to_owned(),
+            401 | 407 => "needs credentials; set proxy to http://USER:PASSWORD@HOST:PORT".to_owned(),
             403 => format!("forbids {target}; have it allowed, or reach the hub by WebSocket on port 443"),
             500.. => format!("cannot reach {target}: the name does not resolve there, or nothing answers"),
             _ => format!("does not open a tunnel to {target}"),
         };
-        format!("the proxy {self} {cause} (HTTP {})", status.as_u16())
+        format!("the proxy {self} {cause} (HTTP {status})")
     }
 }
 
@@ -143,7 +191,42 @@ mod tests {
             let proxy: Proxy = text.parse().expect(text);
             assert_eq!([proxy.to_string(), format!("{proxy:?}")], [shown; 2]);
             let expected = pair.map(|pair| format!("Basic {}", STANDARD.encode(pair)));
-            assert_eq!(proxy.authorization.map(|value| value.to_str().expect("text").to_owned()), expected);
+            assert_eq!(proxy.authorization, expected);
+        }
+    }
+
+    #[test]
+    fn rejected_credentials_are_tried_at_growing_intervals() {
+        let (logins, start) = (Logins::default(), Instant::now());
+        let tries = (0..50).filter(|minute| {
+            let now = start + Duration::from_secs(60 * minute);
+            let is_due = logins.check(now).is_ok();
+            (0..3).filter(|_| is_due).for_each(|_| logins.record(Some("rejected".to_owned()), now));
+            is_due
+        });
+        assert_eq!(Vec::from_iter(tries), [0, 2, 6, 14, 30, 46]);
+        logins.record(None, start);
+        assert!(logins.check(start).is_ok());
+    }
+
+    #[tokio::test]
+    async fn any_success_opens_the_tunnel_and_a_401_is_a_rejection() {
+        for (answer, expected) in [
+            ("HTTP/1.1 204 No Content\r\n\r\nx", "x"),
+            ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 OK\nVia: a\n\nx", "x"),
+            ("HTTP/1.1 401 Unauthorized\r\n\r\n", "rejects the credentials"),
+            ("SSH-2.0\r\n", "does not answer as an HTTP proxy"),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("open");
+            let mut server = listener.accept().await.expect("a client").0;
+            server.write_all(answer.as_bytes()).await.expect("sent");
+            let (proxy, logins) = ("till:old@proxy:1".parse::<Proxy>().expect("a proxy"), Logins::default());
+            match proxy.tunnel(stream, "hub:1", &logins).await {
+                Ok(mut tunnel) => assert_eq!([tunnel.read_u8().await.expect("data")], expected.as_bytes()),
+                Err(error) => assert!(expected != "x" && error.to_string().contains(expected), "{error}"),
+            }
+            assert_eq!(logins.check(Instant::now()).is_err(), answer.contains("401"));
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Each neighbour has a bounded queue and at most one request in flight, so messages keep their order and a burst is
 //! batched. A request is a series of topics, lengths and payloads, and its response is empty. Delivery is best effort.
+//! Dropped messages are reported when the request in flight ends, so that the neighbour can be told to sync.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,7 +15,9 @@ use tokio::time::Instant;
 
 use super::exchange::{Frame, FrameCodec};
 use super::gossip::DUPLICATE_CACHE_TIME;
-use super::limits::{PUSH_BATCH_BYTES, PUSH_QUEUE_BYTES_MAX, PUSH_SEEN_MAX};
+use super::limits::{
+    PUSH_BATCH_BYTES, PUSH_QUEUE_BYTES_MAX, PUSH_SEEN_MAX, PUSH_SLOW, PUSH_SLOW_BACKLOG_BYTES_MAX,
+};
 use super::peer;
 
 pub(super) const PUSH_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/push/0");
@@ -26,18 +29,34 @@ const HEADER_BYTES: usize = 36;
 struct Queue {
     messages: VecDeque<(Topic, Arc<[u8]>)>,
     bytes: usize,
-    in_flight: Option<OutboundRequestId>,
+    /// The request, and when it was sent.
+    in_flight: Option<(OutboundRequestId, Instant)>,
+    /// Messages dropped since the last report.
+    dropped: usize,
 }
 
 impl Queue {
-    /// Queues a message. Returns false if the queue is full.
-    fn add(&mut self, topic: Topic, payload: &Arc<[u8]>) -> bool {
-        let has_room = self.bytes < PUSH_QUEUE_BYTES_MAX;
-        if has_room {
+    /// Queues a message, unless the queue is full.
+    fn add(&mut self, topic: Topic, payload: &Arc<[u8]>) {
+        if self.bytes < PUSH_QUEUE_BYTES_MAX {
             self.bytes += HEADER_BYTES + payload.len();
             self.messages.push_back((topic, payload.clone()));
+        } else {
+            self.dropped += 1;
         }
-        has_room
+    }
+
+    /// Drops the messages of each topic whose backlog is too long for a slow link.
+    fn drop_bursts(&mut self) {
+        let mut backlogs = BTreeMap::<Topic, usize>::new();
+        for (topic, payload) in &self.messages {
+            *backlogs.entry(*topic).or_default() += HEADER_BYTES + payload.len();
+        }
+        backlogs.retain(|_, bytes| *bytes <= PUSH_SLOW_BACKLOG_BYTES_MAX);
+        let before = self.messages.len();
+        self.messages.retain(|(topic, _)| backlogs.contains_key(topic));
+        self.dropped += before - self.messages.len();
+        self.bytes = backlogs.values().sum();
     }
 
     fn take_batch(&mut self) -> Vec<u8> {
@@ -67,6 +86,14 @@ pub(super) fn messages(mut body: &[u8]) -> impl Iterator<Item = (Topic, &[u8])> 
     })
 }
 
+/// Sends an empty request, outside the queue. See [`super::transfers`].
+pub(super) fn send_keepalive(link: &mut Behaviour<FrameCodec>, peer: &AuthorKey) {
+    let target = peer::peer_id(peer);
+    if link.is_connected(&target) {
+        link.send_request(&target, Frame::new(Vec::new()));
+    }
+}
+
 /// The queues of the neighbours that have something to be sent, and the duplicate cache.
 #[derive(Default)]
 pub(super) struct Pushes {
@@ -89,32 +116,36 @@ impl Pushes {
         is_new
     }
 
-    /// Sends or queues a message. Returns false if the neighbour's queue is full.
+    /// Sends or queues a message.
     pub(super) fn send(
         &mut self,
         link: &mut Behaviour<FrameCodec>,
         peer: AuthorKey,
         topic: Topic,
         payload: &Arc<[u8]>,
-    ) -> bool {
+    ) {
         let queue = self.queues.entry(peer).or_default();
-        let is_queued = queue.add(topic, payload);
+        queue.add(topic, payload);
         if queue.in_flight.is_none() {
             self.send_next(link, peer);
         }
-        is_queued
     }
 
-    /// Handles the response to a request, or its failure.
+    /// Handles the response to a request, or its failure. Returns the number of messages dropped meanwhile.
     pub(super) fn finish(
         &mut self,
         link: &mut Behaviour<FrameCodec>,
         peer: AuthorKey,
         request: OutboundRequestId,
-    ) {
-        if self.queues.get(&peer).is_some_and(|queue| queue.in_flight == Some(request)) {
-            self.send_next(link, peer);
+    ) -> usize {
+        let Some(queue) = self.queues.get_mut(&peer) else { return 0 };
+        let Some((_, sent_at)) = queue.in_flight.filter(|(id, _)| *id == request) else { return 0 };
+        if sent_at.elapsed() > PUSH_SLOW {
+            queue.drop_bursts();
         }
+        let dropped = std::mem::take(&mut queue.dropped);
+        self.send_next(link, peer);
+        dropped
     }
 
     fn send_next(&mut self, link: &mut Behaviour<FrameCodec>, peer: AuthorKey) {
@@ -125,7 +156,10 @@ impl Pushes {
             .get_mut(&peer)
             .filter(|queue| !queue.messages.is_empty() && link.is_connected(&target))
         {
-            Some(queue) => queue.in_flight = Some(link.send_request(&target, Frame::new(queue.take_batch()))),
+            Some(queue) => {
+                queue.in_flight =
+                    Some((link.send_request(&target, Frame::new(queue.take_batch())), Instant::now()))
+            }
             None => self.forget(&peer),
         }
     }
@@ -146,8 +180,8 @@ mod tests {
     #[test]
     fn a_full_queue_drains_in_order_and_a_truncated_batch_yields_its_whole_messages() {
         let (mut queue, payload) = (Queue::default(), Arc::from([7; 1_000]));
-        let count =
-            (0..=u8::MAX).cycle().take_while(|number| queue.add(Topic([*number; 32]), &payload)).count();
+        (0..=u8::MAX).cycle().take(5_000).for_each(|number| queue.add(Topic([number; 32]), &payload));
+        let count = 5_000 - queue.dropped;
         assert_eq!(count, PUSH_QUEUE_BYTES_MAX.div_ceil(1_036));
         let first = queue.take_batch();
         assert!(
@@ -159,6 +193,16 @@ mod tests {
         let rest =
             std::iter::repeat_with(|| messages(&queue.take_batch()).count()).take_while(|count| *count > 0);
         assert_eq!(messages(&first).count() + rest.sum::<usize>(), count);
+        assert_eq!(queue.bytes, 0);
+    }
+
+    #[test]
+    fn a_slow_link_loses_only_the_topic_with_a_burst() {
+        let (mut queue, payload) = (Queue::default(), Arc::from([7; 1_000]));
+        (0..100).for_each(|number| queue.add(Topic([u8::from(number % 50 == 0); 32]), &payload));
+        queue.drop_bursts();
+        assert_eq!(queue.dropped, 98);
+        assert_eq!(Vec::from_iter(messages(&queue.take_batch()).map(|(topic, _)| topic.0[0])), [1, 1]);
         assert_eq!(queue.bytes, 0);
     }
 

@@ -11,16 +11,18 @@ use libp2p::request_response::{
     ResponseChannel,
 };
 use starling_crdt::id::AuthorKey;
+use tokio::time::Instant;
 
 use super::counters::SharedCounters;
 use super::event::{Event, Offence, RequestFailure};
 use super::exchange::{Frame, FrameCodec};
 use super::limits::{
     INBOUND_REQUESTS_MAX, INBOUND_REQUESTS_PER_PEER_MAX, OUTBOUND_REQUESTS_MAX,
-    OUTBOUND_REQUESTS_PER_PEER_MAX,
+    OUTBOUND_REQUESTS_PER_PEER_MAX, REQUEST_TIMEOUT,
 };
 use super::outbox::Outbox;
 use super::peer;
+use super::transfers::Transfers;
 
 type Exchange = Behaviour<FrameCodec>;
 
@@ -39,6 +41,7 @@ pub(super) struct Requests {
 struct OutboundRequest {
     peer: AuthorKey,
     id: u64,
+    sent_at: Instant,
 }
 
 /// An inbound request.
@@ -46,6 +49,7 @@ struct InboundRequest {
     peer: AuthorKey,
     /// `None` once the response is being sent or the request is declined.
     channel: Option<ResponseChannel<Frame>>,
+    received_at: Instant,
 }
 
 impl Requests {
@@ -90,7 +94,7 @@ impl Requests {
             return fail(RequestFailure::Busy);
         }
         let request = exchange.send_request(&target, self.frame(peer, body));
-        self.outbound.insert(request, OutboundRequest { peer, id });
+        self.outbound.insert(request, OutboundRequest { peer, id, sent_at: Instant::now() });
         None
     }
 
@@ -114,9 +118,26 @@ impl Requests {
         }
     }
 
+    /// Fails the outbound requests that have made no progress, and declines the inbound ones that got no response.
+    pub(super) fn expire(&mut self, now: Instant, transfers: &Transfers, outbox: &mut Outbox) {
+        self.outbound.retain(|_, &mut OutboundRequest { peer, id, sent_at }| {
+            let since = transfers.progressed_at(&peer).map_or(sent_at, |at| at.max(sent_at));
+            let is_stalled = now >= since + REQUEST_TIMEOUT;
+            if is_stalled {
+                outbox.send_essential(Event::Response { peer, id, result: Err(RequestFailure::Timeout) });
+            }
+            !is_stalled
+        });
+        for inbound in
+            self.inbound.values_mut().filter(|inbound| now >= inbound.received_at + REQUEST_TIMEOUT)
+        {
+            inbound.channel = None;
+        }
+    }
+
     /// Fails all outbound requests, at shutdown.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = Event> + use<> {
-        let failed = |OutboundRequest { peer, id }| Event::Response {
+        let failed = |OutboundRequest { peer, id, .. }| Event::Response {
             peer,
             id,
             result: Err(RequestFailure::Disconnected),
@@ -169,7 +190,7 @@ impl Requests {
             return self.counters.requests_no_room.increment();
         }
         self.counters.requests_delivered.increment();
-        self.inbound.insert(id, InboundRequest { peer, channel: Some(channel) });
+        self.inbound.insert(id, InboundRequest { peer, channel: Some(channel), received_at: Instant::now() });
         self.inbound_ids.insert(request, id);
     }
 
@@ -193,7 +214,7 @@ impl Requests {
         result: Result<Vec<u8>, RequestFailure>,
         outbox: &mut Outbox,
     ) {
-        if let Some(OutboundRequest { peer, id }) = self.outbound.remove(&request) {
+        if let Some(OutboundRequest { peer, id, .. }) = self.outbound.remove(&request) {
             outbox.send_essential(Event::Response { peer, id, result });
         }
     }

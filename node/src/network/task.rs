@@ -40,10 +40,11 @@ use super::liveness::{CHECK_PERIOD, Liveness};
 use super::nat::Nat;
 use super::outbox::{Deliver, Outbox};
 use super::pending_gossip::PendingGossip;
-use super::push::Pushes;
+use super::push::{self, Pushes};
 use super::relays::{Reachability, Relays};
 use super::requests::Requests;
 use super::topics::Topics;
+use super::transfers::Transfers;
 use super::transport::transport;
 use super::{Link, NetworkConfig, NetworkError, TrafficByPeer, peer};
 use crate::metrics::Registry;
@@ -72,6 +73,7 @@ pub(super) struct SwarmTask {
     /// Planned canary dials (see the `canary` module). `None` if the connection timeout is short enough without them.
     canaries: Option<Canaries>,
     liveness: Liveness,
+    transfers: Transfers,
     traffic: TrafficByPeer,
     introductions: IdentifyLimiter,
     /// Tracks connected peers whose further connections are refused, which suggests two processes with one key.
@@ -171,6 +173,7 @@ impl SwarmTask {
             agenda: Agenda::default(),
             connections_by_peer: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
+            transfers: Transfers::default(),
             traffic: config.traffic.clone(),
             introductions: IdentifyLimiter::default(),
             instances: Instances::default(),
@@ -211,7 +214,7 @@ impl SwarmTask {
                 },
                 event = self.swarm.select_next_some(), if !paused => self.handle_event(event),
                 _ = ticks.tick(), if !paused => {
-                    self.close_silent(); self.take_topic_members(); self.choose_topics(); self.run_directory_tasks();
+                    self.check_timeouts(); self.take_topic_members(); self.choose_topics(); self.run_directory_tasks();
                     self.maintain_reachability();
                     self.link.sample_traffic();
                 }
@@ -261,14 +264,24 @@ impl SwarmTask {
         stopped.send_replace(true);
     }
 
-    fn close_silent(&mut self) {
-        for (peer, connections) in self.connections_by_peer.iter().filter(|_| self.link.is_metered) {
+    /// Fails the requests and closes the connections that make no progress.
+    fn check_timeouts(&mut self) {
+        let now = Instant::now();
+        for (peer, connections) in &self.connections_by_peer {
             let received = self.traffic.read(*peer).unwrap_or_default().received;
-            connections
-                .iter()
-                .for_each(|link| self.liveness.count_received(link.id, received, Instant::now()));
+            if self.transfers.count(*peer, received, now) {
+                push::send_keepalive(&mut self.swarm.behaviour_mut().push.inner, peer);
+            }
+            if self.link.is_metered {
+                connections.iter().for_each(|link| self.liveness.count_received(link.id, received, now));
+            }
+            // Of several connections, the one that carries the transfer is unknown.
+            if let ([only], Some(at)) = (&connections[..], self.transfers.progressed_at(peer)) {
+                self.liveness.progressed(only.id, at);
+            }
         }
-        for connection in self.liveness.dead(Instant::now()) {
+        self.requests.expire(now, &self.transfers, &mut self.outbox);
+        for connection in self.liveness.dead(now) {
             tracing::debug!(event = "connection_dead", %connection, "closing a connection that no longer answers");
             self.swarm.close_connection(connection);
         }

@@ -9,20 +9,35 @@ use libp2p::Multiaddr;
 use libp2p::core::Endpoint;
 use libp2p::core::transport::{DialOpts, ListenerId, PortUse, Transport, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
-use libp2p_websocket::{self as websocket, error::Error, tls};
+use libp2p_websocket::{self as websocket, error::Error};
 
+use super::address::host::text_of;
 use super::egress::Stream;
 use super::listen::root_cause;
+use super::tls;
 
 /// Maximum size of an inbound WebSocket message. One carries one Noise message, of at most 64 KiB.
 pub(super) const MESSAGE_BYTES_MAX: usize = 128 * 1024;
 
 /// Performs the TLS handshake, if the address has one, and the WebSocket handshake.
-pub(super) async fn upgrade(stream: Stream, address: Multiaddr) -> io::Result<Stream> {
-    let mut transport = websocket::Config::new(Opened(Some(stream)));
+pub(super) async fn upgrade(
+    mut stream: Stream,
+    address: Multiaddr,
+    ignores_dates: bool,
+) -> io::Result<Stream> {
     if address.iter().any(|part| matches!(part, Protocol::Tls | Protocol::Wss(_))) {
-        transport.set_tls_config(tokio::task::spawn_blocking(trust).await?);
+        // The name follows the address that it resolved to.
+        let host =
+            address.iter().map_while(|part| text_of(&part)).last().ok_or(io::ErrorKind::Unsupported)?;
+        stream = tls::connect(stream, host, ignores_dates).await?;
     }
+    let without_tls = |part| match part {
+        Protocol::Tls => None,
+        Protocol::Wss(path) => Some(Protocol::Ws(path)),
+        part => Some(part),
+    };
+    let address = address.iter().filter_map(without_tls).collect();
+    let mut transport = websocket::Config::new(Opened(Some(stream)));
     let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
     let dial = transport.dial(address, options).map_err(|error| io::Error::other(root_cause(&error)))?;
     match dial.await {
@@ -31,35 +46,9 @@ pub(super) async fn upgrade(stream: Stream, address: Multiaddr) -> io::Result<St
     }
 }
 
-/// Trusts the public roots and the system's. They are read for each dial, so that an added CA needs no restart.
-fn trust() -> tls::Config {
-    let mut builder = tls::Config::builder();
-    for certificate in rustls_native_certs::load_native_certs().certs {
-        // A root that cannot be parsed is not trusted.
-        builder.add_trust(&tls::Certificate::new(certificate.to_vec())).ok();
-    }
-    builder.finish()
-}
-
 fn explain(error: &Error<io::Error>) -> String {
     let cause = root_cause(error);
     match error {
-        Error::Tls(_) => {
-            let advice = match cause.to_lowercase() {
-                text if text.contains("unknownissuer") || text.contains("badsignature") => {
-                    "add the issuing CA to this host's trust store, or name it in SSL_CERT_FILE"
-                }
-                text if text.contains("not valid for name") => "use a host name that the certificate lists",
-                text if text.contains("expired") || text.contains("not valid yet") => {
-                    "renew the certificate, or correct this host's clock"
-                }
-                text if text.contains("causedasendentity") || text.contains("unsupportedcertversion") => {
-                    "the server needs an X.509 v3 certificate that is not a CA's"
-                }
-                _ => "check that the port serves TLS",
-            };
-            format!("the TLS handshake failed: {cause}; {advice}")
-        }
         Error::TooManyRedirects => {
             "the web server redirects the WebSocket request; use the final address".to_owned()
         }

@@ -26,7 +26,7 @@ pub(super) enum Event {
     /// A dial times out.
     DialFailed { node: usize, process: u64, target: Box<DialTarget> },
     /// A request times out.
-    AskTimeout { node: usize, process: u64, peer: AuthorKey, id: u64 },
+    AskTimeout { node: usize, process: u64, peer: AuthorKey, id: u64, sent_at: super::queue::Time },
     /// A gossipsub heartbeat, which maintains the mesh.
     Heartbeat { node: usize, process: u64 },
     /// A blocked connection times out.

@@ -66,6 +66,8 @@ pub struct Way {
     pub sent: u64,
     free_at: Time,
     last_arrival: Time,
+    /// The arrival time of the last large frame. Until then, a transfer makes progress.
+    pub(super) busy_until: Time,
     /// Frames remaining in the current loss burst, whether the link or a fault caused it.
     burst_left: u32,
 }

@@ -13,8 +13,12 @@ use super::event::{Event, Parcel};
 use super::link::Carriage;
 use super::queue::{SECOND, Time};
 
-/// Timeout of a request to a peer.
+/// Timeout of a request to a peer, counted from the last progress of a transfer with it.
 const REQUEST_TIMEOUT: Time = 20 * SECOND;
+/// Timeout of a request whatever the progress.
+const REQUEST_TIME_MAX: Time = 600 * SECOND;
+/// A frame of this size counts as progress.
+const PROGRESS_BYTES: usize = 4 * 1024;
 /// Maximum frames buffered in one direction during a partition. Exceeding it breaks the connection.
 const STALLED_MAX: usize = 4_096;
 /// Framing overhead of a request or response, in bytes.
@@ -32,6 +36,9 @@ impl World {
         let counter = number << 32 | connection.ways[way].sent;
         let mut draws = self.chance.stream(Purpose::Loss, key, counter);
         let fare = link.send(&mut connection.ways[way], now, bytes, carriage, &mut draws);
+        if let Some(arrives) = fare.arrives.filter(|_| bytes >= PROGRESS_BYTES) {
+            connection.ways[way].busy_until = arrives;
+        }
         self.fired(&fare.struck);
         if !matches!(parcel, Parcel::Gossip { .. }) {
             self.traffic.count_control(bytes as u64);
@@ -107,14 +114,28 @@ impl World {
         let now = self.now;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         process.asked.insert((peer, id), connection);
-        let timeout = Event::AskTimeout { node, process: process.number, peer, id };
+        let timeout = Event::AskTimeout { node, process: process.number, peer, id, sent_at: now };
         self.queue.schedule(now + REQUEST_TIMEOUT, timeout);
         self.send_parcel(node, connection, Parcel::Ask { id, body: body.into() }, Carriage::Stream);
     }
 
-    pub(super) fn ask_timed_out(&mut self, node: usize, number: u64, peer: AuthorKey, id: u64) {
+    pub(super) fn ask_timed_out(
+        &mut self,
+        node: usize,
+        number: u64,
+        peer: AuthorKey,
+        id: u64,
+        sent_at: Time,
+    ) {
         let Some(process) = self.nodes[node].process_if(number) else { return };
-        if process.asked.remove(&(peer, id)).is_some() {
+        let Some(&connection) = process.asked.get(&(peer, id)) else { return };
+        let ways = self.connections.get_mut(connection).into_iter().flat_map(|connection| &connection.ways);
+        let progress = ways.map(|way| way.busy_until).max().unwrap_or_default();
+        let deadline = (progress + REQUEST_TIMEOUT).min(sent_at + REQUEST_TIME_MAX);
+        if deadline > self.now {
+            self.queue.schedule(deadline, Event::AskTimeout { node, process: number, peer, id, sent_at });
+        } else {
+            process.asked.remove(&(peer, id));
             self.deliver(node, Input::Answered { peer, id, answer: Err("no answer in time".into()) }, 0);
         }
     }

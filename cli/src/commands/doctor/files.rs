@@ -180,7 +180,7 @@ impl<'a> Directory<'a> {
             Ok(explained) => explained,
             Err(error) => return (vec![CONFIGURATION.failed(summary(&error))], Configured::default()),
         };
-        let faults = explained.faults();
+        let faults = Vec::from_iter(explained.faults().into_iter().chain(explained.unusable_seeds()));
         let mut checks: Vec<_> = faults.iter().map(|fault| CONFIGURATION.failed(fault.to_string())).collect();
         if checks.is_empty() {
             checks.push(CONFIGURATION.ok("all settings are valid"));

@@ -30,8 +30,8 @@ const SPACES_LISTED_MAX: usize = 8;
 const ADDRESSES_MAX: usize = 2;
 
 /// Node warnings that `doctor` reports as failures.
-const BROKEN: [&str; 6] =
-    ["no-room", "store-fault", "certificate-invalid", "same-identity", "diverged", "fork"];
+const BROKEN: [&str; 7] =
+    ["no-room", "store-fault", "certificate-invalid", "same-identity", "diverged", "fork", "cannot-sync"];
 
 /// Checks the store, free space and charter.
 pub(super) fn local_checks(status: &Status) -> Vec<Check> {

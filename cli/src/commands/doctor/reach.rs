@@ -30,6 +30,9 @@ const LISTENING_MAX: usize = 8;
 /// The length-prefixed multistream-select header, which both sides of a libp2p connection send first.
 const HEADER: &[u8] = b"\x13/multistream/1.0.0\n";
 
+/// The variables from which other programs take a proxy.
+const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
+
 /// The mDNS multicast group (RFC 6762).
 const MDNS_GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const MDNS_PORT: u16 = 5353;
@@ -125,7 +128,7 @@ pub(crate) fn node_egress(network: &Network, own: &Egress) -> Option<Egress> {
         Some(used) => Some(own.proxy().filter(|proxy| proxy.to_string() == *used)?.clone()),
         None => None,
     };
-    Some(Egress::new(proxy, network.dial_transports.parse().unwrap_or_default()))
+    Some(own.with(proxy, network.dial_transports.parse().unwrap_or_default()))
 }
 
 /// Probes addresses with a timeout for each.
@@ -173,14 +176,15 @@ impl Prober {
             }
             return SEED.warning(format!("{shown}: not connected; QUIC addresses cannot be probed"));
         };
-        if spot.websocket || self.egress.proxy().is_some() {
-            let through = self.egress.proxy().map(|proxy| format!(" through {proxy}")).unwrap_or_default();
+        let proxy = self.egress.proxy_for(&target.address);
+        if spot.websocket || proxy.is_some() {
+            let through = proxy.map(|proxy| format!(" through {proxy}")).unwrap_or_default();
             return match self.egress.probe(&target.address, self.time_max).await {
                 Ok(()) => SEED.ok(format!("{shown}: a node answers{through}")),
-                Err(why) if self.egress.proxy().is_some() => SEED
+                Err(why) if proxy.is_some() => SEED
                     .found(silent, format!("{shown}: {why}"))
                     .with_fix("starling config show, and the proxy's log"),
-                Err(why) => SEED.found(silent, format!("{shown}: {why}")),
+                Err(why) => self.unreachable(silent, format!("{shown}: {why}")),
             };
         }
         let why = match self.reach(&spot).await {
@@ -200,7 +204,19 @@ impl Prober {
             ),
             Answer::Failed(error) => error.to_string(),
         };
-        SEED.found(silent, format!("{shown}: {why}"))
+        self.unreachable(silent, format!("{shown}: {why}"))
+    }
+
+    /// Reports a failed direct connection, on a host that may have to use a proxy.
+    fn unreachable(&self, state: State, what: String) -> Check {
+        let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        match PROXY_VARIABLES.into_iter().find(is_set).filter(|_| self.egress.proxy().is_none()) {
+            Some(name) => SEED.found(
+                state,
+                format!("{what}; the node ignores {name}, and needs the setting proxy to use a proxy"),
+            ),
+            None => SEED.found(state, what),
+        }
     }
 
     /// Checks that the node's own TCP addresses accept connections.

@@ -68,7 +68,9 @@ fn show(explained: &Explained, out: &mut Output) -> Outcome {
 }
 
 fn check(global: &Global, settings: &Settings, out: &mut Output) -> Outcome {
-    usable(global, settings)?;
+    if let Some(fault) = usable(global, settings)?.unusable_seeds() {
+        return Err(bad_config().because(fault.to_string()));
+    }
     if out.is_json() {
         out.json(&serde_json::json!({ "ok": true }))?;
     } else {

@@ -41,6 +41,8 @@ metrics_listen = "127.0.0.1:4712"
 max_connections = 200
 memory_limit = "512MiB"
 proxy = "http://till:secret@localhost:3128"
+no_proxy = ["10.1.0.0/16", "shop.example"]
+ignore_certificate_dates = true
 dial_transports = ["tcp", "websocket"]
 "#;
 

@@ -31,6 +31,13 @@ impl Membership<'_> {
         });
     }
 
+    /// Tells a neighbour the progress of the spaces that it shares, so that it syncs if it lacks changes.
+    pub(crate) fn report_progress(&mut self, peer: AuthorKey) {
+        for space in self.spaces.values().filter(|space| space.charter.is_member(peer)) {
+            self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
+        }
+    }
+
     /// Records that a neighbour has accepted this node as a member. A leaf sends no membership view by which
     /// the neighbour could notice a missed heartbeat, so it sends one on each connection.
     pub(crate) fn on_accepted(&mut self, now: Moment, space: SpaceId, peer: AuthorKey) {

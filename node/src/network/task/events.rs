@@ -211,6 +211,7 @@ impl SwarmTask {
             self.connections_by_peer.remove(&peer);
             self.relays.on_disconnected(peer_id);
             self.pending_gossip.forget(&peer);
+            self.transfers.forget(&peer);
             self.requests.set_decompresses(peer, false);
             self.outbox.send_essential(Event::PeerDown { peer });
             if never_answered_ping && by == ClosedBy::Peer && self.early_closes.record(peer, Instant::now()) {

@@ -88,9 +88,7 @@ impl SwarmTask {
 
     fn push(&mut self, peers: &[AuthorKey], topic: Topic, payload: &Arc<[u8]>) {
         for peer in peers {
-            if !self.pushes.send(&mut self.swarm.behaviour_mut().push.inner, *peer, topic, payload) {
-                self.slow_peer(*peer, 1);
-            }
+            self.pushes.send(&mut self.swarm.behaviour_mut().push.inner, *peer, topic, payload);
         }
     }
 
@@ -207,11 +205,17 @@ impl SwarmTask {
             }
         };
         if let Some(peer) = peer::author_key(&peer) {
-            self.pushes.finish(&mut self.swarm.behaviour_mut().push.inner, peer, request);
+            let dropped = self.pushes.finish(&mut self.swarm.behaviour_mut().push.inner, peer, request);
+            if dropped > 0 {
+                self.slow_peer(peer, dropped);
+            }
         }
     }
 
     fn receive_push(&mut self, from: AuthorKey, body: &[u8]) {
+        if body.is_empty() {
+            self.transfers.on_keepalive(from, Instant::now());
+        }
         for (topic, payload) in push::messages(body) {
             if !self.topics.holds(&topic) {
                 continue;

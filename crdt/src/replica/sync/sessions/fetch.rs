@@ -27,6 +27,7 @@ impl Sessions<'_> {
         }
         let items = &self.context.spaces.get(&space)?.items;
         let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);
+        let arriving = self.long_fetches(space, goals.keys().copied());
         let peer_state = self.state.peers.get_mut(&peer)?;
         goals.retain(|key, goal| !matches!(goal, Goal::Reach(seq) if tip(*key) >= *seq));
         let rounds = Round::split_off(&mut goals).into_iter();
@@ -35,14 +36,27 @@ impl Sessions<'_> {
         goals.retain(|key, goal| {
             let by = self.state.fetching.get(&(space, *key)).copied();
             let is_in_flight = matches!(goal, Goal::Reach(_)) && by == Some(peer);
-            let elsewhere = by.is_some_and(|by| by != peer);
-            !is_in_flight && (!elsewhere || !peer_state.defer(self.context.now, (space, *key)))
+            let elsewhere = by.filter(|by| *by != peer);
+            !is_in_flight
+                && elsewhere.is_none_or(|by| {
+                    !peer_state.defer(self.context.now, (space, *key), arriving.contains(&by))
+                })
         });
         if goals.is_empty() {
             return None;
         }
         let rest = split_off_from(&mut goals, FETCH_WANTS_MAX);
         self.fetch_page(peer, space, [goals, rest], None)
+    }
+
+    /// The peers from which one of these items is arriving in a large response.
+    fn long_fetches(&self, space: SpaceId, items: impl Iterator<Item = ItemKey>) -> Vec<AuthorKey> {
+        let mut peers =
+            Vec::from_iter(items.filter_map(|key| self.state.fetching.get(&(space, key)).copied()));
+        peers.sort_unstable();
+        peers.dedup();
+        peers.retain(|by| self.state.peers.get(by).is_some_and(|by| by.has_long_fetch(self.context.now)));
+        peers
     }
 
     /// Builds the request for a round's next page. At the end of the round, plans a fetch of the remainder.
@@ -53,12 +67,13 @@ impl Sessions<'_> {
         mut round: Box<Round>,
     ) -> Option<(InFlight, Request)> {
         let items = &self.context.spaces.get(&space).filter(|_| !self.is_quota_exhausted(space))?.items;
-        let peer_state = self.state.peers.get_mut(&peer)?;
         // A document's items depend on each other, so skip the round while any of them is being fetched.
         if let Some(first) = round.first()
             && let Some((item, by)) = self.state.fetching.range((space, first.first_of_document())..).next()
             && (item.0, item.1.document()) == (space, first.document())
-            && (*by == peer || peer_state.defer(self.context.now, *item))
+            && let is_arriving =
+                self.state.peers.get(by).is_some_and(|by| by.has_long_fetch(self.context.now))
+            && (*by == peer || self.state.peers.get_mut(&peer)?.defer(self.context.now, *item, is_arriving))
         {
             return None;
         }
@@ -69,7 +84,7 @@ impl Sessions<'_> {
                 return self.fetch_page(peer, space, [page, Goals::new()], Some(round));
             }
         }
-        peer_state.tasks.push_back(Task::Fetch { space, goals: round.rest() });
+        self.state.peers.get_mut(&peer)?.tasks.push_back(Task::Fetch { space, goals: round.rest() });
         None
     }
 

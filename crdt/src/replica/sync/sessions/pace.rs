@@ -1,22 +1,24 @@
 //! Per-peer fetch pacing: adapts the response size to the link, and orders spaces by their recent losses.
 //!
-//! A response is lost unless all of it arrives before the shell's timeout. The size therefore starts small, doubles
-//! while responses are fast and halves after a loss.
+//! A response delays the confirmations behind it, and is lost whole if the connection breaks. The size therefore starts
+//! small, doubles while responses are fast, and halves after a slow or lost one.
 //!
-//! A single change may be too large for the link at any response size. The peer sends it last, and its space is
-//! reconciled after all others, so that it blocks nothing else.
+//! A single change may exceed the size. The peer sends it last, and a space with a lost response is reconciled after
+//! all others, so that it blocks nothing else.
 
 use std::time::Duration;
 
 use crate::id::SpaceId;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
 
-/// Initial response size. It takes 16 s at 64 kbit/s, within the shell's 20 s timeout.
+/// Initial response size. It takes 16 s at 64 kbit/s.
 const FIRST_BYTES: usize = CHUNK_BYTES / 4;
 /// Minimum response size, enough for a few small changes.
 const LEAST_BYTES: usize = 4 * 1024;
-/// Latency up to which a response counts as fast: one twice as large would arrive in time, even alongside another.
+/// Latency up to which a response counts as fast.
 const FAST: Duration = Duration::from_secs(4);
+/// Latency above which the size halves. A peer before 0.4.0 abandons a response after 20 s.
+const SLOW: Duration = Duration::from_secs(16);
 /// Fast responses needed before the size doubles, so that a breaking link loses no more than it has delivered.
 const FAST_ANSWERS: u32 = 2;
 
@@ -52,6 +54,8 @@ impl Pace {
         if self.fast == FAST_ANSWERS {
             self.bytes = CHUNK_BYTES.min(self.bytes * 2);
             self.fast = 0;
+        } else if time > SLOW {
+            self.bytes = LEAST_BYTES.max(self.bytes / 2);
         }
     }
 
@@ -83,17 +87,15 @@ mod tests {
     #[test]
     fn the_response_size_adapts_to_any_link_speed() {
         for bytes_per_second in [250, 1_000, 4_000, 16_000, 64_000, 1_000_000] {
-            let (mut pace, mut last_lost) = (Pace::default(), 0);
+            let mut pace = Pace::default();
             for answer in 1..=100 {
                 let time = Duration::from_millis(pace.bytes as u64 * 1_000 / bytes_per_second);
-                if time < Duration::from_secs(20) {
-                    pace.on_full_response(time);
-                } else {
-                    pace.lost(SPACES[0]);
-                    last_lost = answer;
-                }
+                assert!(
+                    answer <= 5 || time.as_secs() < 20,
+                    "answer {answer} at {bytes_per_second} bytes a second"
+                );
+                pace.on_full_response(time);
             }
-            assert!(last_lost <= 5, "answer {last_lost} was lost at {bytes_per_second} bytes a second");
             assert_eq!(pace.is_at_max(), bytes_per_second == 1_000_000);
         }
     }

@@ -22,6 +22,7 @@ const OFFERED_GOALS_MAX: usize = 65_536;
 const REFUSED_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// Time for which an item is left to the peer that is already fetching it. Equal to the shell's request timeout.
+/// It starts again while a fetch has lasted longer, which the shell allows only with progress, and only for minutes.
 /// Without a limit, a peer could block an item by offering it and never sending it.
 const DEFERRAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of deferred items per peer, enough for every fetch that can be in flight. Further items are not
@@ -160,9 +161,19 @@ impl Peer {
         self.refused.get(&item).is_some_and(|(refused, until)| seq <= *refused && now < *until)
     }
 
+    /// Returns true if a fetch has outlasted the shell's timeout, so that a large response must be arriving.
+    pub(super) fn has_long_fetch(&self, now: Moment) -> bool {
+        self.in_flight
+            .values()
+            .any(|request| matches!(request, InFlight::Fetch { at, .. } if now > *at + DEFERRAL_TIMEOUT))
+    }
+
     /// Returns true if an item that another peer is fetching should be deferred. If so, schedules a session with this
-    /// peer for when the deferral expires.
-    pub(super) fn defer(&mut self, now: Moment, item: (SpaceId, ItemKey)) -> bool {
+    /// peer for when the deferral expires. `is_arriving` is that peer's [`Self::has_long_fetch`].
+    pub(super) fn defer(&mut self, now: Moment, item: (SpaceId, ItemKey), is_arriving: bool) -> bool {
+        if is_arriving {
+            self.deferred.remove(&item);
+        }
         if self.deferred.len() >= DEFERRED_ITEMS_MAX && !self.deferred.contains_key(&item) {
             return false;
         }
