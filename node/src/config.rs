@@ -36,7 +36,7 @@ pub use size::{ByteSize, ByteSizeError};
 pub const CONFIG_FILE: &str = "starling.toml";
 
 /// Maximum length of a Unix socket path, in bytes (`sockaddr_un` without the terminating zero).
-pub const SOCKET_PATH_BYTES_MAX: usize = 107;
+pub const SOCKET_PATH_BYTES_MAX: usize = crate::platform::SOCKET_PATH_BYTES_MAX;
 
 /// Maximum length of a node name, in bytes. The name must fit in a heartbeat.
 pub const NAME_BYTES_MAX: usize = starling_crdt::limits::LABEL_BYTES_MAX;
@@ -232,7 +232,7 @@ pub struct Config {
     /// TCP address for the API, in addition to the socket. Default: none. A non-loopback address needs TLS: see
     /// [`Extras`].
     pub http: Option<HttpAddress>,
-    /// The API's socket. Default: `<data-dir>/api.sock`. At most 107 bytes, which is the kernel's limit.
+    /// The API's socket. Default: `<data-dir>/api.sock`. At most 107 bytes, or 103 on macOS, which is the kernel's limit.
     pub api_socket: PathBuf,
     /// Group (name or number) that may use the socket besides its owner. Default: none, mode 0600.
     pub api_socket_group: Option<String>,

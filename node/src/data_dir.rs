@@ -41,6 +41,19 @@ pub(crate) fn free_bytes(directory: &Path) -> Option<u64> {
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
+/// Returns true if the directory's disk has room for a commit, and takes a write.
+pub(crate) fn is_writable(directory: &Path) -> bool {
+    /// The room that the store needs after a full disk.
+    const ROOM_BYTES: u64 = 4 << 20;
+
+    let path = directory.join(".write-test");
+    let has_room = free_bytes(directory).is_none_or(|free| free >= ROOM_BYTES);
+    let is_written =
+        has_room && std::fs::write(&path, [1]).and_then(|()| std::fs::File::open(&path)?.sync_all()).is_ok();
+    std::fs::remove_file(&path).ok();
+    is_written
+}
+
 /// Atomically and durably replaces a file that only its owner may read.
 pub(crate) fn replace_file(
     directory: &Path,

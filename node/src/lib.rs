@@ -19,6 +19,7 @@ mod memory;
 pub mod metrics;
 pub mod network;
 pub mod node;
+mod platform;
 mod recovery;
 mod runtime;
 pub mod service;

@@ -50,7 +50,10 @@ impl MemoryBudget {
     /// Divides `limit`, which defaults to the memory of the cgroup or the host. A document cache of other than the default
     /// size keeps its size.
     pub(crate) fn new(limit: Option<ByteSize>, documents: ByteSize) -> Self {
-        let limit = limit.map(ByteSize::bytes).or_else(|| available(Path::new("/"))).unwrap_or(u64::MAX);
+        let limit = limit
+            .map(ByteSize::bytes)
+            .or_else(|| available(Path::new("/"), crate::platform::host_memory))
+            .unwrap_or(u64::MAX);
         let caches = CACHES_BYTES.min(limit.saturating_sub(PROGRAM_BYTES + WORK_BYTES) / 2);
         let scaled = |full: u64| (full * caches / CACHES_BYTES).max(CACHE_BYTES_MIN);
         let documents =
@@ -80,10 +83,10 @@ pub(crate) fn resident() -> Option<u64> {
 }
 
 /// The least of the host's memory and the limits of this process's cgroup and its ancestors. `root` is that of the file
-/// system.
-fn available(root: &Path) -> Option<u64> {
+/// system. `host` is asked only without `/proc/meminfo`, which some containers adjust to their limit.
+fn available(root: &Path, host: impl FnOnce() -> Option<u64>) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let mut limits = Vec::from_iter(kib_field(&root.join("proc/meminfo"), "MemTotal:"));
+    let mut limits = Vec::from_iter(kib_field(&root.join("proc/meminfo"), "MemTotal:").or_else(host));
     for (controllers, group) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
         let (mount, files): (_, &[&str]) = match controllers {
             "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
@@ -142,6 +145,14 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
+    fn the_hosts_memory_is_known_without_proc() {
+        let root = tempfile::tempdir().expect("a directory");
+        let limit = available(root.path(), crate::platform::host_memory);
+        assert!(limit.is_some_and(|bytes| (64 * MIB..1 << 50).contains(&bytes)), "{limit:?}");
+    }
+
+    #[test]
     fn the_default_is_the_lowest_limit_of_the_host_and_the_cgroups() {
         let host = ("proc/meminfo", "MemFree: 1 kB\nMemTotal:   1000 kB\n");
         let service = ("proc/self/cgroup", "0::/a.slice/b:c.service\n");
@@ -165,7 +176,7 @@ mod tests {
                     .and_then(|()| fs::write(&path, text))
                     .expect("a file");
             }
-            assert_eq!(available(root.path()), expected, "{files:?}");
+            assert_eq!(available(root.path(), || None), expected, "{files:?}");
         }
     }
 }

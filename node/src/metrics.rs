@@ -116,6 +116,7 @@ struct Instruments {
     log_lines_dropped: Counter,
     store_faulted: LastEvent<()>,
     store_fault_logged: LastEvent<()>,
+    last_commit_failed: std::sync::atomic::AtomicBool,
     conflicted: Gauge,
     built_bytes: Gauge,
     index_bytes: Gauge,
@@ -200,6 +201,7 @@ impl Metrics {
             log_lines_dropped: registered!("log_lines_dropped", Counter::default()),
             store_faulted: LastEvent::default(),
             store_fault_logged: LastEvent::default(),
+            last_commit_failed: false.into(),
             conflicted: registered!("conflicted_documents", Gauge::default()),
             built_bytes: registered!("documents_built_bytes", Gauge::default()),
             index_bytes: registered!("index_bytes", Gauge::default()),
@@ -379,6 +381,15 @@ impl Metrics {
     #[must_use]
     pub fn store_fault_age(&self) -> Option<Duration> {
         self.0.store_faulted.last().map(|(ago, ())| ago)
+    }
+
+    pub(crate) fn set_commits_fail(&self, fail: bool) {
+        self.0.last_commit_failed.store(fail, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Returns true from a failed commit until the disk takes a write again.
+    pub(crate) fn commits_fail(&self) -> bool {
+        self.0.last_commit_failed.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     pub(crate) fn conflicted_documents(&self, count: usize) {

@@ -11,7 +11,7 @@ use super::Bootstrap;
 const INIT_FILE: &str = "bootstrap";
 
 /// Lists a directory's secrets, sorted: its files, and the file `bootstrap` in each subdirectory. Names that start with a
-/// dot are skipped, such as the temporary files of a copy.
+/// dot are skipped, such as the temporary files of a copy, and so is `lost+found`.
 ///
 /// # Errors
 /// If the directory cannot be listed.
@@ -19,7 +19,7 @@ pub fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if entry.file_name().as_encoded_bytes().starts_with(b".") {
+        if entry.file_name().as_encoded_bytes().starts_with(b".") || entry.file_name() == "lost+found" {
             continue;
         }
         let path = entry.path();

@@ -50,6 +50,7 @@ impl<S: Store> Store for TimedStore<S> {
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         let began = Instant::now();
         let outcome = self.store.commit(batch);
+        self.metrics.set_commits_fail(outcome.is_err());
         // Exclude failed commits, which would distort the latency histogram.
         if outcome.is_ok() {
             self.metrics.commit(began.elapsed());

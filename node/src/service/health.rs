@@ -98,10 +98,15 @@ impl Service {
     }
 
     /// Succeeds if the node has [joined](Self::joined), and no space awaits its first sync since a join or a restore.
-    /// A fleet's first host awaits none.
+    /// A fleet's first host awaits none. It fails while commits fail, because the node then takes no changes.
     pub async fn synced(&self) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Reader, Target::Any)?;
         let spaces = monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces;
+        if node.host.writes_fail().await {
+            let problem =
+                starling_api::Problem::new(starling_api::Code::Busy, "this node cannot write to its disk");
+            return Err(problem.with_hint("`starling doctor` shows why").into());
+        }
         node.freshness().check(Ready::Synced, &spaces).await
     }
 

@@ -62,6 +62,20 @@ impl Host {
         data_dir::free_bytes(&self.data_dir)
     }
 
+    /// Returns true if commits fail. A node that a load balancer avoids may get no further write, so after a pause this
+    /// tests the disk itself.
+    pub(super) async fn writes_fail(&self) -> bool {
+        const PAUSE: std::time::Duration = std::time::Duration::from_secs(10);
+
+        if self.metrics.commits_fail() && self.metrics.store_fault_age().is_some_and(|age| age >= PAUSE) {
+            let directory = self.data_dir.clone();
+            if tokio::task::spawn_blocking(move || data_dir::is_writable(&directory)).await.unwrap_or(false) {
+                self.metrics.set_commits_fail(false);
+            }
+        }
+        self.metrics.commits_fail()
+    }
+
     /// A host without a data directory that never stops.
     #[cfg(test)]
     pub(super) fn for_test() -> Self {

@@ -4,7 +4,7 @@ use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 
-use rustix::fs::{XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr};
+use rustix::fs::{Mode, Stat, XattrFlags, fchmod, fgetxattr, flistxattr, fremovexattr, fsetxattr};
 
 const ACL: &[u8] = b"system.posix_acl_access";
 /// Linux's limit on an extended attribute, and on the list of their names.
@@ -61,17 +61,20 @@ impl Access {
     }
 
     /// Gives an empty new file the access of the one that it replaces, and then these settings.
-    pub(super) fn apply(self, new: &File, old: Option<&(Metadata, Option<File>)>) -> io::Result<()> {
-        if let Some((metadata, file)) = old {
+    pub(super) fn apply(self, new: &File, old: Option<&(Stat, Option<File>)>) -> io::Result<()> {
+        if let Some((stat, file)) = old {
             // Only root can keep another user's ownership.
-            let _ = fchown(new, Some(metadata.uid()), Some(metadata.gid()));
+            let _ = fchown(new, Some(stat.st_uid), Some(stat.st_gid));
             file.iter().try_for_each(|old| copy_attributes(old, new))?;
         }
         if self.owner.user.is_some() || self.owner.group.is_some() {
             fchown(new, self.owner.user, self.owner.group)?;
         }
-        let mode = self.mode.or(old.map(|(metadata, _)| metadata.mode() & 0o777));
-        mode.map_or(Ok(()), |mode| new.set_permissions(Permissions::from_mode(mode)))
+        match (self.mode, old) {
+            (Some(mode), _) => new.set_permissions(Permissions::from_mode(mode)),
+            (None, Some((stat, _))) => Ok(fchmod(new, Mode::from_raw_mode(stat.st_mode & 0o777))?),
+            (None, None) => Ok(()),
+        }
     }
 }
 

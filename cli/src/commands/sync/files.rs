@@ -259,11 +259,10 @@ impl Files {
             }
         }
         let ((parent, name), new) = (self.parent(path)?, format!("{}.new", self.record_name));
-        let old = open(&parent, name, OFlags::PATH)
-            .and_then(|old| old.metadata())
+        let old = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
             .ok()
-            .filter(fs::Metadata::is_file);
-        let old = old.map(|metadata| (metadata, open(&parent, name, OFlags::RDONLY).ok()));
+            .filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
+        let old = old.map(|stat| (stat, open(&parent, name, OFlags::RDONLY).ok()));
         // Nobody may open the file before it has its final mode.
         let first_mode = if old.is_some() || access.mode.is_some() { 0o600 } else { 0o666 };
         replace_file(&parent, (new.as_ref(), name.as_ref()), Mode::from_raw_mode(first_mode), |file| {

@@ -1,0 +1,41 @@
+//! The system calls that differ between Linux and macOS.
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::{abstract_socket, host_memory};
+#[cfg(not(target_os = "linux"))]
+pub(crate) use other::{abstract_socket, host_memory};
+
+/// The size of `sun_path`, less its terminating zero.
+pub(crate) const SOCKET_PATH_BYTES_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103 };
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::io;
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::SocketAddr;
+
+    pub(crate) fn abstract_socket(name: &[u8]) -> io::Result<SocketAddr> {
+        SocketAddr::from_abstract_name(name)
+    }
+
+    /// The host's memory in bytes. It needs no `/proc/meminfo`, which a service's sandbox may hide.
+    pub(crate) fn host_memory() -> Option<u64> {
+        let info = rustix::system::sysinfo();
+        u64::try_from(u128::from(info.totalram) * u128::from(info.mem_unit)).ok()
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod other {
+    use std::io;
+    use std::os::unix::net::SocketAddr;
+
+    pub(crate) fn abstract_socket(_: &[u8]) -> io::Result<SocketAddr> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "abstract sockets exist only on Linux"))
+    }
+
+    /// Unknown, so only `memory_limit` sets a limit.
+    pub(crate) fn host_memory() -> Option<u64> {
+        None
+    }
+}
