@@ -1,9 +1,9 @@
 //! The system calls that differ between Linux and macOS.
 
 #[cfg(target_os = "linux")]
-pub(crate) use linux::{abstract_socket, host_memory};
+pub(crate) use linux::{abstract_socket, host_memory, set_stall_timeout};
 #[cfg(not(target_os = "linux"))]
-pub(crate) use other::{abstract_socket, host_memory};
+pub(crate) use other::{abstract_socket, host_memory, set_stall_timeout};
 
 /// The size of `sun_path`, less its terminating zero.
 pub(crate) const SOCKET_PATH_BYTES_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103 };
@@ -13,9 +13,16 @@ mod linux {
     use std::io;
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::SocketAddr;
+    use std::time::Duration;
+
+    use tokio::net::TcpListener;
 
     pub(crate) fn abstract_socket(name: &[u8]) -> io::Result<SocketAddr> {
         SocketAddr::from_abstract_name(name)
+    }
+
+    pub(crate) fn set_stall_timeout(listener: &TcpListener, timeout: Duration) -> io::Result<()> {
+        socket2::SockRef::from(listener).set_tcp_user_timeout(Some(timeout))
     }
 
     /// The host's memory in bytes. It needs no `/proc/meminfo`, which a service's sandbox may hide.
@@ -29,9 +36,17 @@ mod linux {
 mod other {
     use std::io;
     use std::os::unix::net::SocketAddr;
+    use std::time::Duration;
+
+    use tokio::net::TcpListener;
 
     pub(crate) fn abstract_socket(_: &[u8]) -> io::Result<SocketAddr> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "abstract sockets exist only on Linux"))
+    }
+
+    /// There is no `TCP_USER_TIMEOUT`, so the system's own timeouts apply.
+    pub(crate) fn set_stall_timeout(_: &TcpListener, _: Duration) -> io::Result<()> {
+        Ok(())
     }
 
     /// Unknown, so only `memory_limit` sets a limit.

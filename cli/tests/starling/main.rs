@@ -61,6 +61,7 @@ mod screens;
 mod sql;
 mod stopped;
 mod storage_full;
+#[cfg(target_os = "linux")]
 mod supervised;
 mod sync;
 mod targets;

@@ -192,9 +192,7 @@ pub(super) async fn tcp(address: SocketAddr) -> Result<TcpListener, ListenError>
 
 /// Sets `TCP_USER_TIMEOUT` on the listener. Accepted connections inherit it.
 pub(super) fn close_stalled_connections(listener: &TcpListener) {
-    if let Err(error) =
-        socket2::SockRef::from(listener).set_tcp_user_timeout(Some(super::limits::STALL_TIME_MAX))
-    {
+    if let Err(error) = crate::platform::set_stall_timeout(listener, super::limits::STALL_TIME_MAX) {
         tracing::warn!(event = "api_accept_failed", %error, "cannot set a timeout for stalled API connections");
     }
 }
@@ -300,6 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg(target_os = "linux")]
     async fn accepted_connections_have_the_stall_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         close_stalled_connections(&listener);

@@ -35,7 +35,6 @@ pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
         ("group.disk.sync", groups().any(|group| group.disk.sync != crate::scenario::Disk::default().sync)),
         ("network.duplicate", links().any(|link| link.duplicate > Some(0.0))),
         ("network.reorder", links().any(|link| link.reorder > Some(0.0))),
-        ("systems other than Linux", !cfg!(target_os = "linux")),
     ];
     found.extend(settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()));
     found.extend(extensions::keys_in(&loaded.toml).into_iter().filter(|key| {
