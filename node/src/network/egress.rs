@@ -224,7 +224,9 @@ impl Egress {
             if self.uses_small_segments.load(Ordering::Relaxed) {
                 SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
             }
-            socket.connect(address).await
+            let stream = socket.connect(address).await?;
+            crate::platform::limit_unsent_bytes(&stream, super::limits::UNSENT_BYTES_MAX);
+            Ok(stream)
         });
         super::names::first_to_connect(attempts).await
     }

@@ -86,6 +86,10 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of a request whatever the progress. A link of 16 kbit/s carries the largest change within it.
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 
+/// Maximum unsent bytes in a TCP socket. Pings and confirmations wait behind them, for 2 s at 64 kbit/s. Data that is
+/// sent and not yet acknowledged does not count.
+pub(super) const UNSENT_BYTES_MAX: u32 = 16 * 1024;
+
 /// Maximum dials in progress. Further dials fail with "too many".
 pub(super) const DIALS_MAX: usize = 64;
 /// Maximum addresses per dial. The rest are ignored.

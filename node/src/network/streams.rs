@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::address::{TransportKind, is_relayed};
 use super::egress::{Egress, Stream};
-use super::limits::OPEN_TIMEOUT;
+use super::limits::{OPEN_TIMEOUT, UNSENT_BYTES_MAX};
 use super::websocket::MESSAGE_BYTES_MAX;
 
 pub(super) struct Streams {
@@ -28,7 +28,10 @@ impl Streams {
         let tcp = || {
             let totals = egress.totals.clone();
             let plain = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-            plain.map(move |stream, _| Box::pin(totals.counted(stream)) as Stream)
+            plain.map(move |stream, _| {
+                crate::platform::limit_unsent_bytes(&stream.0, UNSENT_BYTES_MAX);
+                Box::pin(totals.counted(stream)) as Stream
+            })
         };
         let mut websocket = websocket::Config::new(tcp());
         websocket.set_max_data_size(MESSAGE_BYTES_MAX);
