@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes every figure of docs/performance.md, with one build of the profile that the packages use. It takes about two hours.
+# Takes every figure of docs/reference/performance.md, with one build of the profile that the packages use. It takes about two hours.
 #
 #     docs/performance.sh [SECTION...]
 #

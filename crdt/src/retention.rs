@@ -11,7 +11,7 @@
 //!   *overdue*: it is saved as an edit, which `readmit` can apply again.
 //!
 //! `cut` makes a baseline, `check` compares one with this node's history, and `plan` installs it or applies an erasure.
-//! See `docs/decisions/0078-retention.md`.
+//! See `docs/internals/decisions/0078-retention.md`.
 
 mod baseline;
 mod check;

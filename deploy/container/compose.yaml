@@ -1,4 +1,4 @@
-# Three nodes in one space. docs/deployment.md shows how to build the image and create the secret.
+# Three nodes in one space. docs/operate/install.md shows how to build the image and create the secret.
 name: starling
 
 x-node: &node

@@ -1,4 +1,4 @@
-# Three nodes in one space. docs/deployment.md shows how to build the image and create the secret.
+# Three nodes in one space. docs/operate/install.md shows how to build the image and create the secret.
 # Use `kubectl apply --server-side`: a client-side apply confuses the TCP and UDP entries of port 4710.
 apiVersion: v1
 kind: Service

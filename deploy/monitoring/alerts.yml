@@ -1,4 +1,4 @@
-# Prometheus alerts for a scrape job named "starling". Runbooks are in docs/monitoring.md.
+# Prometheus alerts for a scrape job named "starling". Runbooks are in docs/operate/monitoring.md.
 groups:
   - name: starling
     rules:
@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is down or not responding"
-          runbook: docs/monitoring.md#starlingdown
+          runbook: docs/operate/monitoring.md#starlingdown
       - alert: StarlingIsolated
         expr: >-
           (starling_members{state="alive"} == 0
@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot reach any other member"
-          runbook: docs/monitoring.md#starlingisolated
+          runbook: docs/operate/monitoring.md#starlingisolated
       - alert: StarlingMembersAway
         expr: >-
           max by (job) (starling_members{state="away"}
@@ -27,88 +27,88 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Members of the fleet are unreachable"
-          runbook: docs/monitoring.md#starlingmembersaway
+          runbook: docs/operate/monitoring.md#starlingmembersaway
       - alert: StarlingReplicationLag
         expr: starling_replication_lag_changes > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not catching up"
-          runbook: docs/monitoring.md#starlingreplicationlag
+          runbook: docs/operate/monitoring.md#starlingreplicationlag
       - alert: StarlingSiteBehind
         expr: max by (job) (starling_warnings{code=~"falling-behind|cannot-sync"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A host is connected, but does not catch up"
-          runbook: docs/monitoring.md#starlingsitebehind
+          runbook: docs/operate/monitoring.md#starlingsitebehind
       - alert: StarlingWritesFailing
         expr: starling_warnings{code=~"no-room|space-full|store-fault"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot store writes"
-          runbook: docs/monitoring.md#starlingwritesfailing
+          runbook: docs/operate/monitoring.md#starlingwritesfailing
       - alert: StarlingStorageLow
         expr: starling_warnings{code=~"low-room|space-filling|log-filling"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is running out of storage"
-          runbook: docs/monitoring.md#starlingstoragelow
+          runbook: docs/operate/monitoring.md#starlingstoragelow
       - alert: StarlingMemoryLow
         expr: starling_warnings{code="low-memory"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not fit in its memory limit"
-          runbook: docs/monitoring.md#starlingmemorylow
+          runbook: docs/operate/monitoring.md#starlingmemorylow
       - alert: StarlingIntegrity
         expr: starling_warnings{code=~"fork|diverged|same-identity"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found a cloned key or inconsistent history"
-          runbook: docs/monitoring.md#starlingintegrity
+          runbook: docs/operate/monitoring.md#starlingintegrity
       - alert: StarlingCertificateInvalid
         expr: starling_warnings{code="certificate-invalid"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} serves a TLS certificate that has expired or is not valid yet"
-          runbook: docs/monitoring.md#starlingcertificateinvalid
+          runbook: docs/operate/monitoring.md#starlingcertificateinvalid
       - alert: StarlingCertificateRenewal
         expr: starling_warnings{code=~"certificate-expiring|certificate-not-reloaded"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs a new TLS certificate ({{ $labels.code }})"
-          runbook: docs/monitoring.md#starlingcertificaterenewal
+          runbook: docs/operate/monitoring.md#starlingcertificaterenewal
       - alert: StarlingNotJoined
         expr: starling_warnings{code=~"not-joined|revoked|bad-bootstrap"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not a member of its space"
-          runbook: docs/monitoring.md#starlingnotjoined
+          runbook: docs/operate/monitoring.md#starlingnotjoined
       - alert: StarlingRecoveryNeeded
         expr: starling_warnings{code=~"hidden-changes|late-changes|struck|prune-refused|partly-rotated|prune-invalid|prune-withdrawn"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.code }} after a removal, a fork or a prune"
-          runbook: docs/monitoring.md#starlingrecoveryneeded
+          runbook: docs/operate/monitoring.md#starlingrecoveryneeded
       - alert: StarlingNotForgetting
         expr: starling_warnings{code=~"no-keeper|erase-pending"} > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps data that should be gone ({{ $labels.code }})"
-          runbook: docs/monitoring.md#starlingnotforgetting
+          runbook: docs/operate/monitoring.md#starlingnotforgetting
       - alert: StarlingNotSynced
         expr: starling_warnings{code="not-synced"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not synced since it joined or was restored"
-          runbook: docs/monitoring.md#starlingnotsynced
+          runbook: docs/operate/monitoring.md#starlingnotsynced

@@ -1,4 +1,4 @@
-//! Prints `docs/metrics.md`.
+//! Prints `docs/reference/metrics.md`.
 
 fn main() {
     print!("{}", starling_node::metrics::table::reference());

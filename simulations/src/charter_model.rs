@@ -6,7 +6,7 @@
 //! - The properties that must hold (`properties`).
 //! - An exhaustive search of the histories that a family of behaviours can produce (`search`, `families`).
 //!
-//! `docs/charter-rules.md` specifies the rules and defines the terms. `docs/decisions/` has the counterexamples that
+//! `docs/internals/charter-rules.md` specifies the rules and defines the terms. `docs/internals/decisions/` has the counterexamples that
 //! the search found.
 //!
 //! Signatures, hashes, encodings, networks and Automerge operations are not modelled. Records carry small numbers

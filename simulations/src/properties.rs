@@ -1,4 +1,4 @@
-//! Checkers for the invariants, numbered as in `docs/architecture.md`.
+//! Checkers for the invariants, numbered as in `docs/internals/architecture.md`.
 //!
 //! Each is a plain function of the observations of the oracle and the world. It shares no code with the core, and has a
 //! test in which it fails. Properties 6 and 15 are tested with injected defects.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures fleets of real Starling processes with the `wan` profile. docs/performance.md describes the method.
+"""Measures fleets of real Starling processes with the `wan` profile. docs/reference/performance.md describes the method.
 
 Exits with 1 if a required figure is missed. With loss or delay, the figures are only reported.
 """

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the traffic of leaves with the `metered` or `leaf` profile, behind NAT. docs/performance.md describes the method.
+"""Measures the traffic of leaves with the `metered` or `leaf` profile, behind NAT. docs/reference/performance.md describes the method.
 
 Exits with 1 if a required figure is missed.
 """

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures two hubs with one space for each site, and shops behind NAT. docs/performance.md describes the method.
+"""Measures two hubs with one space for each site, and shops behind NAT. docs/reference/performance.md describes the method.
 
 Exits with 1 if a required figure is missed. Targets are only reported.
 """

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks a shop that can reach nothing but Squid, and a hub behind nginx on port 443, in network namespaces.
 
-Needs root and Debian's squid, nginx, openssl, iproute2 and nftables. nginx has the configuration of docs/networks.md.
+Needs root and Debian's squid, nginx, openssl, iproute2 and nftables. nginx has the configuration of docs/operate/networks.md.
 """
 
 import re
@@ -99,7 +99,7 @@ class Office:
         self.serve("proxy", 3128, "squid", "-N", "-f", str(self.root / "squid.conf"))
 
     def start_nginx(self) -> None:
-        [server] = re.findall(r"```nginx\n(.*?)```", (TOOLS.parent / "docs/networks.md").read_text(), re.DOTALL)
+        [server] = re.findall(r"```nginx\n(.*?)```", (TOOLS.parent / "docs/operate/networks.md").read_text(), re.DOTALL)
         server = server.replace("/etc/nginx/tls", str(self.root))
         (self.root / "nginx.conf").write_text(f"daemon off; pid nginx.pid; events {{}} http {{ access_log off; {server} }}")
         self.serve("hub", 443, "nginx", "-p", str(self.root), "-e", "nginx.log", "-c", "nginx.conf")

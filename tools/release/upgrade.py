@@ -2,7 +2,7 @@
 
 Usage: upgrade.py OLD_BINARY NEW_BINARY
 
-OLD_BINARY is any release. The procedures come from docs/upgrading.md.
+OLD_BINARY is any release. The procedures come from docs/operate/upgrading.md.
 Every other command uses the old CLI. No acknowledged write may be lost, and no node
 may record a protocol violation against another.
 """
@@ -21,7 +21,7 @@ from nodes import Node, free_loopback_address, until
 
 TIMEOUT_SECONDS = 60
 COMMAND_TIMEOUT_SECONDS = 120
-GUIDE = Path(__file__).resolve().parents[2] / "docs/upgrading.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/operate/upgrading.md"
 NODES = 4
 WRITES_PER_STAGE = 10
 

@@ -1,4 +1,4 @@
-//! Checks that every log line has a stable event name, and that `docs/events.md` lists them all.
+//! Checks that every log line has a stable event name, and that `docs/reference/events.md` lists them all.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ fn every_event_of_the_node_is_listed_and_the_other_way_round() {
         }
     }
     assert_eq!(complaints, Vec::<String>::new());
-    assert_eq!(logged, listed(include_str!("../../../docs/events.md")));
+    assert_eq!(logged, listed(include_str!("../../../docs/reference/events.md")));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Runs the Rust client's examples and the curl commands of `docs/api.md` against real nodes.
+//! Runs the Rust client's examples and the curl commands of `docs/reference/api.md` against real nodes.
 
 use std::ops::ControlFlow;
 use std::process::{Command, Stdio};
@@ -131,7 +131,7 @@ fn the_curl_lines_of_the_api_guide_do_what_they_say() {
     }
     let directory = tempfile::tempdir().expect("a directory");
     let node = Node::start(directory.path(), &["--name", "one"]);
-    let script = commands(include_str!("../../../docs/api.md"));
+    let script = commands(include_str!("../../../docs/reference/api.md"));
     assert!(script.matches("api ").count() > 12, "{script}");
     let mut command = Command::new("timeout");
     command.args(["50", "bash", "-euxo", "pipefail", "-c", &script]);

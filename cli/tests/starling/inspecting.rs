@@ -1,4 +1,4 @@
-//! Runs every command of `docs/inspecting.md` in order, on a terminal against a real fleet, and compares the output
+//! Runs every command of `docs/operate/inspecting.md` in order, on a terminal against a real fleet, and compares the output
 //! with the guide.
 
 pub mod expected_output;
@@ -13,7 +13,7 @@ use crate::top::Terminal;
 use expected_output::Hashes;
 use fleet::Fleet;
 
-const GUIDE: &str = include_str!("../../../docs/inspecting.md");
+const GUIDE: &str = include_str!("../../../docs/operate/inspecting.md");
 
 /// Maximum questions in the guide, to keep it short.
 const QUESTIONS_MAX: usize = 12;

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operating.md` in order, in one shell.
+//! Runs the commands of `docs/operate/operating.md` in order, in one shell.
 
 use crate::support;
 use std::path::Path;
@@ -20,7 +20,7 @@ fn commands(guide: &str) -> String {
 #[test]
 fn every_command_of_the_guide_works() {
     let home = tempfile::tempdir().expect("a directory");
-    let script = commands(include_str!("../../../docs/operating.md"));
+    let script = commands(include_str!("../../../docs/operate/operating.md"));
     assert!(script.lines().count() > 25, "{script}");
     let program = Path::new(env!("CARGO_BIN_EXE_starling")).parent().expect("a directory").to_owned();
     let path = std::env::var("PATH").expect("a path");

@@ -9,7 +9,7 @@ use crate::retention::{TIMEOUT, ask, connect, json, text, warning};
 use crate::schema::fits;
 use crate::support::{Node, run_with_input, until};
 
-const GUIDE: &str = include_str!("../../../docs/removing-hosts.md");
+const GUIDE: &str = include_str!("../../../docs/operate/removing-hosts.md");
 
 fn start(home: &Path, directory: &str, name: &str) -> Node {
     Node::start(&home.join(directory), &["--name", name])

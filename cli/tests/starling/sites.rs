@@ -1,4 +1,4 @@
-//! Runs `docs/sites.md` exactly as printed, and tests the commands that work across spaces.
+//! Runs `docs/operate/sites.md` exactly as printed, and tests the commands that work across spaces.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::retention::{ask, connect, warning};
 use crate::support::{Node, Ran, run_with_input, starling, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const GUIDE: &str = include_str!("../../../docs/sites.md");
+const GUIDE: &str = include_str!("../../../docs/operate/sites.md");
 
 /// Stands in for rsync, and copies into a host's data directory.
 const RSYNC: &str =

@@ -148,7 +148,7 @@ impl Charter {
 mod tests {
     use super::*;
 
-    /// The values follow `docs/protocol.md`. A difference is a protocol change: stored markers would lose their effect.
+    /// The values follow `docs/internals/protocol.md`. A difference is a protocol change: stored markers would lose their effect.
     #[test]
     fn the_bytes_of_markers_are_fixed() {
         let member = AuthorKey([7; 32]);

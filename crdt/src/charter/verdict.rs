@@ -56,7 +56,7 @@ impl VoidReason {
 }
 
 impl Charter {
-    /// Authorises a statement whose tips have all been evaluated (rule 1 of `docs/charter-rules.md`).
+    /// Authorises a statement whose tips have all been evaluated (rule 1 of `docs/internals/charter-rules.md`).
     pub(super) fn authorise(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
         let cited = self.cited(&statement.tips).map_err(|_| VoidReason::CitesVoid)?;
         let issuer = statement.issuer;

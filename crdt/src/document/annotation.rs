@@ -8,7 +8,7 @@
 //!
 //! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
 //! releases ignore. A deletion's message is fixed apart from a serial number, so its annotation is in a *carrier*: an empty change
-//! directly before it, with the word `rm`. See `docs/decisions/0076-undo.md`.
+//! directly before it, with the word `rm`. See `docs/internals/decisions/0076-undo.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -14,7 +14,7 @@
 //!
 //! `place` merges the values of one field or element. `replay` finds the copies in a list or text, and `layout` maps
 //! the visible positions to automerge's. See `index` for the terms *place* and *has seen*, and
-//! `docs/decisions/0060-merge-rules.md` for the design. Every result is a function of the set of changes.
+//! `docs/internals/decisions/0060-merge-rules.md` for the design. Every result is a function of the set of changes.
 
 mod layout;
 mod place;

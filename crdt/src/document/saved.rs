@@ -5,7 +5,7 @@
 //!
 //! A saved edit holds the values that its author wrote, and only digests of those that it replaced. It *clashes* where
 //! it meets a write that its author had not seen, unless the merge rules would keep both. See
-//! `docs/decisions/0086-saved-edits.md`.
+//! `docs/internals/decisions/0086-saved-edits.md`.
 
 mod describe;
 mod elements;

@@ -14,7 +14,7 @@
 //! again.
 //!
 //! `compactor` chooses the horizon, `prune` selects the operations, `extract` writes the snapshot, and `restore` loads
-//! it into automerge. See `docs/decisions/0061-snapshots.md`.
+//! it into automerge. See `docs/internals/decisions/0061-snapshots.md`.
 
 mod base;
 mod compactor;

@@ -11,7 +11,7 @@
 //! The results are *wants*, items on which the peer is ahead, and *offers*, items on which it is behind.
 //!
 //! The algorithm is from A. Meyer, "Range-Based Set Reconciliation", 2022. The parameters are explained in
-//! `docs/decisions/0034-fewer-bytes-in-ranges-and-rows.md`.
+//! `docs/internals/decisions/0034-fewer-bytes-in-ranges-and-rows.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Knows how current this node's copy of a space is. See `docs/decisions/0087-freshness.md`.
+//! Knows how current this node's copy of a space is. See `docs/internals/decisions/0087-freshness.md`.
 //!
 //! A complete sync with a current member *confirms* the copy. A new or restored node *awaits* that, and is not current
 //! before. Neither is a host that only assumes that it is the fleet's first, although it does not wait. Each node tells

@@ -42,7 +42,7 @@ pub fn changes() -> Vec<Vec<u8>> {
     changes
 }
 
-/// The gossip frame, digest and page of one expiring entry, spelled out as in `docs/protocol.md`.
+/// The gossip frame, digest and page of one expiring entry, spelled out as in `docs/internals/protocol.md`.
 pub fn entry() -> [Vec<u8>; 3] {
     let time = 1_700_000_000_000_u64;
     let fields = [

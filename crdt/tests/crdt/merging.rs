@@ -25,7 +25,7 @@ fn pointer(text: &str) -> Pointer {
     text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// The edit of a command as `docs/merging.md` writes it.
+/// The edit of a command as `docs/concepts/merging.md` writes it.
 fn command(text: &str) -> Edit {
     let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
     let (at, value) = rest.split_once(' ').unwrap_or((rest, ""));

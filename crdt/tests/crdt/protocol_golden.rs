@@ -1,4 +1,4 @@
-//! Known-answer tests for deltas, frames, sync messages and records: the code's bytes must match `docs/protocol.md`.
+//! Known-answer tests for deltas, frames, sync messages and records: the code's bytes must match `docs/internals/protocol.md`.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use starling_testkit::messages::{
     SPACE, author, changes, delta, entry, frames, incarnation, item_key, name, requests, responses,
 };
 
-const DOC: &str = include_str!("../../../docs/protocol.md");
+const DOC: &str = include_str!("../../../docs/internals/protocol.md");
 const CHARTER: &str = include_str!("../charter_golden.txt");
 
 fn hex(bytes: &[u8]) -> String {
@@ -193,7 +193,7 @@ fn the_document_gives_the_bytes_the_code_gives() {
             differing += &format!("{name} = {value}\n");
         }
     }
-    assert!(differing.is_empty(), "docs/protocol.md lacks or contradicts:\n{differing}");
+    assert!(differing.is_empty(), "docs/internals/protocol.md lacks or contradicts:\n{differing}");
     let charter = lines(CHARTER);
     for (name, value) in &charter {
         assert_eq!(documented.get(name), Some(value), "{name}");

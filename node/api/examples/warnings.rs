@@ -1,4 +1,4 @@
-//! Prints `docs/warnings.md`.
+//! Prints `docs/reference/warnings.md`.
 
 fn main() {
     print!("{}", starling_api::warning::reference());

@@ -1,4 +1,4 @@
-//! The table of warnings behind `status`, metrics, the log and `docs/warnings.md`.
+//! The table of warnings behind `status`, metrics, the log and `docs/reference/warnings.md`.
 //!
 //! A code never changes its meaning. The table is ordered by urgency, and each kind has an impact and a command that
 //! fixes or diagnoses it. The conditions that raise a warning are checked by the caller, which creates it with
@@ -284,7 +284,7 @@ warnings! {
         "starling history DOC";
 }
 
-/// Generates `docs/warnings.md`.
+/// Generates `docs/reference/warnings.md`.
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::from(
@@ -331,9 +331,9 @@ mod tests {
     #[test]
     fn the_document_is_made_from_the_table() {
         assert_eq!(
-            include_str!("../../../docs/warnings.md"),
+            include_str!("../../../docs/reference/warnings.md"),
             reference(),
-            "regenerate it: cargo run -p starling-api --example warnings > docs/warnings.md"
+            "regenerate it: cargo run -p starling-api --example warnings > docs/reference/warnings.md"
         );
     }
 }

@@ -140,7 +140,7 @@ mod tests {
             ),
         ]
         .concat();
-        assert!(include_str!("../../../docs/operating.md").contains(&table), "the guide lacks\n{table}");
+        assert!(include_str!("../../../docs/operate/operating.md").contains(&table), "the guide lacks\n{table}");
         for profile in Profile::ALL {
             assert_eq!(profile.name().parse(), Ok(profile));
         }

@@ -1,7 +1,7 @@
 //! The OpenAPI 3.1 document, generated from a table of operations and the request and response types.
 //!
 //! Tests check that it contains every route and every problem code. Each operation has only a one-sentence summary; the
-//! details are in `docs/api.md`.
+//! details are in `docs/reference/api.md`.
 
 mod operations;
 

@@ -1,7 +1,7 @@
-//! The table of all metrics, from which `/metrics` help texts and `docs/metrics.md` are generated.
+//! The table of all metrics, from which `/metrics` help texts and `docs/reference/metrics.md` are generated.
 //!
 //! The table lists exactly the registered metrics. Every label has a bounded set of values that is fixed in the
-//! program. A test checks that `docs/metrics.md` equals [`reference()`].
+//! program. A test checks that `docs/reference/metrics.md` equals [`reference()`].
 
 use std::fmt::Write as _;
 
@@ -219,7 +219,7 @@ pub fn meaning(name: &str) -> &'static str {
     metric.expect("every figure that is registered stands in the table").meaning
 }
 
-/// Generates `docs/metrics.md`.
+/// Generates `docs/reference/metrics.md`.
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::from(

@@ -111,8 +111,8 @@ fn the_table_lists_exactly_the_registered_metrics() {
 #[test]
 fn the_document_is_made_from_the_table() {
     assert_eq!(
-        include_str!("../../../docs/metrics.md"),
+        include_str!("../../../docs/reference/metrics.md"),
         table::reference(),
-        "regenerate it: cargo run -p starling-node --example metrics > docs/metrics.md"
+        "regenerate it: cargo run -p starling-node --example metrics > docs/reference/metrics.md"
     );
 }

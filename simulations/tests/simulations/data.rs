@@ -27,7 +27,7 @@ fn run(place: &Place, code: i32, scenario: &str) -> Value {
 
 #[test]
 fn the_examples_print_what_the_guide_shows() {
-    let (place, guide) = (Place::new("examples"), include_str!("../../../docs/simulation.md"));
+    let (place, guide) = (Place::new("examples"), include_str!("../../../docs/simulate/simulation.md"));
     let examples = [
         ("flag-in-two-datacentres", 0),
         ("stock-oversells", 8),

@@ -14,7 +14,7 @@ import { freePort, Node } from "./nodes.mjs";
 const [screenshots, checkout] = process.argv.slice(3);
 const MARKUP = "<img src=x onerror=alert(1)>";
 
-/** Copies the example, and installs the client beside it as docs/clients.md does. */
+/** Copies the example, and installs the client beside it as docs/build/clients.md does. */
 function install(directory) {
   const npm = (cwd, ...args) => execFileSync("npm", ["--silent", ...args], { cwd, encoding: "utf8" }).trim();
   const filter = (path) => !/\/(node_modules|dist)$/.test(path);

@@ -1,4 +1,4 @@
-//! Computes the last change of an actor that stays valid after removals (rule 10 of `docs/charter-rules.md`).
+//! Computes the last change of an actor that stays valid after removals (rule 10 of `docs/internals/charter-rules.md`).
 //!
 //! Each removal that ends a title accepts the actor's changes up to some sequence number. A change stands if, for some
 //! title, every such removal accepts it. The limit is therefore a maximum over titles of a minimum over removals. A

@@ -1,4 +1,4 @@
-//! Decides which statements stand, level by level from the founders (rule 4 of `docs/charter-rules.md`).
+//! Decides which statements stand, level by level from the founders (rule 4 of `docs/internals/charter-rules.md`).
 //!
 //! Whether a statement stands depends on other statements: its supporting titles' links must stand, and the concurrent
 //! removals that would end those titles must not. Each level decides what it can, breaks a dependency cycle if it is

@@ -138,6 +138,6 @@ fn messages_match_the_documented_vectors() {
     ] {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let line = format!("entry {name} = {hex}\n");
-        assert!(include_str!("../../../../docs/protocol.md").contains(&line), "{line}");
+        assert!(include_str!("../../../../docs/internals/protocol.md").contains(&line), "{line}");
     }
 }

@@ -191,7 +191,7 @@ fn exchanged() -> Vec<Vec<u8>> {
     requests.chain(responses).chain([encode_message(&signed)]).chain(notices()).collect()
 }
 
-/// A gossip key and a fork proof, spelled out as in `docs/protocol.md`.
+/// A gossip key and a fork proof, spelled out as in `docs/internals/protocol.md`.
 fn notices() -> [Vec<u8>; 2] {
     let (delta, bytes) = (encode(messages::delta().delta()), ByteArray::from([9; 32]));
     let proof = ForkProof::new(messages::incarnation().certificate().clone(), delta.clone(), delta);

@@ -1,4 +1,4 @@
-//! A mesh of nodes on the current release, driven by the commands of `docs/merging.md`.
+//! A mesh of nodes on the current release, driven by the commands of `docs/concepts/merging.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Runs the tables of `docs/merging.md`.
+//! Runs the tables of `docs/concepts/merging.md`.
 
 use starling_crdt::document::{Document, Edit, read_automerge_file};
 use starling_testkit::mesh::Mesh;
@@ -14,7 +14,7 @@ pub(super) struct Row {
 }
 
 pub(super) fn rows() -> Vec<Row> {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/merging.md"))
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/concepts/merging.md"))
         .expect("the page");
     let code = |cell: &str| {
         Vec::from_iter(cell.split('`').skip(1).step_by(2).map(|span| span.trim_matches('\'').to_owned()))

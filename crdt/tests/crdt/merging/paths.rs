@@ -1,4 +1,4 @@
-//! Runs the tables of `docs/merging.md` after a deletion, and with one side written again.
+//! Runs the tables of `docs/concepts/merging.md` after a deletion, and with one side written again.
 
 use starling_crdt::document::{Deletion, Edit, Json};
 use starling_testkit::mesh::rogue::{Rogue, put};

@@ -51,7 +51,7 @@ pub(super) struct Partition {
     pub(super) state: State,
 }
 
-/// The knowledge that a command needs, by `docs/recovery.md`.
+/// The knowledge that a command needs, by `docs/operate/recovery.md`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Needs {
     Nothing,

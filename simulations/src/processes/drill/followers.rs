@@ -101,7 +101,7 @@ impl State {
     }
 }
 
-/// Follows a host as `docs/api.md` describes: it keeps its state until a new one is complete.
+/// Follows a host as `docs/reference/api.md` describes: it keeps its state until a new one is complete.
 async fn follow(state: Rc<State>, host: usize, client: Rc<Client>) {
     let mut query = FeedQuery::default();
     (query.prefix, query.initial) = (Some(DATA.to_owned()), true);

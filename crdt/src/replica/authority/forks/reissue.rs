@@ -1,4 +1,4 @@
-//! Re-issues edits that a fork cut off (rule 13 of `docs/charter-rules.md`).
+//! Re-issues edits that a fork cut off (rule 13 of `docs/internals/charter-rules.md`).
 //!
 //! A change is *lost* if a fork put it in quarantine, usually because it depends on a cut change. A *re-issue* is a new
 //! change that repeats the edit without that dependency, and names the original in its commit message. For example,

@@ -1,4 +1,4 @@
-//! Computes the changes to exclude from one document (rules 7 to 11 of `docs/charter-rules.md`).
+//! Computes the changes to exclude from one document (rules 7 to 11 of `docs/internals/charter-rules.md`).
 //!
 //! `review` defines *cutoff* and *late*, and `forks` defines *cut* and *pin*.
 

@@ -1,4 +1,4 @@
-//! Judges a document after a partition, by the rules of `docs/merging.md`.
+//! Judges a document after a partition, by the rules of `docs/concepts/merging.md`.
 //!
 //! Each value that nobody knowingly replaced is shown or listed, once. A field that both sides only added to is exact.
 

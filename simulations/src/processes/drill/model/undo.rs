@@ -1,4 +1,4 @@
-//! The result of an undo, by `docs/undo.md`.
+//! The result of an undo, by `docs/operate/undo.md`.
 
 use super::{Atom, Effect, Item, Log, Operation, Place, Version};
 
