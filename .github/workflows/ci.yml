@@ -31,6 +31,23 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run
 
+  manual:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: cargo install --locked mdbook --version 0.5.2
+      - run: mdbook build docs
+      - uses: actions/upload-artifact@v4
+        with:
+          name: manual
+          path: target/book
+
   macos:
     runs-on: macos-15
     timeout-minutes: 60

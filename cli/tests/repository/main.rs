@@ -2,5 +2,6 @@
 
 mod events;
 mod import_rules;
+mod links;
 mod prose;
 mod tree;

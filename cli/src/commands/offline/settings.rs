@@ -120,3 +120,27 @@ impl Settings {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(flag: &Arg) -> String {
+        let (name, long) = (flag.get_id().as_str(), flag.get_long().expect("a flag"));
+        let key = match name {
+            "config" => "none".to_owned(),
+            "no_mdns" => "`mdns = false`".to_owned(),
+            name => format!("`{name}`"),
+        };
+        let help = flag.get_help().expect("a help text");
+        format!("| {key} | `--{long}`, `STARLING_{}` | {help} |\n", name.to_uppercase())
+    }
+
+    #[test]
+    fn the_manual_has_the_table_of_all_keys() {
+        let rows = String::from_iter(Settings::augment_args(Command::new("up")).get_arguments().map(row));
+        let table = format!("| Key | Flag and variable | Meaning |\n| --- | --- | --- |\n{rows}");
+        let page = include_str!("../../../../docs/reference/configuration.md");
+        assert!(page.ends_with(&table), "end docs/reference/configuration.md with:\n{table}");
+    }
+}
