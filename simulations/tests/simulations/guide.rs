@@ -4,7 +4,8 @@ use serde_json::Value;
 use starling_simulations::scenario::{load_text, schema::schema};
 
 fn guide() -> String {
-    let read = |page| std::fs::read_to_string(format!("{}/../docs/{page}.md", env!("CARGO_MANIFEST_DIR")));
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference");
+    let read = |page| std::fs::read_to_string(format!("{folder}/{page}.md"));
     ["scenarios", "drills"].map(|page| read(page).expect("the page is there")).concat()
 }
 
