@@ -1,4 +1,4 @@
-//! The result of an undo, by `docs/operate/undo.md`.
+//! The result of an undo, by `docs/operate/inspecting.md` and `docs/reference/limits.md`.
 
 use super::{Atom, Effect, Item, Log, Operation, Place, Version};
 
