@@ -114,7 +114,7 @@ check_clients() {
     PATH=$cache/venv/bin:$PATH run_web_script clients.mjs
 }
 
-# The configurations in docs/build/integrations.md work. Needs prometheus, traefik and openssl.
+# The configurations in docs/build/applications.md work. Needs prometheus, traefik and openssl.
 check_recipes() {
     cargo build --locked
     python3 tools/release/recipes.py "$target/debug/starling"

@@ -1,4 +1,4 @@
-"""Runs the commands and configurations of docs/build/integrations.md with real Prometheus and Traefik, on loopback.
+"""Runs the commands and configurations of docs/build/applications.md with real Prometheus and Traefik, on loopback.
 
 Usage: recipes.py BINARY, with prometheus, traefik and openssl on PATH.
 """
@@ -19,7 +19,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port, until
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/build/integrations.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/build/applications.md"
 TIMEOUT = 120
 
 
