@@ -80,9 +80,11 @@ pub(super) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * EXCHANGE_FRAME_BY
 /// requests cannot starve this node's anti-entropy.
 pub(super) const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 const _: () = assert!(REQUEST_BYTES_MAX > 16 * EXCHANGE_FRAME_BYTES_MAX);
-/// Timeout of a request, counted from the last progress of a transfer with its peer. Also the timeout of a push, and the
-/// time in which this node must begin a response.
+/// Timeout of a request during which no transfer with its peer makes progress. Also the timeout of a push, and the time
+/// in which this node must begin a response.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout from the last progress. Noise delivers up to 64 KiB at once, which takes 20 s on a shared link of 64 kbit/s.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a request whatever the progress. A link of 16 kbit/s carries the largest change within it.
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 

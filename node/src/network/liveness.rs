@@ -51,7 +51,7 @@ struct LastResponse {
     has_responded: bool,
     suspect: bool,
     timeouts: Patience,
-    /// The bytes received from the peer, when they were last counted.
+    /// The bytes received on the connection, when they were last counted.
     received: u64,
 }
 
@@ -81,17 +81,12 @@ impl Liveness {
         self.answered.entry(connection).and_modify(|answer| answer.timeouts = timeouts);
     }
 
-    /// Restarts a connection's timeout if the count of bytes from its peer has changed.
+    /// Restarts a connection's timeout if the count of bytes received on it has changed.
     pub(super) fn count_received(&mut self, connection: ConnectionId, received: u64, now: Instant) {
         if let Some(answer) = self.answered.get_mut(&connection).filter(|answer| answer.received != received)
         {
             (answer.at, answer.received) = (now, received);
         }
-    }
-
-    /// Restarts a connection's timeout at the last progress of a transfer, behind which its pings may be waiting.
-    pub(super) fn progressed(&mut self, connection: ConnectionId, at: Instant) {
-        self.answered.entry(connection).and_modify(|answer| answer.at = answer.at.max(at));
     }
 
     /// Records a ping response. Ignores connections that are not tracked.

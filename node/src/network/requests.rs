@@ -18,7 +18,7 @@ use super::event::{Event, Offence, RequestFailure};
 use super::exchange::{Frame, FrameCodec};
 use super::limits::{
     INBOUND_REQUESTS_MAX, INBOUND_REQUESTS_PER_PEER_MAX, OUTBOUND_REQUESTS_MAX,
-    OUTBOUND_REQUESTS_PER_PEER_MAX, REQUEST_TIMEOUT,
+    OUTBOUND_REQUESTS_PER_PEER_MAX, REQUEST_TIMEOUT, STALL_TIMEOUT,
 };
 use super::outbox::Outbox;
 use super::peer;
@@ -121,8 +121,8 @@ impl Requests {
     /// Fails the outbound requests that have made no progress, and declines the inbound ones that got no response.
     pub(super) fn expire(&mut self, now: Instant, transfers: &Transfers, outbox: &mut Outbox) {
         self.outbound.retain(|_, &mut OutboundRequest { peer, id, sent_at }| {
-            let since = transfers.progressed_at(&peer).map_or(sent_at, |at| at.max(sent_at));
-            let is_stalled = now >= since + REQUEST_TIMEOUT;
+            let progress = transfers.progressed_at(&peer).filter(|at| *at > sent_at);
+            let is_stalled = now >= progress.map_or(sent_at + REQUEST_TIMEOUT, |at| at + STALL_TIMEOUT);
             if is_stalled {
                 outbox.send_essential(Event::Response { peer, id, result: Err(RequestFailure::Timeout) });
             }

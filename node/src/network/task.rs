@@ -32,8 +32,8 @@ use super::instances::Instances;
 use super::introductions::IdentifyLimiter;
 use super::lasting::PersistenceTracker;
 use super::limits::{
-    BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT, STOP_TIMEOUT,
-    STREAMS_NEGOTIATING_MAX,
+    BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT, STALL_TIMEOUT,
+    STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
 };
 use super::listen::{Listeners, advertised, listen_addresses};
 use super::liveness::{CHECK_PERIOD, Liveness};
@@ -44,6 +44,7 @@ use super::push::{self, Pushes};
 use super::relays::{Reachability, Relays};
 use super::requests::Requests;
 use super::topics::Topics;
+use super::traffic::{ConnectionBytes, NewConnections};
 use super::transfers::Transfers;
 use super::transport::transport;
 use super::{Link, NetworkConfig, NetworkError, TrafficByPeer, peer};
@@ -75,6 +76,7 @@ pub(super) struct SwarmTask {
     liveness: Liveness,
     transfers: Transfers,
     traffic: TrafficByPeer,
+    new_connections: NewConnections,
     introductions: IdentifyLimiter,
     /// Tracks connected peers whose further connections are refused, which suggests two processes with one key.
     refused_redials: PersistenceTracker,
@@ -91,6 +93,7 @@ pub(super) struct SwarmTask {
 struct PeerConnection {
     id: ConnectionId,
     relayed: bool,
+    bytes: ConnectionBytes,
 }
 
 /// Converts the node's key to a libp2p keypair. Apart from the identity, only this keypair and the swarm hold the key.
@@ -136,8 +139,9 @@ impl SwarmTask {
             .with_dial_concurrency_factor(DIAL_CONCURRENCY)
             .with_idle_connection_timeout(IDLE_TIMEOUT)
             .with_max_negotiating_inbound_streams(STREAMS_NEGOTIATING_MAX);
+        let new_connections = NewConnections::default();
         let mut swarm = Swarm::new(
-            transport(&keypair, registry, config, &link.egress, circuits)?,
+            transport(&keypair, registry, config, &link.egress, circuits, new_connections.clone())?,
             protocols,
             local,
             settings,
@@ -175,6 +179,7 @@ impl SwarmTask {
             liveness: Liveness::new(config.patience, Instant::now()),
             transfers: Transfers::default(),
             traffic: config.traffic.clone(),
+            new_connections,
             introductions: IdentifyLimiter::default(),
             instances: Instances::default(),
             refused_redials: PersistenceTracker::new(config.patience),
@@ -272,12 +277,13 @@ impl SwarmTask {
             if self.transfers.count(*peer, received, now) {
                 push::send_keepalive(&mut self.swarm.behaviour_mut().push.inner, peer);
             }
-            if self.link.is_metered {
-                connections.iter().for_each(|link| self.liveness.count_received(link.id, received, now));
-            }
-            // Of several connections, the one that carries the transfer is unknown.
-            if let ([only], Some(at)) = (&connections[..], self.transfers.progressed_at(peer)) {
-                self.liveness.progressed(only.id, at);
+            // A metered node sends few pings, and a ping may wait behind a transfer.
+            if self.link.is_metered
+                || self.transfers.progressed_at(peer).is_some_and(|at| now < at + STALL_TIMEOUT)
+            {
+                connections
+                    .iter()
+                    .for_each(|link| self.liveness.count_received(link.id, link.bytes.received(), now));
             }
         }
         self.requests.expire(now, &self.transfers, &mut self.outbox);

@@ -14,11 +14,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 
 use futures::io::{AsyncRead, AsyncWrite, IoSlice, IoSliceMut};
-use libp2p::PeerId;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
+use libp2p::{Multiaddr, PeerId};
 use starling_crdt::id::AuthorKey;
 use tokio::time::{Sleep, sleep};
 
+use super::address::without_peer;
 use super::limits::CLOSE_TIMEOUT;
 use super::linger::linger;
 use super::peer;
@@ -118,6 +119,41 @@ impl TrafficByPeer {
         let counts = Arc::default();
         all.insert(author, Arc::downgrade(&counts));
         counts
+    }
+}
+
+/// The counts of new connections, until the swarm reports them and the network task takes them. Clones share the list.
+#[derive(Clone, Default)]
+pub(super) struct NewConnections(Arc<Mutex<Vec<NewConnection>>>);
+
+struct NewConnection {
+    remote: (PeerId, Multiaddr),
+    counts: Weak<Counts>,
+}
+
+/// The bytes of one connection.
+#[derive(Debug, Default)]
+pub(super) struct ConnectionBytes(Arc<Counts>);
+
+impl ConnectionBytes {
+    pub(super) fn received(&self) -> u64 {
+        self.0.read().received
+    }
+}
+
+impl NewConnections {
+    pub(super) fn counted<M>(&self, peer: PeerId, address: &Multiaddr, inner: M) -> CountedMuxer<M> {
+        let (mut all, counts) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Arc::default());
+        all.retain(|new| new.counts.strong_count() > 0);
+        all.push(NewConnection { remote: (peer, without_peer(address)), counts: Arc::downgrade(&counts) });
+        CountedMuxer { inner, counts, closing: None, lingers: false }
+    }
+
+    pub(super) fn take(&self, peer: PeerId, address: &Multiaddr) -> ConnectionBytes {
+        let (mut all, remote) =
+            (self.0.lock().unwrap_or_else(PoisonError::into_inner), (peer, without_peer(address)));
+        let at = all.iter().position(|new| new.remote == remote && new.counts.strong_count() > 0);
+        ConnectionBytes(at.and_then(|at| all.remove(at).counts.upgrade()).unwrap_or_default())
     }
 }
 

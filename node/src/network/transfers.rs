@@ -9,7 +9,7 @@ use std::time::Duration;
 use starling_crdt::id::AuthorKey;
 use tokio::time::Instant;
 
-use super::limits::REQUEST_TIMEOUT;
+use super::limits::STALL_TIMEOUT;
 
 /// This many bytes within [`PERIOD`] are progress. Pings and heartbeats stay below it.
 const PROGRESS_BYTES: u64 = 4 * 1024;
@@ -39,7 +39,7 @@ impl Transfers {
         if !has_progress {
             return false;
         }
-        let continues = transfer.progressed_at.replace(now).is_some_and(|at| now < at + REQUEST_TIMEOUT);
+        let continues = transfer.progressed_at.replace(now).is_some_and(|at| now < at + STALL_TIMEOUT);
         let is_due = continues && now >= transfer.keepalive_at;
         // A short burst needs none.
         if is_due || !continues {

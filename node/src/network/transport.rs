@@ -16,27 +16,31 @@ use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_M
 use super::names::{ResolvingTransport, system_resolver};
 use super::quic::Quic;
 use super::streams::Streams;
+use super::traffic::NewConnections;
 use super::{Egress, NetworkConfig, NetworkError, Patience};
 use crate::metrics::Registry;
 
 type Connection = (PeerId, StreamMuxerBox);
 
 /// Builds the node's transport. Traffic is counted by direction and protocols as `libp2p_bandwidth_bytes` in
-/// `registry`, and by peer in `config.traffic`.
+/// `registry`, by peer in `config.traffic`, and by connection in `new`.
 pub(super) fn transport(
     keypair: &Keypair,
     registry: &mut Registry,
     config: &NetworkConfig,
     egress: &Egress,
     circuits: relay::client::Transport,
+    new: NewConnections,
 ) -> Result<Boxed<Connection>, NetworkError> {
     let own = keypair.public().to_peer_id();
     let is_own = Arc::new(move |(peer, _): &Connection| *peer == own);
     let inner = ip_transport(keypair, config.patience, egress, circuits)?;
     let resolving = ResolvingTransport::new(inner, system_resolver(), is_own, egress.clone());
     let traffic = config.traffic.clone();
-    let counted = BandwidthTransport::new(resolving, registry)
-        .map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(traffic.counted(peer, muxer))));
+    let counted = BandwidthTransport::new(resolving, registry).map(move |(peer, muxer), endpoint| {
+        let muxer = new.counted(peer, endpoint.get_remote_address(), muxer);
+        (peer, StreamMuxerBox::new(traffic.counted(peer, muxer)))
+    });
     Ok(TransportTimeout::new(counted, DIAL_TIMEOUT).boxed())
 }
 

@@ -111,6 +111,7 @@ impl SwarmTask {
     }
 
     fn connected(&mut self, peer: &PeerId, connection: ConnectionId, endpoint: &ConnectedPoint) {
+        let bytes = self.new_connections.take(*peer, endpoint.get_remote_address());
         let requested_addresses = self.dials.succeeded(connection);
         let Some(author) = peer::author_key(peer) else {
             self.counters.connections_refused.increment();
@@ -140,7 +141,7 @@ impl SwarmTask {
             self.topics.connected(author);
         }
         let connections = self.connections_by_peer.entry(author).or_default();
-        connections.push(PeerConnection { id: connection, relayed });
+        connections.push(PeerConnection { id: connection, relayed, bytes });
         if connections.len() == 1 {
             if requested_addresses.is_some() {
                 self.dials.detours.on_dialled(author, address.clone(), Instant::now());
