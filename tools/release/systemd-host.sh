@@ -220,7 +220,7 @@ move_to_package() {
     ok "the printed commands move the host to the package"
 }
 
-# The steps of "Run as a service" in docs/operate/operating.md.
+# The steps of "From source" in docs/operate/install.md.
 by_hand() {
     tar -xzf /srv/old/*.tar.gz --strip-components=1 -C /opt
     install -m 755 /opt/bin/starling /usr/local/bin/
