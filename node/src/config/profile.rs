@@ -140,7 +140,10 @@ mod tests {
             ),
         ]
         .concat();
-        assert!(include_str!("../../../docs/operate/operating.md").contains(&table), "the guide lacks\n{table}");
+        assert!(
+            include_str!("../../../docs/operate/operating.md").contains(&table),
+            "the guide lacks\n{table}"
+        );
         for profile in Profile::ALL {
             assert_eq!(profile.name().parse(), Ok(profile));
         }

@@ -135,7 +135,9 @@ impl Egress {
                 kind.name(),
                 self.transports
             )),
-            Some(_) if kind == TransportKind::Quic => Some("quic cannot pass the proxy".to_owned()),
+            Some(_) if kind == TransportKind::Quic => {
+                Some("quic cannot pass the proxy, so no host is dialled with it".to_owned())
+            }
             _ => None,
         }
     }

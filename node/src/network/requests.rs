@@ -245,3 +245,37 @@ fn failure(error: OutboundFailure) -> RequestFailure {
         OutboundFailure::Io(error) => RequestFailure::Stream(error.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::network::counters::register_counters;
+
+    /// The second at which a request fails, if 8 kB arrive in each of its first seconds.
+    fn fails_after(transfer_seconds: u64) -> Option<u64> {
+        let counters = register_counters(&mut crate::metrics::Registry::default());
+        let (sender, events) = std::sync::mpsc::channel();
+        let mut outbox = Outbox::new(
+            Box::new(move |event| sender.send(event).map_err(|lost| Box::new(lost.0))),
+            counters.clone(),
+        );
+        let (mut requests, mut transfers) = (Requests::new(counters), Transfers::default());
+        let (peer, sent_at) = (AuthorKey([1; 32]), Instant::now());
+        let request =
+            Exchange::new([], Default::default()).send_request(&PeerId::random(), Frame::new(Vec::new()));
+        requests.outbound.insert(request, OutboundRequest { peer, id: 7, sent_at });
+        (0..300).find(|second| {
+            let now = sent_at + Duration::from_secs(*second);
+            transfers.count(peer, 8_000 * transfer_seconds.min(*second), now);
+            requests.expire(now, &transfers, &mut outbox);
+            events.try_recv() == Ok(Event::Response { peer, id: 7, result: Err(RequestFailure::Timeout) })
+        })
+    }
+
+    #[test]
+    fn a_request_times_out_only_without_progress() {
+        assert_eq!([0, 130, 300].map(fails_after), [Some(20), Some(190), None]);
+    }
+}

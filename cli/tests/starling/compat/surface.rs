@@ -101,7 +101,8 @@ pub fn openapi(node: &Node) -> Value {
 /// Each metric's type and labels. They come from the reference page, because a node omits a labelled metric
 /// until it has a sample; the node's own tests hold that page equal to its registry.
 pub fn metrics() -> Value {
-    let rows = include_str!("../../../../docs/reference/metrics.md").lines().filter(|line| line.starts_with("| `"));
+    let rows =
+        include_str!("../../../../docs/reference/metrics.md").lines().filter(|line| line.starts_with("| `"));
     let metrics = rows.map(|row| {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         let labels = set(cells[4].split_terminator(", ").map(String::from));

@@ -123,8 +123,15 @@ fn steered(seed: u8, topic: Topic) -> Swarm<Protocols> {
         Protocols::new(&keypair, &settings, &Default::default(), followed, members, nat).expect("sets up");
     let subscribed = protocols.gossip.inner.subscribe(&IdentTopic::new(topic.to_string()));
     subscribed.expect("subscribes");
-    let transport = transport(&keypair, &mut Registry::default(), &settings, &Default::default(), circuits)
-        .expect("sets up");
+    let transport = transport(
+        &keypair,
+        &mut Registry::default(),
+        &settings,
+        &Default::default(),
+        circuits,
+        Default::default(),
+    )
+    .expect("sets up");
     let local = keypair.public().to_peer_id();
     Swarm::new(transport, protocols, local, Config::with_tokio_executor())
 }
