@@ -211,3 +211,16 @@ fn a_restarted_shop_finds_the_new_hub_at_the_address_of_the_revoked_one() {
     let shop = Node::start(&directory, &["--name", "shop"]);
     until_printed(&shop, &["get", "price"], "5");
 }
+
+#[test]
+fn a_restored_node_does_not_call_a_newer_admin_key_unauthorised() {
+    let (fleet, hub, till) = crate::retention::Fleet::new();
+    let (backup, key) = (fleet.path("backup"), fleet.path("new/admin.pem"));
+    hub.run(&["backup", "--with-identity", &backup]).expect(0);
+    crate::support::run(["space", "init", "other", "--out", &fleet.path("new")]).expect(0);
+    let revoke = ["revoke", "till", "--yes", "--keep-invite", "--admin-key", &key];
+    hub.run(&revoke).expect(4);
+    drop((hub, till));
+    crate::support::run(["--data-dir", &fleet.path("restored"), "restore", &backup]).expect(0);
+    assert!(fleet.start("restored").run(&revoke).expect(5).stderr.contains("does not know the signing key"));
+}

@@ -67,8 +67,14 @@ impl Service {
                 Roster::select(node, space, &texts).await
             }
         };
-        let plan = move |planner: &Planner<'_>, roster: &Roster| plan_removal(planner, roster, &request);
         let freshness = node.freshness();
+        // A node that is behind may not know a new admin key yet, so it must not call that key unauthorised.
+        if let Some(issuer) = signing.issuer.filter(|_| !request.allow_stale)
+            && !node.charter(space).await?.is_member(issuer)
+        {
+            freshness.require(space, Need::First, "it does not know the signing key", ALLOW_STALE).await?;
+        }
+        let plan = move |planner: &Planner<'_>, roster: &Roster| plan_removal(planner, roster, &request);
         if needs_sync {
             let first = freshness
                 .require(
