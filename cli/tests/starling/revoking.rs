@@ -222,5 +222,14 @@ fn a_restored_node_does_not_call_a_newer_admin_key_unauthorised() {
     hub.run(&revoke).expect(4);
     drop((hub, till));
     crate::support::run(["--data-dir", &fleet.path("restored"), "restore", &backup]).expect(0);
-    assert!(fleet.start("restored").run(&revoke).expect(5).stderr.contains("does not know the signing key"));
+    let restored = fleet.start("restored");
+    for more in [&[][..], &["--all-spaces", "--space", "shop"]] {
+        assert!(
+            restored
+                .run(&[&revoke, more].concat())
+                .expect(5)
+                .stderr
+                .contains("does not know the signing key")
+        );
+    }
 }

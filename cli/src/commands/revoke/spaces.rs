@@ -116,7 +116,7 @@ pub(super) async fn run(
     // The node also knows the members that a space has already revoked.
     let mut request = Revoke::default();
     request.issuer = args.removal.key.load()?.map(|key| key.public());
-    (request.dry_run, request.allow_stale, request.force) = (true, true, true);
+    (request.dry_run, request.allow_stale, request.force) = (true, args.removal.allow_stale, true);
     let hosts = match global.space.as_ref().filter(|_| matching.is_none() && !args.members.is_empty()) {
         Some(space) => {
             request.members.clone_from(&args.members);
