@@ -47,6 +47,7 @@ mod linger;
 mod listen;
 mod liveness;
 mod members;
+mod multiplexer;
 mod names;
 mod nat;
 mod outbox;
@@ -70,6 +71,7 @@ mod topics;
 mod traffic;
 mod transfers;
 mod transport;
+mod uploads;
 mod websocket;
 
 use std::time::{Duration, Instant};

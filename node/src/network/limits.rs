@@ -83,7 +83,7 @@ const _: () = assert!(REQUEST_BYTES_MAX > 16 * EXCHANGE_FRAME_BYTES_MAX);
 /// Timeout of a request during which no transfer with its peer makes progress. Also the timeout of a push, and the time
 /// in which this node must begin a response.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// Timeout from the last progress. Noise delivers up to 64 KiB at once, which takes 20 s on a shared link of 64 kbit/s.
+/// Timeout from the last progress. An older peer sends up to 64 KiB at once, which takes 20 s on a shared link of 64 kbit/s.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a request whatever the progress. A link of 16 kbit/s carries the largest change within it.
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
@@ -91,6 +91,9 @@ pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 /// Maximum unsent bytes in a TCP socket. Pings and confirmations wait behind them, for 2 s at 64 kbit/s. Data that is
 /// sent and not yet acknowledged does not count.
 pub(super) const UNSENT_BYTES_MAX: u32 = 16 * 1024;
+/// Maximum bytes buffered in Noise above that socket, and in one Yamux frame. A response takes several frames, and each
+/// waits behind one frame of every busy stream.
+pub(super) const UNFLUSHED_BYTES_MAX: usize = 4 * 1024;
 
 /// Maximum dials in progress. Further dials fail with "too many".
 pub(super) const DIALS_MAX: usize = 64;

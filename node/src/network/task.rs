@@ -47,6 +47,7 @@ use super::topics::Topics;
 use super::traffic::{ConnectionBytes, NewConnections};
 use super::transfers::Transfers;
 use super::transport::transport;
+use super::uploads::Uploads;
 use super::{Link, NetworkConfig, NetworkError, TrafficByPeer, peer};
 use crate::metrics::Registry;
 
@@ -75,6 +76,8 @@ pub(super) struct SwarmTask {
     canaries: Option<Canaries>,
     liveness: Liveness,
     transfers: Transfers,
+    /// `None` unless this node is a leaf. A hub sends to its leaves in parallel.
+    uploads: Option<Uploads>,
     traffic: TrafficByPeer,
     new_connections: NewConnections,
     introductions: IdentifyLimiter,
@@ -178,6 +181,7 @@ impl SwarmTask {
             connections_by_peer: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
             transfers: Transfers::default(),
+            uploads: link.is_leaf.then(Uploads::default),
             traffic: config.traffic.clone(),
             new_connections,
             introductions: IdentifyLimiter::default(),
@@ -331,7 +335,10 @@ impl SwarmTask {
                     self.outbox.send_essential(event);
                 }
             }
-            Command::Respond { peer, id, body } => {
+            Command::Respond { peer, id, mut body } => {
+                if let Some(uploads) = &mut self.uploads {
+                    body = uploads.admit(peer, body, &self.transfers, Instant::now());
+                }
                 self.requests.respond(&mut self.swarm.behaviour_mut().exchange, peer, id, body);
             }
             Command::Decline { peer, id } => self.requests.decline(peer, id),

@@ -10,9 +10,10 @@ use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::metrics::BandwidthTransport;
-use libp2p::{PeerId, Transport, noise, quic, relay, yamux};
+use libp2p::{PeerId, Transport, noise, quic, relay};
 
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
+use super::multiplexer::{Multiplexer, ShortFrames};
 use super::names::{ResolvingTransport, system_resolver};
 use super::quic::Quic;
 use super::streams::Streams;
@@ -52,13 +53,11 @@ fn ip_transport(
 ) -> Result<Boxed<Connection>, NetworkError> {
     let noise = noise::Config::new(keypair)
         .map_err(|error| NetworkError::Build { part: "noise", reason: error.to_string() })?;
-    let mut yamux = yamux::Config::default();
-    yamux.set_max_num_streams(STREAMS_MAX);
     let tcp_and_relayed = OrTransport::new(circuits, Streams::new(egress.clone()))
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
-        .multiplex(yamux)
-        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+        .multiplex(Multiplexer::new())
+        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(ShortFrames(muxer))));
     let config = quic_config(keypair, timeouts);
     let totals = egress.totals.clone();
     let quic = Quic::new(config)

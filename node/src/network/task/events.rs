@@ -213,6 +213,7 @@ impl SwarmTask {
             self.relays.on_disconnected(peer_id);
             self.pending_gossip.forget(&peer);
             self.transfers.forget(&peer);
+            self.uploads.iter_mut().for_each(|uploads| uploads.forget(&peer));
             self.requests.set_decompresses(peer, false);
             self.outbox.send_essential(Event::PeerDown { peer });
             if never_answered_ping && by == ClosedBy::Peer && self.early_closes.record(peer, Instant::now()) {

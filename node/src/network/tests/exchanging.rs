@@ -1,8 +1,9 @@
+use starling_crdt::exchange::{Response, encode_message};
 use starling_crdt::id::AuthorKey;
 
-use super::node::{Node, QUIC, TCP, connect, eventually};
+use super::node::{Node, QUIC, TCP, config, connect, eventually};
 use crate::network::limits::OUTBOUND_REQUESTS_PER_PEER_MAX;
-use crate::network::{Command, Event, RequestFailure};
+use crate::network::{Command, Event, Link, RequestFailure};
 
 fn pair(seed: u8, listen: &str) -> (Node, Node) {
     let (mut a, mut b) = (Node::new(seed, TCP), Node::new(seed + 1, listen));
@@ -123,4 +124,21 @@ fn requests_are_dropped_when_the_driver_is_full() {
     a.send(Command::Request { peer: b.key(), id: 1, body: Vec::new() });
     assert_eq!(response(&mut a, 1), Err(RequestFailure::Declined));
     eventually("it is counted", || b.handle.counts().requests_no_room == 1);
+}
+
+#[test]
+fn only_a_leaf_withholds_a_large_response_from_a_second_peer() {
+    let (body, busy) = (vec![7; 100_000], encode_message(&Response::Busy { retry_after_ms: 5_000 }));
+    for (is_leaf, second) in [(true, &busy), (false, &body)] {
+        let link = Link { is_leaf, ..Link::default() };
+        let mut site = Node::on(link, &config(200, &[]), 1_000).expect("the network starts");
+        let mut hubs = [201, 202].map(|seed| Node::new(seed, TCP));
+        for (hub, expected) in hubs.iter_mut().zip([&body, second]) {
+            connect(&mut site, hub);
+            hub.send(Command::Request { peer: site.key(), id: 1, body: vec![1] });
+            let (peer, id, _) = requested(&mut site);
+            site.send(Command::Respond { peer, id, body: body.clone() });
+            assert!(response(hub, 1).as_ref() == Ok(expected), "leaf: {is_leaf}");
+        }
+    }
 }
