@@ -223,13 +223,9 @@ fn a_restored_node_does_not_call_a_newer_admin_key_unauthorised() {
     drop((hub, till));
     crate::support::run(["--data-dir", &fleet.path("restored"), "restore", &backup]).expect(0);
     let restored = fleet.start("restored");
-    for more in [&[][..], &["--all-spaces", "--space", "shop"]] {
-        assert!(
-            restored
-                .run(&[&revoke, more].concat())
-                .expect(5)
-                .stderr
-                .contains("does not know the signing key")
-        );
+    let everywhere = [&revoke[..], &["--all-spaces", "--space", "shop"]].concat();
+    let grant = ["grant", "till", "--role", "admin", "--admin-key", &key];
+    for command in [&revoke[..], &everywhere, &grant] {
+        assert!(restored.run(command).expect(5).stderr.contains("does not know the signing key"));
     }
 }

@@ -40,6 +40,9 @@ use super::{
 /// Statements given to the replica at once, so that a revocation with many frontier parts does not delay writes.
 const STEP_STATEMENTS: usize = 32;
 
+/// The way around a refusal for a request without `allow_stale`.
+const USE_KNOWN_KEY: &str = "sign with a key that it knows";
+
 type Planned<T = CharterChange> = Result<(T, Vec<Draft>), ServiceError>;
 
 impl Service {
@@ -68,11 +71,8 @@ impl Service {
             }
         };
         let freshness = node.freshness();
-        // A node that is behind may not know a new admin key yet, so it must not call that key unauthorised.
-        if let Some(issuer) = signing.issuer.filter(|_| !request.allow_stale)
-            && !node.charter(space).await?.is_member(issuer)
-        {
-            freshness.require(space, Need::First, "it does not know the signing key", ALLOW_STALE).await?;
+        if !request.allow_stale {
+            signing.await_issuer(node, space, ALLOW_STALE).await?;
         }
         let plan = move |planner: &Planner<'_>, roster: &Roster| plan_removal(planner, roster, &request);
         if needs_sync {
@@ -115,6 +115,7 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
+        signing.await_issuer(node, space, USE_KNOWN_KEY).await?;
         let roster = Roster::select(node, space, std::slice::from_ref(&request.member)).await?;
         signing.change(node, space, roster, move |planner, roster| plan_grant(planner, roster, request)).await
     }
@@ -159,6 +160,16 @@ struct Signed {
 impl Signing {
     fn preview(&self) -> Self {
         Self { dry_run: true, ..*self }
+    }
+
+    /// A node that is behind may not know a new admin key yet, so it must not call that key unauthorised.
+    async fn await_issuer(&self, node: &Backend, space: SpaceId, way_out: &str) -> Result<(), ServiceError> {
+        if let Some(issuer) = self.issuer
+            && !node.charter(space).await?.is_member(issuer)
+        {
+            node.freshness().require(space, Need::First, "it does not know the signing key", way_out).await?;
+        }
+        Ok(())
     }
 
     async fn change(

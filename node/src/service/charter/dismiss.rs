@@ -49,6 +49,7 @@ impl Service {
         incidents.retain(|incident| warning_for(&incident.kind).code == request.code);
         dismissed.incidents = (incidents.len() + request.members.len()) as u64;
         let signing = Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: false };
+        signing.await_issuer(node, space, super::USE_KNOWN_KEY).await?;
         let issuer = signing.issuer.unwrap_or(node.key());
         let planned = signing.run(node, space, move |planner, roster| {
             let is_admin = planner.charter().is_admin(issuer);
