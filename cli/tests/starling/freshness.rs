@@ -12,8 +12,11 @@ use crate::schema::fits;
 use crate::support::{Node, until, wait_for};
 
 fn is_ready(fleet: &Fleet, name: &str) -> bool {
-    let (mut socket, mut reply) =
-        (UnixStream::connect(fleet.path(&format!("{name}/api.sock"))).unwrap(), String::new());
+    is_ready_at(fleet.path(&format!("{name}/api.sock")))
+}
+
+pub fn is_ready_at(socket: impl AsRef<std::path::Path>) -> bool {
+    let (mut socket, mut reply) = (UnixStream::connect(socket).unwrap(), String::new());
     socket.write_all(b"GET /readyz?synced HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     socket.read_to_string(&mut reply).unwrap();
     reply.starts_with("HTTP/1.1 200")

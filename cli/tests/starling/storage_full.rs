@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::freshness::is_ready_at;
 use crate::skip::skip;
 use crate::support::{Node, Ran, run, run_with_input, starling, until};
 
@@ -18,6 +19,15 @@ const NODE: &str = "mount -t tmpfs -o size=32m none \"$1\" && exec \"$0\" up --n
 const FILLER_BYTES: usize = 6 * 1024 * 1024;
 /// More than the disk holds.
 const DOCUMENTS_MAX: usize = 300;
+
+fn can_mount() -> bool {
+    let can = Command::new("unshare").args(["--mount", "true"]).stderr(Stdio::null()).status();
+    let can = can.is_ok_and(|status| status.success());
+    if !can {
+        skip("root", "a disk of its own needs it");
+    }
+    can
+}
 
 struct SmallDisk {
     process: Child,
@@ -30,9 +40,7 @@ impl SmallDisk {
     fn start(directory: &Path) -> Option<Self> {
         let (disk, socket, log) = (directory.join("disk"), directory.join("api.sock"), directory.join("log"));
         fs::create_dir(&disk).expect("a directory");
-        let can = Command::new("unshare").args(["--mount", "true"]).stderr(Stdio::null()).status();
-        if !can.is_ok_and(|status| status.success()) {
-            skip("root", "a disk of its own needs it");
+        if !can_mount() {
             return None;
         }
         let out = fs::File::create(&log).expect("a log");
@@ -91,8 +99,10 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
         node.run(&["space", "create", "shop"]).code == Some(0)
     });
     fs::write(&node.filler, vec![1; FILLER_BYTES]).expect("room for the filler");
+    assert!(is_ready_at(&node.socket));
 
     let (written, refused) = node.fill();
+    assert!(!is_ready_at(&node.socket));
     let refused = refused.expect(9);
     assert_eq!(refused.failure()["code"], "storage-full", "{}", log());
     assert!(written > 5, "{}", log());
@@ -110,6 +120,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
 
     fs::remove_file(&node.filler).expect("own file");
     until("writes work again", Duration::from_secs(30), || node.run(&["put", "after", "{}"]).code == Some(0));
+    assert!(is_ready_at(&node.socket));
     node.run(&["get", &format!("d/{}", written - 1)]).expect(0);
     assert_eq!(node.run(&["verify"]).expect(0).json()["sound"], true);
 }
@@ -131,6 +142,32 @@ fn a_full_disk_allows_compaction_and_leaving_a_space() {
     node.run(&["put", "after", "{}"]).expect(0);
     let faults = log().lines().filter(|line| line.contains("store_fault")).count();
     assert!(faults < 60, "{}", log());
+}
+
+#[test]
+fn a_killed_node_can_be_read_and_backed_up_from_a_read_only_disk() {
+    if !can_mount() {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let node = Node::start(Path::new(&path("data")), &[]);
+    node.run(&["space", "create", "shop"]).expect(0);
+    node.run(&["put", "price", r#"{"eur":5}"#]).expect(0);
+    node.kill();
+    let read_only = |args: &[&str]| {
+        let mut command = Command::new("unshare");
+        let script = r#"mount --bind -o ro "$2" "$2" && exec "$0" "$@""#;
+        command.args(["--mount", "sh", "-c", script, env!("CARGO_BIN_EXE_starling")]);
+        command.args(["--data-dir", &path("data")]).args(args);
+        run_with_input(command, "").expect(0)
+    };
+    assert_eq!(read_only(&["get", "price", "/eur"]).line(), "5");
+    assert!(read_only(&["export"]).stdout.contains("price"));
+    read_only(&["verify"]);
+    read_only(&["backup", &path("backup")]);
+    run(["--data-dir", &path("restored"), "restore", &path("backup")]).expect(0);
+    assert_eq!(run(["--data-dir", &path("restored"), "get", "price", "/eur"]).expect(0).line(), "5");
 }
 
 #[test]
