@@ -284,7 +284,7 @@ impl SyncRecord {
         let founding = if self.seeds.may_be_first { Source::Assumed } else { Source::Founding };
         self.begin(space, if secret.is_reissued() { Source::Joined } else { founding });
         if let Some(key) = secret.replaced_key()
-            && self.entry(space).source().is_some_and(|source| source != Source::Assumed)
+            && self.entry(space).source().is_some()
             && !secret.has_admitted(reader, own)
         {
             self.state().spaces.entry(space).or_default().replaced_key = Some(key.to_string());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::monitoring::{monitored, probe};
@@ -161,4 +162,37 @@ fn a_secret_of_each_format_version_works() {
     let node = Node::start(home.path(), &["--bootstrap", &secret]);
     node.run(&["put", "sales/1", "{}"]).expect(0);
     node.run(&["put", "a", "{}"]).expect(4);
+}
+
+#[test]
+fn a_spare_that_ran_alone_withholds_documents_once_it_has_a_replacement_secret() {
+    for is_restarted in [true, false] {
+        let home = Home::new();
+        let [old, key, secrets, installed] =
+            ["bootstrap", "admin.pem", "secrets", "secrets/shop"].map(|name| home.path(name));
+        std::fs::create_dir(&secrets).expect("a directory");
+        std::fs::copy(&old, &installed).expect("a copy");
+        let state = |node: &Node| json(node, "status")["freshness"][0]["state"].clone();
+        let mut spare = home.start("spare", "secrets");
+        until("it assumes that it is the first", TIMEOUT, || state(&spare) == "assumed");
+
+        std::fs::remove_file(&installed).expect("own file");
+        run(["space", "bootstrap", "--from", &old, "--admin-key", &key, "--out", &installed]).expect(0);
+        if is_restarted {
+            crate::restoring::stop(spare);
+            spare = home.start("spare", "secrets");
+        } else {
+            kill_process(Pid::from_child(spare.process()), Signal::HUP).expect("a signal");
+        }
+        until("it waits", TIMEOUT, || state(&spare) == "waiting");
+
+        spare.run(&["put", "price", "{}"]).expect(0);
+        let stolen = home.start("stolen", "bootstrap");
+        connect(&stolen, &spare);
+        until("they meet", TIMEOUT, || members(&stolen).len() == 2);
+        spare.run(&["put", "later", "{}", "--confirm", "1", "--timeout", "1s"]).expect(6);
+        assert_eq!(stolen.run(&["ls"]).expect(0).stdout, "");
+        spare.run(&["dismiss", "not-synced"]).expect(0);
+        until("a dismissal ends it", TIMEOUT, || stolen.run(&["get", "price"]).code == Some(0));
+    }
 }

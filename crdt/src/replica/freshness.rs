@@ -122,13 +122,20 @@ pub(crate) struct Freshness {
 }
 
 impl Freshness {
-    /// Starts to await a sync, unless one has completed in this run.
+    /// Starts to await a sync, unless one has completed in this run. A secret that replaces another shows that a fleet
+    /// exists, so it also ends the assumption that this host is the first.
     pub(crate) fn begin_wait(&mut self, awaited: AwaitedSync) {
-        if !self.state.has_synced {
-            self.state.unconfirmed =
-                Some(if awaited.is_restored { Source::Restored } else { awaited.source });
-            self.replaced_key = awaited.replaced_key;
+        let is_replacement = awaited.replaced_key.is_some();
+        if self.state.has_synced && !(is_replacement && self.state.unconfirmed == Some(Source::Assumed)) {
+            return;
         }
+        self.state.has_synced = false;
+        self.state.unconfirmed = Some(match awaited.source {
+            _ if awaited.is_restored => Source::Restored,
+            Source::Assumed if is_replacement => Source::Joined,
+            source => source,
+        });
+        self.replaced_key = awaited.replaced_key;
     }
 
     /// Treats the copy as current from now on.
