@@ -6,7 +6,7 @@
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
 # STARLING_PACKAGE_BINARY names a ready binary to package, instead of an optimised build, and STARLING_ARM_BINARY one for
-# ARM64 Linux. Both must be built from this checkout.
+# ARM64 Linux. Both must be built from this checkout. The drills use the first too, and run STARLING_DRILL_JOBS at once.
 set -euo pipefail
 package_binary=${STARLING_PACKAGE_BINARY:+$(realpath "$STARLING_PACKAGE_BINARY")}
 arm_binary=${STARLING_ARM_BINARY:+$(realpath "$STARLING_ARM_BINARY")}
@@ -207,8 +207,9 @@ check_proxies() {
 
 # An operator's procedures in random combinations, also during an upgrade from the last release.
 check_drill() {
-    cargo build --locked
-    local last=${releases[-1]} name drill=("$target/debug/starling" sim processes --jobs 4)
+    [[ $package_binary ]] || cargo build --locked
+    local last=${releases[-1]} name
+    local drill=("${package_binary:-$target/debug/starling}" sim processes --jobs "${STARLING_DRILL_JOBS:-4}")
     [[ -x $cache/$last.starling ]] || build_release "$last"
     for name in random-drill retention-drill fleet-drill sites-drill; do
         "${drill[@]}" "$name" --seeds 1..50
