@@ -17,6 +17,7 @@
 //! A change that has seen all others is compared with nothing, so a local edit never regroups the elements it read.
 
 mod align;
+mod clashes;
 mod order;
 mod start;
 
@@ -33,6 +34,7 @@ use crate::document::index::{ChangeRef, Clock, ObjectRef, OpRef};
 use crate::document::origin::EditId;
 use crate::document::read::{Crashed, View};
 use crate::id::Actor;
+use clashes::Clash;
 use order::{Group, GroupRef, Order};
 
 /// Work limit in steps for one list or text, and the extra allowance per replayed operation. Once the limit is reached,
@@ -92,7 +94,9 @@ pub(super) fn replay<R: ReadDoc>(
         work_left: Cell::new(WORK_MAX),
     };
     ops.into_iter().try_for_each(|op| replay.step(op))?;
-    Ok(Replayed { is_partial: !replay.spend(0), groups: replay.order.into_groups(), clashes: replay.clashes })
+    let is_partial = !replay.spend(0);
+    let clashes = clashes::settle(replay.clashes, &mut replay.order);
+    Ok(Replayed { is_partial, groups: replay.order.into_groups(), clashes })
 }
 
 /// One actor's operations in the list or text, oldest first.
@@ -124,7 +128,7 @@ struct Replay<'a, R> {
     changes_by_value: BTreeMap<u64, Vec<ChangeRef>>,
     /// The insertions of the last change with each edit ID that has repeats.
     insertions_by_edit: BTreeMap<EditId, Vec<OpRef>>,
-    clashes: Vec<[ChangeRef; 2]>,
+    clashes: Vec<Clash>,
     work_left: Cell<usize>,
 }
 
@@ -415,7 +419,7 @@ impl<R: ReadDoc> Replay<'_, R> {
             .collect())
     }
 
-    /// Records a clash if both sides rewrote the same characters differently, and hides the loser's characters.
+    /// Records a clash if both sides rewrote the same characters differently.
     fn check_clash(&mut self, sides: &[Side; 2], gap: &[GroupRef]) {
         let (scope, index) = (self.scope, self.scope.index);
         let deletions = |group: GroupRef| {
@@ -458,14 +462,11 @@ impl<R: ReadDoc> Replay<'_, R> {
         {
             return;
         }
-        if self.clashes.last() != Some(&changes) {
-            self.clashes.push(changes);
-        }
-        // An edit that had seen both sides has already deleted the unwanted characters.
         let mut latest = self.actors.values().filter_map(|actor_ops| actor_ops.ops.last());
-        if !latest.any(|op| changes.iter().all(|change| scope.has_seen(scope.change(*op), *change))) {
-            added[1 - winner].iter().for_each(|(group, _)| self.order.hide(*group));
-        }
+        let hides = !latest.any(|op| changes.iter().all(|change| scope.has_seen(scope.change(*op), *change)));
+        let insertions =
+            [winner, 1 - winner].map(|side| added[side].iter().map(|(_, op)| index.op(*op).key).collect());
+        self.clashes.push(Clash { changes, insertions, hides });
     }
 
     /// Returns true if any writer edited the version of `change` further without having seen `other`.

@@ -256,3 +256,31 @@ fn explicit_operations_each_count_among_puts_and_partial_syncs() {
         }
     });
 }
+
+#[test]
+fn of_rival_rewrites_with_copies_exactly_one_shows_and_all_are_listed() {
+    for_seeds(60, |draws| {
+        let text = |lines: &[String]| Json::Map([("t".to_owned(), Json::Text(lines.concat()))].into());
+        let mut nodes = Vec::from_iter((1..=3 + draws.below(3) as u8).map(Node::new));
+        let base = Vec::from_iter((0..6).map(|line| format!("line{line} old\n")));
+        nodes[0].put(&text(&base));
+        heal(&mut nodes);
+        let mut written = Vec::new();
+        for (rank, node) in nodes.iter_mut().enumerate() {
+            let mut lines = base.clone();
+            lines[5] = format!("line5 {}\n", ["red", "green", "blue"][draws.below(3)]);
+            // Another edit keeps two versions with the same word from being equal.
+            lines[rank] = format!("line{rank} {}\n", "x".repeat(1 + draws.below(9)));
+            node.put(&text(&lines));
+            written.push(lines.remove(5));
+        }
+        heal(&mut nodes);
+        let Ok(Json::Text(shown)) = nodes[0].document.read(Some(&pointer("/t")), None) else {
+            panic!("no text")
+        };
+        assert!(written.iter().any(|line| shown.ends_with(line)), "{shown:?} from {written:?}");
+        let listed = format!("{shown:?} {:?}", nodes[0].conflicts());
+        assert!(written.iter().all(|line| listed.contains(line.trim())), "{listed} from {written:?}");
+        nodes[0].check_conflicts();
+    });
+}

@@ -124,7 +124,6 @@ impl Order {
             self.by_op.insert(op, target);
             self.groups[target].ops.push(op);
         }
-        self.groups[target].is_loser |= self.groups[group].is_loser;
         for follower in followers.iter().rev() {
             self.unlink(*follower);
             self.link(*follower, target);
