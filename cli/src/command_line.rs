@@ -96,7 +96,11 @@ fn variables_of(flag: &str, command: &ClapCommand, found: &mut BTreeSet<String>)
 }
 
 fn given(matches: &ArgMatches, found: &mut BTreeSet<String>) {
-    let on_the_line = |id: &&clap::Id| matches.value_source(id.as_str()) == Some(ValueSource::CommandLine);
+    // A subcommand's global flag is also listed in the commands above it, where clap does not allow a lookup.
+    let on_the_line = |id: &&clap::Id| {
+        matches.try_contains_id(id.as_str()).is_ok()
+            && matches.value_source(id.as_str()) == Some(ValueSource::CommandLine)
+    };
     found.extend(matches.ids().filter(on_the_line).map(ToString::to_string));
     if let Some((_, below)) = matches.subcommand() {
         given(below, found);
