@@ -221,7 +221,8 @@ check_drill() {
 check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
         STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 MERGE_SEEDS=200 \
-        cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true'
+        cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true' \
+        -- --skip fails_only_the_reads_that # With its assertions, redb reads every page when it opens.
     SMOKE_RUNS=440 simulations/smoke.sh
     simulations/planted.sh
 }
