@@ -17,7 +17,7 @@ use starling_node::{
     shutdown::{self, ShutdownTrigger},
 };
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::UnixStream,
     task::JoinHandle,
     time::timeout,
@@ -99,6 +99,31 @@ async fn raw(node: &Running, request: &str) -> String {
     let mut answer = Vec::new();
     timeout(DEADLINE, stream.read_to_end(&mut answer)).await.expect("in time").expect("readable");
     String::from_utf8_lossy(&answer).into_owned()
+}
+
+type Connection = BufReader<UnixStream>;
+
+/// Reads a response that may never end, exactly up to the end of `wanted`, however its bytes were split between reads.
+async fn read_until(stream: &mut Connection, wanted: &str) -> String {
+    let mut read = Vec::new();
+    let reading = async {
+        while !read.ends_with(wanted.as_bytes()) {
+            read.push(stream.read_u8().await?);
+        }
+        std::io::Result::Ok(())
+    };
+    let outcome = timeout(DEADLINE, reading).await;
+    let text = String::from_utf8_lossy(&read).into_owned();
+    assert!(matches!(outcome, Ok(Ok(()))), "{outcome:?} before {wanted:?}: {text}");
+    text
+}
+
+/// Sends a request and reads until `wanted` has come.
+async fn asked(node: &Running, request: &str, wanted: &str) -> (Connection, String) {
+    let mut stream = BufReader::new(connect(node).await);
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let received = read_until(&mut stream, wanted).await;
+    (stream, received)
 }
 
 fn get(path: &str) -> String {

@@ -14,27 +14,6 @@ const BATCHES_MAX: usize = 64;
 /// Requests that may wait for other nodes at once.
 const WAITS_MAX: usize = 256;
 
-/// Sends a request and reads until `wanted` has come.
-async fn asked(node: &Running, request: &str, wanted: &str) -> (UnixStream, String) {
-    let mut stream = connect(node).await;
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let received = read_until(&mut stream, wanted).await;
-    (stream, received)
-}
-
-async fn read_until(stream: &mut UnixStream, wanted: &str) -> String {
-    let mut read: Vec<u8> = Vec::new();
-    let mut looked = 0;
-    while !read[looked..].windows(wanted.len()).any(|bytes| bytes == wanted.as_bytes()) {
-        looked = read.len().saturating_sub(wanted.len());
-        let mut piece = vec![0; 64 * 1024];
-        let count = timeout(DEADLINE, stream.read(&mut piece)).await.expect("in time").expect("readable");
-        assert!(count > 0, "the stream ended: {}", String::from_utf8_lossy(&read));
-        read.extend_from_slice(&piece[..count]);
-    }
-    String::from_utf8_lossy(&read).into_owned()
-}
-
 const WATCH: &str = "GET /v1/spaces/shop/watch HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 fn batch(line: &str) -> String {
@@ -108,7 +87,8 @@ async fn watches_over_the_limit_get_503_until_others_end() {
         assert!(received.starts_with("HTTP/1.1 200 "), "{received}");
         open.push(stream);
     }
-    let (_, received) = asked(&node, WATCH, "too-many-watchers").await;
+    let (_, received) = asked(&node, WATCH, "}").await;
+    assert_retry_later(&received, "too-many-watchers");
     assert_retry_later(&received, "limit of 256 concurrent watches");
     let [(code, said)] = warnings(&node).await.try_into().expect("one warning");
     assert!(code == "busy" && said.contains("limit of 256 concurrent watches"), "{said}");
@@ -133,7 +113,8 @@ async fn batches_over_the_limit_get_503_until_others_end() {
         open.push(asked(&node, &batch(&line), "\"heads\"").await.0);
     }
     let refused = batch("{\"op\":\"put\",\"doc\":\"refused\",\"value\":{}}");
-    let (_, received) = asked(&node, &refused, "\"busy\"").await;
+    let (_, received) = asked(&node, &refused, "}").await;
+    assert_retry_later(&received, "\"busy\"");
     assert_retry_later(&received, "limit of 64 concurrent batches");
     assert!(warnings(&node).await.iter().any(|(code, _)| code == "busy"));
     let absent = node.client.document("shop", "refused").await;
@@ -180,7 +161,7 @@ async fn a_watcher_that_does_not_read_holds_nobody_up_and_misses_nothing() {
         last = Some(node.put("busy", json!({ "n": number })).await);
     }
     let last = last.expect("some were written").to_string();
-    let received = read_until(&mut watch, &last).await;
+    let received = read_until(&mut watch, &last).await + &read_until(&mut watch, "\n\n").await;
     let events = received.lines().filter_map(|line| line.strip_prefix("data: "));
     let events = events.map(|data| serde_json::from_str::<Value>(data).expect("JSON"));
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();

@@ -8,20 +8,6 @@ use super::*;
 
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "PATCH", "DELETE"];
 
-/// Returns the status line and headers of a response whose body may never end.
-async fn head_of(node: &Running, request: &str) -> String {
-    let mut stream = connect(node).await;
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut read = Vec::new();
-    while !read.windows(4).any(|bytes| bytes == b"\r\n\r\n") {
-        let mut piece = [0; 1_024];
-        let count = timeout(DEADLINE, stream.read(&mut piece)).await.expect("in time").expect("readable");
-        assert!(count > 0, "{request}: {}", String::from_utf8_lossy(&read));
-        read.extend_from_slice(&piece[..count]);
-    }
-    String::from_utf8_lossy(&read).into_owned()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_method_that_is_served_is_described_and_every_other_is_refused_in_order() {
     let node = start().await;
@@ -35,7 +21,7 @@ async fn every_method_that_is_served_is_described_and_every_other_is_refused_in_
             let request = format!(
                 "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
             );
-            let head = head_of(&node, &request).await;
+            let (_, head) = asked(&node, &request, "\r\n\r\n").await;
             let is_served = !head.starts_with("HTTP/1.1 405 ");
             let is_described = operations.get(method.to_lowercase()).is_some();
             assert_eq!(is_served, is_described, "{method} {pattern}: {head}");
@@ -140,26 +126,11 @@ async fn conditions_work_as_plain_http_has_them() {
     node.stop().await;
 }
 
-async fn watch_raw(node: &Running, query: &str, header: &str) -> tokio::net::UnixStream {
-    let mut stream = connect(node).await;
+async fn watch_raw(node: &Running, query: &str, header: &str) -> Connection {
+    let mut stream = BufReader::new(connect(node).await);
     let request = format!("GET /v1/spaces/shop/watch{query} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
     stream
-}
-
-/// Reads until `wanted` has been received.
-async fn read_until(stream: &mut tokio::net::UnixStream, wanted: &str) -> String {
-    let mut read = Vec::new();
-    loop {
-        let text = String::from_utf8_lossy(&read).into_owned();
-        if text.contains(wanted) {
-            return text;
-        }
-        let mut piece = [0; 1_024];
-        let count = timeout(DEADLINE, stream.read(&mut piece)).await.expect("in time").expect("readable");
-        assert!(count > 0, "the stream ended: {text}");
-        read.extend_from_slice(&piece[..count]);
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
