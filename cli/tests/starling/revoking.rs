@@ -225,7 +225,8 @@ fn a_restored_node_does_not_call_a_newer_admin_key_unauthorised() {
     let restored = fleet.start("restored");
     let everywhere = [&revoke[..], &["--all-spaces", "--space", "shop"]].concat();
     let grant = ["grant", "till", "--role", "admin", "--admin-key", &key];
-    for command in [&revoke[..], &everywhere, &grant] {
+    let dismiss = ["dismiss", "struck", "--admin-key", &key];
+    for command in [&revoke[..], &everywhere, &grant, &dismiss] {
         assert!(restored.run(command).expect(5).stderr.contains("does not know the signing key"));
     }
 }
