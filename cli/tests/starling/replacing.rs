@@ -65,13 +65,16 @@ fn the_guide_replaces_the_founder_whose_write_off_ends_when_it_is_heard() {
     assert_eq!(json(&b, "status")["lag"][0]["others"], 2, "the founder is not counted");
     assert!(ask(&b, "undo --author a --since 1h --yes").stderr.contains(&founder));
 
-    let old = start(home.path(), "a", "a");
+    // Only a heartbeat carries the new name, and only a heartbeat ends the write-off beyond the connection.
+    let old = start(home.path(), "a", "returned");
     until("a new heartbeat", TIMEOUT, || {
         text(&old, "inc d /n 1");
         let members = json(&b, "members")["items"].take();
-        members.as_array().unwrap().iter().any(|member| {
-            member["key"] == founder && member["age_ms"].as_u64().is_some_and(|age| age < 1_000)
-        })
+        members
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|member| member["key"] == founder && member["name"] == "returned")
     });
     let junior = key(&c);
     [old, c].into_iter().for_each(Node::kill);
