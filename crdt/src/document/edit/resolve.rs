@@ -55,7 +55,12 @@ pub(super) fn write(
             return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);
         }
         if let Some(maker) = scope.op(&entry.id).filter(|_| is_disputed) {
+            let is_kept = value.is_none() || value == Some(&view.json(&entry.node)?);
             writer.settle(Settlement::Sequence(scope.short_id(maker)));
+            // Otherwise the next concurrent edits would each delete the hidden characters, and so clash.
+            if is_kept && let Node::Text(texts) = &entry.node {
+                writer.remove_losers(texts)?;
+            }
         }
     }
     match value {

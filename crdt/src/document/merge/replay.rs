@@ -93,9 +93,9 @@ pub(super) fn replay<R: ReadDoc>(
         clashes: Vec::new(),
         work_left: Cell::new(WORK_MAX),
     };
-    ops.into_iter().try_for_each(|op| replay.step(op))?;
+    ops.iter().try_for_each(|op| replay.step(*op))?;
     let is_partial = !replay.spend(0);
-    let clashes = clashes::settle(replay.clashes, &mut replay.order);
+    let clashes = if is_text { replay.settle_clashes(&ops) } else { Vec::new() };
     Ok(Replayed { is_partial, groups: replay.order.into_groups(), clashes })
 }
 
@@ -128,7 +128,8 @@ struct Replay<'a, R> {
     changes_by_value: BTreeMap<u64, Vec<ChangeRef>>,
     /// The insertions of the last change with each edit ID that has repeats.
     insertions_by_edit: BTreeMap<EditId, Vec<OpRef>>,
-    clashes: Vec<Clash>,
+    /// The clashes between the latest versions, each with true if no edit has seen both and deleted the loser.
+    clashes: Vec<(Clash, bool)>,
     work_left: Cell<usize>,
 }
 
@@ -417,68 +418,5 @@ impl<R: ReadDoc> Replay<'_, R> {
             .into_iter()
             .map(|[one, other]| [unpaired[0][one].0, unpaired[1][other].0])
             .collect())
-    }
-
-    /// Records a clash if both sides rewrote the same characters differently.
-    fn check_clash(&mut self, sides: &[Side; 2], gap: &[GroupRef]) {
-        let (scope, index) = (self.scope, self.scope.index);
-        let deletions = |group: GroupRef| {
-            self.order
-                .ops(group)
-                .iter()
-                .copied()
-                .filter(|op| !index.op(*op).insert && scope.is_declarative(*op))
-        };
-        // A clash needs a character that the two sides deleted independently.
-        let both_deleted = |group: &GroupRef| {
-            sides.iter().all(|side| deletions(*group).any(|op| self.side_has_seen(side, op)))
-                && !deletions(*group).any(|op| sides.iter().all(|side| self.side_has_seen(side, op)))
-        };
-        if !gap.iter().any(both_deleted) {
-            return;
-        }
-        let added = self.additions(sides, gap);
-        let deleters: BTreeSet<_> =
-            gap.iter().flat_map(|group| deletions(*group)).map(|op| scope.change(op)).collect();
-        // A side rewrote the gap if one change both deleted and added characters in it.
-        let rewrote =
-            added.each_ref().map(|side| side.iter().any(|(_, op)| deleters.contains(&scope.change(*op))));
-        // Number of characters that each side still shows although the other side deleted them.
-        let kept = [0, 1].map(|side| {
-            let is_deleted = |group| deletions(group).any(|op| self.side_has_seen(&sides[1 - side], op));
-            gap.iter()
-                .filter(|group| is_deleted(**group) && self.shown(&sides[side], **group).is_some())
-                .count()
-        });
-        // The winner is the side that deleted more, then the side that rewrote, then the change with the higher rank.
-        let strength = |side: usize| (kept[1 - side], rewrote[side], index.rank(sides[side].change));
-        let winner = usize::from(strength(1) > strength(0));
-        let changes = [sides[winner].change, sides[1 - winner].change];
-        // There is nothing to hide if the loser did not rewrite. If a side was edited further, its later version
-        // decides.
-        if !rewrote[1 - winner]
-            || self.was_edited_further(changes[0], changes[1])
-            || self.was_edited_further(changes[1], changes[0])
-        {
-            return;
-        }
-        let mut latest = self.actors.values().filter_map(|actor_ops| actor_ops.ops.last());
-        let hides = !latest.any(|op| changes.iter().all(|change| scope.has_seen(scope.change(*op), *change)));
-        let insertions =
-            [winner, 1 - winner].map(|side| added[side].iter().map(|(_, op)| index.op(*op).key).collect());
-        self.clashes.push(Clash { changes, insertions, hides });
-    }
-
-    /// Returns true if any writer edited the version of `change` further without having seen `other`.
-    fn was_edited_further(&self, change: ChangeRef, other: ChangeRef) -> bool {
-        let scope = self.scope;
-        self.spend(self.actors.len());
-        self.actors.values().any(|ActorOps { ops, .. }| {
-            let apart = &ops[..ops.partition_point(|op| !scope.has_seen(scope.change(*op), other))];
-            apart
-                .last()
-                .map(|op| scope.change(*op))
-                .is_some_and(|last| last != change && scope.has_seen(last, change))
-        })
     }
 }

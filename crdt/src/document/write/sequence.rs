@@ -62,11 +62,14 @@ impl Writer<'_, '_> {
     /// object.
     ///
     /// A diff needs the object that the client read to be still in place, and a layout in which the search for copies
-    /// finished. Each extra copy may cost a deletion, so copies must not exceed half a change's operation limit.
+    /// finished. Each extra copy may cost a deletion, so copies must not exceed half a change's operation limit. A
+    /// diff also deletes every character that lost a clash, so those must fit into a change.
     pub(super) fn can_apply_diff(&self, read: &[ObjId], current: &[ObjId]) -> Result<bool, WriteError> {
         let is_diffable = |layout: &Layout| {
             let copies: usize = layout.elements.iter().map(|element| element.spots.len() - 1).sum();
-            !layout.is_partial && copies as u64 <= CHANGE_OPS_MAX / 2
+            !layout.is_partial
+                && copies as u64 <= CHANGE_OPS_MAX / 2
+                && (layout.losers.len() as u64) < CHANGE_OPS_MAX
         };
         Ok(read.iter().any(|id| current.contains(id))
             && self.view().layout(current)?.is_none_or(|layout| is_diffable(&layout)))
@@ -91,6 +94,11 @@ impl Writer<'_, '_> {
     ) -> WriteResult {
         let gone = self.prepare_removal(lists, range)?;
         self.delete(lists, &gone)
+    }
+
+    /// Deletes the characters of a text that lost a clash, if one change can.
+    pub(in crate::document) fn remove_losers(&mut self, texts: &[ObjId]) -> WriteResult {
+        if self.can_apply_diff(texts, texts)? { self.remove_elements(texts, 0..0) } else { Ok(()) }
     }
 
     /// Replaces a range of characters in a text, which must exist.

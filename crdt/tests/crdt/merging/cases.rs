@@ -2,9 +2,9 @@
 
 use automerge::transaction::Transactable;
 use automerge::{AutoCommit, ROOT, ReadDoc};
-use starling_crdt::document::{Deletion, Edit};
+use starling_crdt::document::{Deletion, Edit, Json};
 
-use super::{Node, command, heal, json};
+use super::{Node, command, heal, json, pointer};
 
 fn fleet<const N: usize>(start: &str) -> [Node; N] {
     let mut nodes = std::array::from_fn(|rank| Node::new(rank as u8 + 1));
@@ -50,6 +50,101 @@ fn increments_of_a_counter_created_twice_count_once_each() {
     assert_clean(&nodes[0], r#"{"n":{"$counter":116}}"#);
     round(&mut nodes, &[r#"set /n {"$counter":3}"#, "inc /n 1"]);
     assert_clean(&nodes[0], r#"{"n":{"$counter":4}}"#);
+}
+
+#[test]
+fn edits_beside_a_resolved_text_conflict_merge() {
+    let set = |text: &str| format!(r#"set /t {{"$text":"{text}"}}"#);
+    for resolvers in 1..=2 {
+        let mut nodes: [Node; 2] = fleet(r#"{"t":{"$text":"hours 9\nphone 5\n"}}"#);
+        round(&mut nodes, &[&set(r"hours 8\nphone 5\n"), &set(r"hours 7\nphone 5\n")]);
+        let hours = if nodes[0].value().to_text().contains('8') { 8 } else { 7 };
+        round(&mut nodes, &vec!["resolve /t"; resolvers]);
+        round(&mut nodes, &[&set(r"phone 5\n"), &set(&format!(r"hours {hours}\nfax 6\nphone 5\n"))]);
+        assert_clean(&nodes[0], r#"{"t":{"$text":"fax 6\nphone 5\n"}}"#);
+    }
+}
+
+fn text_of(value: Option<&Json>) -> String {
+    let Some(Json::Text(text)) = value else { panic!("no text: {value:?}") };
+    text.clone()
+}
+
+fn shown_text(node: &Node) -> String {
+    text_of(node.document.read(Some(&pointer("/t")), None).ok().as_ref())
+}
+
+fn replace_in_text(node: &mut Node, old: &str, new: &str) {
+    let value = Json::Text(shown_text(node).replace(old, new));
+    node.edit(&Edit::Set { pointer: pointer("/t"), value });
+}
+
+fn listed_texts(node: &Node) -> String {
+    node.conflicts()
+        .iter()
+        .flat_map(|conflict| &conflict.values)
+        .map(|value| text_of(value.value.as_ref()))
+        .collect()
+}
+
+/// Nodes 0 and 1 replace a line, and node 2 receives both versions. Then node 0 edits another line.
+fn rivals_seen_early(lines: [&str; 2]) -> [Node; 3] {
+    let mut nodes: [Node; 3] = fleet(r#"{"t":{"$text":"hours 9\nphone 5\nfax 1\nmail a\n"}}"#);
+    for (rank, line) in lines.into_iter().enumerate() {
+        replace_in_text(&mut nodes[rank], "hours 9\n", line);
+        let log = nodes[rank].log.clone();
+        nodes[2].receive(&log);
+    }
+    replace_in_text(&mut nodes[0], "phone 5", "phone 6");
+    nodes
+}
+
+#[test]
+fn a_lost_rewrite_stays_listed_after_an_edit_that_missed_a_later_change() {
+    for lines in [["hours 8\n", "hours 7\n"], ["hours 8\n", ""], ["", "hours 7\n"]] {
+        for edits_too in [false, true] {
+            let mut nodes = rivals_seen_early(lines);
+            replace_in_text(&mut nodes[2], "fax 1", "fax 2");
+            let expected = shown_text(&nodes[2]).replace("phone 5", "phone 6");
+            if edits_too {
+                replace_in_text(&mut nodes[1], "mail a", "mail b");
+                replace_in_text(&mut nodes[0], "phone 6", "phone 60");
+            }
+            heal(&mut nodes);
+            assert_eq!(shown_text(&nodes[0]).replace("mail b", "mail a").replace("60", "6"), expected);
+            let listed = listed_texts(&nodes[0]);
+            assert!(lines.iter().all(|line| listed.contains(line)), "{lines:?} in {listed:?}");
+            nodes[0].check_conflicts();
+        }
+    }
+}
+
+#[test]
+fn writes_that_kept_different_rewrites_conflict() {
+    for resolves in [false, true] {
+        let mut nodes = rivals_seen_early(["hours 8\n", "hours 7\n"]);
+        let log = nodes[0].log.clone();
+        nodes[1].receive(&log);
+        assert_ne!(shown_text(&nodes[1])[..7], shown_text(&nodes[2])[..7], "they show different winners");
+        for (node, old) in nodes[1..].iter_mut().zip(["fax", "mail"]) {
+            if resolves { node.run("resolve /t") } else { replace_in_text(node, old, "other") }
+        }
+        heal(&mut nodes);
+        let listed = listed_texts(&nodes[0]);
+        assert!(listed.contains("hours 8") && listed.contains("hours 7"), "{listed:?}");
+        nodes[0].check_conflicts();
+    }
+}
+
+#[test]
+fn a_text_stays_writable_with_more_hidden_characters_than_one_change_can_delete() {
+    let text = |letter: &str, count| format!(r#"{{"t":{{"$text":"{}"}}}}"#, letter.repeat(count));
+    let mut nodes: [Node; 3] = fleet(&text("a", 1));
+    nodes.iter_mut().zip(["x", "y", "z"]).for_each(|(node, letter)| node.put(&json(&text(letter, 51_000))));
+    let [mut node, others @ ..] = nodes;
+    others.iter().for_each(|other| node.receive(&other.log));
+    node.put(&json(&text("b", 1)));
+    assert_eq!(node.value(), json(&text("b", 1)));
 }
 
 #[test]

@@ -284,3 +284,71 @@ fn of_rival_rewrites_with_copies_exactly_one_shows_and_all_are_listed() {
         nodes[0].check_conflicts();
     });
 }
+
+#[test]
+fn no_rewrite_is_lost_silently_among_partial_syncs() {
+    fn lines(node: &Node) -> Vec<String> {
+        let Ok(Json::Text(text)) = node.document.read(Some(&pointer("/t")), None) else { panic!("no text") };
+        text.lines().map(|line| format!("{line}\n")).collect()
+    }
+    fn listed(node: &Node) -> String {
+        node.conflicts()
+            .into_iter()
+            .flat_map(|conflict| conflict.values)
+            .flat_map(|value| value.value)
+            .map(|value| value.to_text())
+            .collect()
+    }
+    for_seeds(100, |draws| {
+        let text = |lines: &[String]| Json::Map([("t".to_owned(), Json::Text(lines.concat()))].into());
+        let mut nodes = Vec::from_iter((1..=2 + draws.below(3) as u8).map(Node::new));
+        nodes[0].put(&text(&Vec::from_iter((0..5).map(|line| format!("line{line} old\n")))));
+        heal(&mut nodes);
+        // Each node edits a line of its own, and all rewrite the first. A word is owed until a writer rejects it.
+        let (mut owed, mut steps) = (Vec::<String>::new(), Vec::new());
+        let (mut has_spliced, mut is_gap_accepted) = (false, false);
+        for step in 0..16 {
+            let (from, rank) = (draws.below(nodes.len()), draws.below(nodes.len()));
+            let (log, node) = (nodes[from].log.clone(), &mut nodes[rank]);
+            let (mut shown, choice) = (lines(node), if step < 3 { 0 } else { draws.below(12) });
+            match choice {
+                0 => {
+                    owed.retain(|word| !shown[0].contains(word));
+                    // Two steps in a row may write the same word.
+                    let word = format!("w{}x", step / 2 + step % 2 * draws.below(2) * 20);
+                    shown[0] = format!("line0 {word}\n");
+                    owed.push(word);
+                    node.put(&text(&shown));
+                }
+                1 => {
+                    let listed = listed(node);
+                    owed.retain(|word| shown[0].contains(word) || !listed.contains(word));
+                    is_gap_accepted |= shown[0] == "line0 \n";
+                    node.run("resolve /t");
+                }
+                2 => {
+                    has_spliced = true;
+                    node.run(&format!("splice /t {} 0 +", shown[..=rank].concat().len()));
+                }
+                3..7 => {
+                    shown[1 + rank] = format!("line{} e{step}\n", 1 + rank);
+                    node.put(&text(&shown));
+                }
+                _ => node.receive(&log),
+            }
+            steps.push(format!("{rank}: {choice} from {from} {:?}", lines(node).concat()));
+        }
+        heal(&mut nodes);
+        let (shown, listed) = (lines(&nodes[0]).remove(0), listed(&nodes[0]));
+        let context = format!("{shown:?} {listed} after {steps:#?}");
+        let words = shown.matches('w').count();
+        // A splice deletes a loser explicitly, which does not clash with a concurrent rewrite of it.
+        assert!(words <= 1 || has_spliced, "{context}");
+        assert!(words > 0 || !listed.is_empty() || is_gap_accepted, "{context}");
+        assert!(
+            owed.iter().all(|word| shown.contains(word) || listed.contains(word)),
+            "{owed:?} in {context}"
+        );
+        nodes[0].check_conflicts();
+    });
+}
