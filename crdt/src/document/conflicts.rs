@@ -81,7 +81,8 @@ impl Document {
         }
         let (path, descends) = reach(edit);
         self.with_view(None, |view| {
-            let mut walk = ConflictCollector { path, descends, ..ConflictCollector::new(view) };
+            let mut walk =
+                ConflictCollector { path, descends, lists_all: false, ..ConflictCollector::new(view) };
             walk.members(view.root().node.objects())?;
             Ok(walk.dormant)
         })
@@ -125,6 +126,8 @@ struct ConflictCollector<'a, R> {
     /// Only the values along this path are visited, and those below its end if `descends` is set.
     path: &'a [String],
     descends: bool,
+    /// False if one alternative of each list or text is enough.
+    lists_all: bool,
     /// Pointer to the value being visited.
     place: Pointer,
     found: Vec<Conflict>,
@@ -137,7 +140,16 @@ struct ConflictCollector<'a, R> {
 impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
     fn new(view: &'a View<'a, R>) -> Self {
         let (found, dormant) = (Vec::new(), BTreeSet::new());
-        Self { view, path: &[], descends: true, place: Pointer::root(), found, bytes: 0, dormant }
+        Self {
+            view,
+            path: &[],
+            descends: true,
+            lists_all: true,
+            place: Pointer::root(),
+            found,
+            bytes: 0,
+            dormant,
+        }
     }
 
     /// The changes that wrote a hidden value inside `node`, which the operation `maker` created.
@@ -179,8 +191,10 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
     fn visit(&mut self, step: String, entry: Option<&Entry>, lost: &[Lost]) -> VisitResult {
         self.place.push_step(step);
         let node = entry.map(|entry| &entry.node);
-        let mut findings =
-            node.map(|node| self.view.sequence_conflicts(node)).transpose()?.unwrap_or_default();
+        let mut findings = node
+            .map(|node| self.view.sequence_conflicts(node, self.lists_all))
+            .transpose()?
+            .unwrap_or_default();
         self.report(entry, lost, &findings.alternatives)?;
         if findings.has_dormant && findings.alternatives.is_empty() {
             let scope = self.view.scope;

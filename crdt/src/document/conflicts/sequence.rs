@@ -60,8 +60,13 @@ pub(in crate::document) struct SequenceConflicts {
 }
 
 impl<R: ReadDoc> View<'_, R> {
-    /// Returns the unresolved conflicts of a list or text; none for other values.
-    pub(in crate::document) fn sequence_conflicts(&self, node: &Node) -> Result<SequenceConflicts, Crashed> {
+    /// Returns the unresolved conflicts of a list or text; none for other values. Comparing a whole version takes a
+    /// replay, so that stops at the first alternative unless `lists_all` is set.
+    pub(in crate::document) fn sequence_conflicts(
+        &self,
+        node: &Node,
+        lists_all: bool,
+    ) -> Result<SequenceConflicts, Crashed> {
         let (scope, mut findings) = (self.scope, SequenceConflicts::default());
         let (Node::List(ids) | Node::Text(ids)) = node else { return Ok(findings) };
 
@@ -76,7 +81,7 @@ impl<R: ReadDoc> View<'_, R> {
         if !scope.may_have_copies(ids) && !raced.any(|value| self.has_open_edit(value, &is_open)) {
             return Ok(findings);
         }
-        let (full_layout, shown) = (self.full_layout(ids)?, self.json(node)?);
+        let (full_layout, shown) = (self.full_layout(ids, true)?, self.json(node)?);
         if let Json::List(items) = &shown {
             findings = self.element_conflicts(ids, &full_layout, items, &is_open)?;
         }
@@ -86,6 +91,9 @@ impl<R: ReadDoc> View<'_, R> {
         }
         let mut listed = BTreeSet::new();
         for [winner, change] in versions.into_iter().filter(|changes| is_open(changes)) {
+            if !lists_all && !findings.alternatives.is_empty() {
+                break;
+            }
             if !listed.insert(change) {
                 continue;
             }

@@ -35,7 +35,7 @@ pub(super) fn write(
             (Slot::Member { maps: maps.clone(), key: step.to_owned() }, found)
         }
         (Some(list @ Node::List(lists)), Some(position)) => {
-            let lost = view.sequence_conflicts(list)?.lost.remove(&position).unwrap_or_default();
+            let lost = view.sequence_conflicts(list, false)?.lost.remove(&position).unwrap_or_default();
             (Slot::Element { lists: lists.clone(), position }, (view.element(lists, position)?, lost))
         }
         _ => return set(writer, pointer, value.ok_or_else(missing)?),
@@ -47,7 +47,7 @@ pub(super) fn write(
         let view = writer.view();
         // Rewrite the value if it hides concurrent ones, or is a conflicted list or text whose search for copies hit
         // the work limit. Any other conflicted list or text only needs a settlement.
-        let is_disputed = !view.sequence_conflicts(&entry.node)?.alternatives.is_empty();
+        let is_disputed = !view.sequence_conflicts(&entry.node, false)?.alternatives.is_empty();
         let is_partial =
             is_disputed && view.layout(entry.node.objects())?.is_some_and(|layout| layout.is_partial);
         if is_partial || !hidden(&view, entry)?.is_empty() {

@@ -122,7 +122,7 @@ impl<R: ReadDoc> View<'_, R> {
         if let Some(known) = self.scope.layouts.borrow().get(copies) {
             return Ok(Some(known.clone()));
         }
-        let FullLayout { elements, losers, is_partial, .. } = self.full_layout(copies)?;
+        let FullLayout { elements, losers, is_partial, .. } = self.full_layout(copies, false)?;
         let elements = elements.into_iter().filter_map(|(element, shown)| shown.then_some(element)).collect();
         let layout = Rc::new(Layout { elements, losers, is_partial });
         self.scope.layouts.borrow_mut().insert(copies.to_vec(), layout.clone());
@@ -140,7 +140,12 @@ impl<R: ReadDoc> View<'_, R> {
     }
 
     /// Lists all elements, including hidden ones. The open transaction must not have edited the list or text yet.
-    pub(in crate::document) fn full_layout(&self, copies: &[ObjId]) -> Result<FullLayout, Crashed> {
+    /// Without `needs_clashes`, the clashes may be left out.
+    pub(in crate::document) fn full_layout(
+        &self,
+        copies: &[ObjId],
+        needs_clashes: bool,
+    ) -> Result<FullLayout, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         let objects: Vec<_> = copies.iter().filter_map(|id| scope.object(id)).collect();
         let is_text = objects.iter().any(|object| index.object(*object).kind == Kind::Text);
@@ -153,7 +158,7 @@ impl<R: ReadDoc> View<'_, R> {
                 spots.extend(op.map(|op| (index.op(op).key, Spot { copy, position })));
             }
         }
-        let replayed = replay(self, &objects, is_text)?;
+        let replayed = replay(self, &objects, is_text, needs_clashes)?;
         let mut full_layout = FullLayout {
             clashes: replayed.clashes,
             is_partial: replayed.is_partial,

@@ -59,6 +59,7 @@ pub(super) fn replay<R: ReadDoc>(
     view: &View<'_, R>,
     objects: &[ObjectRef],
     is_text: bool,
+    needs_clashes: bool,
 ) -> Result<Replayed, Crashed> {
     let (scope, index) = (view.scope, view.scope.index);
     // Only `ops` are compared; the `earlier` operations just establish the order. If there are several objects, their
@@ -95,7 +96,8 @@ pub(super) fn replay<R: ReadDoc>(
     };
     ops.iter().try_for_each(|op| replay.step(*op))?;
     let is_partial = !replay.spend(0);
-    let clashes = if is_text { replay.settle_clashes(&ops) } else { Vec::new() };
+    let hides = replay.clashes.iter().any(|(_, hides)| *hides);
+    let clashes = if is_text && (needs_clashes || hides) { replay.settle_clashes(&ops) } else { Vec::new() };
     Ok(Replayed { is_partial, groups: replay.order.into_groups(), clashes })
 }
 

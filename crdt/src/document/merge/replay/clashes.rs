@@ -82,6 +82,10 @@ impl<R: ReadDoc> Replay<'_, R> {
     /// Returns each clash whose loser an edit has deleted, with that edit. The sides are the versions that it merged.
     fn ended_clashes(&self, ops: &[OpRef]) -> Vec<(ChangeRef, Clash)> {
         let (scope, index) = (self.scope, self.scope.index);
+        let deletions = |group| self.order.ops(group).iter().filter(|op| !index.op(**op).insert).count();
+        if self.order.all().all(|group| deletions(group) < 2) {
+            return Vec::new();
+        }
         let mut deleted = BTreeMap::<_, (ChangeRef, Vec<OpRef>)>::new();
         for op in ops.iter().filter(|op| index.op(**op).effect == Effect::Delete) {
             let edit = scope.change(*op);
