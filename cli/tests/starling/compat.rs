@@ -7,8 +7,10 @@ mod contents;
 mod nodes;
 mod pruned;
 mod record;
+mod returned;
 mod schemas;
 mod surface;
+mod sync_record;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +22,7 @@ use tempfile::TempDir;
 use crate::support::{Node, run, run_with_input};
 
 /// The recorded releases, oldest first.
-const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 /// A private copy of each release's recording.
 fn releases() -> impl Iterator<Item = TempDir> {
@@ -140,6 +142,13 @@ fn scenarios_with_a_revocation_or_a_fork_and_their_saved_runs_open() {
 }
 
 #[test]
+fn a_scenario_with_its_own_data_and_its_saved_run_open() {
+    for release in releases_since("0.4.0") {
+        assert_simulation_opens(release.path(), "own-data.toml", "own-data-run.json");
+    }
+}
+
+#[test]
 fn no_command_flag_route_metric_or_output_member_is_gone_or_narrowed() {
     let (_directory, node) = crate::node_with_shop("one");
     let (commands, openapi) = (surface::commands(), surface::openapi(&node));
@@ -169,6 +178,8 @@ fn a_new_recording_opens_whole() {
     assert_opens_whole(recording.path(), "killed", "killed.json");
     administered::assert_all(recording.path(), "stopped");
     pruned::assert_all(recording.path());
+    returned::assert_all(recording.path());
+    sync_record::assert_all(recording.path());
     if let Some(destination) = destination {
         fs::write(destination, fs::read(archive).unwrap()).unwrap();
     }

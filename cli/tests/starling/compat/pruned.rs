@@ -6,9 +6,7 @@ mod record;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use serde_json::{Value, json};
 use starling_crdt::entry::Saved;
@@ -16,6 +14,7 @@ use starling_crdt::id::SpaceId;
 
 pub use self::record::record;
 use super::nodes::{TIMEOUT, address, all, ask, text};
+use super::sync_record::mark_as_original;
 use super::{contents, file, json, releases_since, unpack};
 use crate::restoring::on;
 use crate::support::{Node, until};
@@ -111,16 +110,6 @@ fn assert_entries_decode(directory: &Path) {
     let is_live =
         versions.map(|it| (it.name_and_ttl().unwrap().0.as_str().to_owned(), it.expiry().is_some()));
     assert_eq!(Value::from_iter(is_live), json!({"svc/live": true, "svc/removed": false}));
-}
-
-/// Puts the file's new inode into `sync.json`. A node treats a copied file like one that it cannot parse.
-fn mark_as_original(directory: &Path) {
-    let (path, mut record) = (directory.join("sync.json"), json(directory, "sync.json"));
-    let metadata = fs::metadata(&path).unwrap();
-    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    record["file"]["inode"] = metadata.ino().into();
-    record["file"]["created"] = json!(created.map(|time| (time.as_secs(), time.subsec_nanos())));
-    fs::write(path, record.to_string()).unwrap();
 }
 
 fn assert_history_is_gone(hub: &Node, files: &Path) {

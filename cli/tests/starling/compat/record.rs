@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::{administered, contents, file, json, pruned, published_schemas, surface};
+use super::{administered, contents, file, json, pruned, published_schemas, returned, surface, sync_record};
 use crate::inspecting::fleet::Fleet;
 use crate::restoring::stop;
 use crate::support::{Node, run};
@@ -49,8 +49,10 @@ dial_transports = ["tcp", "websocket"]
 pub fn record(out: &Path) {
     let scratch = tempfile::tempdir().unwrap();
     std::thread::scope(|scope| {
-        // This one mostly waits for a retention period to pass.
+        // These two mostly wait for a retention period to pass.
         scope.spawn(|| pruned::record(out));
+        scope.spawn(|| returned::record(out));
+        sync_record::record(out);
         stores(scratch.path(), out);
         administered::record(out);
     });
@@ -130,6 +132,7 @@ fn simulations(out: &Path) {
         ("scenario.toml", "run.json"),
         ("revocation.toml", "revocation-run.json"),
         ("fork.toml", "fork-run.json"),
+        ("own-data.toml", "own-data-run.json"),
     ] {
         let runs = tempfile::tempdir().unwrap();
         run(["sim", "run", &file(out, scenario), "--out", runs.path().to_str().unwrap()]).expect(0);
