@@ -9,7 +9,7 @@ use starling_crdt::{
     replica::LocalRequest,
     view::{Built, Reader},
 };
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use super::{
     Backend,
@@ -37,9 +37,10 @@ impl Backend {
         name: DocumentName,
     ) -> Result<AutomergeFile, ServiceError> {
         let document = name.clone();
-        let permits = self.document_permits(ReadTarget::Historical(space, Some(name.clone()))).await;
-        let (file, poison) =
-            self.on_a_thread(permits, move |reader| read::automerge_file(reader, space, &document)).await??;
+        let target = ReadTarget::Historical(space, Some(name.clone()));
+        let (file, poison) = self
+            .on_a_thread(Some(target), move |reader| read::automerge_file(reader, space, &document))
+            .await??;
         self.quarantine(space, name, poison);
         Ok(file)
     }
@@ -54,9 +55,8 @@ impl Backend {
     ) -> Result<T, ServiceError> {
         let target = target.into();
         let (ReadTarget::Current(space, _) | ReadTarget::Historical(space, _)) = target;
-        let permits = self.document_permits(target).await;
         let (result, unbuilt) = self
-            .on_a_thread(permits, move |reader| {
+            .on_a_thread(Some(target), move |reader| {
                 let mut inspector = Inspector::new(reader, space, names);
                 let commit = || read::position(reader).ok().map(|position| position.commit);
                 let result = repeat_if_overtaken(commit, || look(&mut inspector));
@@ -75,7 +75,7 @@ impl Backend {
         space: SpaceId,
         scan: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        self.on_a_thread(self.document_permits(ReadTarget::Current(space, None)).await, scan).await
+        self.on_a_thread(Some(ReadTarget::Current(space, None)), scan).await
     }
 
     /// Waits for the caller's allowance, and then for the node's permits.
@@ -101,23 +101,44 @@ impl Backend {
         &self,
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let mut permits = self.acquire(Resource::RowReads).await;
-        permits.extend(self.turns.for_rows().await);
-        self.on_a_thread(permits, work).await
+        self.on_a_thread(None, work).await
     }
 
-    /// Runs slow or blocking work on a thread. The permits are held until it ends, even if the caller is cancelled.
+    async fn row_permits(&self) -> Permits {
+        let mut permits = self.acquire(Resource::RowReads).await;
+        permits.extend(self.turns.for_rows().await);
+        permits
+    }
+
+    /// Runs slow or blocking work on a thread, with the permits for `target` or else for rows. They are held until it
+    /// ends, even if the caller is cancelled.
+    ///
+    /// A task of its own waits for them. A stream is not polled while its client does not read, and a semaphore would
+    /// still hand it the permit that other readers need.
     async fn on_a_thread<T: Send + 'static>(
         &self,
-        permits: Permits,
+        target: Option<ReadTarget>,
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let reader = self.reader().clone();
-        let working = spawn_blocking(move || {
-            let _permits = permits;
-            work(&reader)
+        let node = self.clone();
+        // Dropping the set aborts the task, so a caller that has gone leaves the queue.
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let permits = match target {
+                Some(target) => node.document_permits(target).await,
+                None => node.row_permits().await,
+            };
+            let reader = node.reader().clone();
+            let working = spawn_blocking(move || {
+                let _permits = permits;
+                work(&reader)
+            });
+            working.await
         });
-        working.await.map_err(|_| refused(Code::Internal, "internal error during a read; see the node's log"))
+        match task.join_next().await {
+            Some(Ok(Ok(result))) => Ok(result),
+            _ => Err(refused(Code::Internal, "internal error during a read; see the node's log")),
+        }
     }
 }
 
@@ -180,6 +201,20 @@ mod tests {
         assert!((&mut same).now_or_never().is_none());
         running.remove(0);
         assert!(same.now_or_never().is_some(), "it does not wait for the token's other reads");
+    }
+
+    #[tokio::test]
+    async fn a_read_that_is_no_longer_polled_delays_no_other() {
+        let service = Service::hanging().0;
+        let node = service.authorize(Role::Admin, Target::Node).expect("full access");
+        let target = ReadTarget::Current(SpaceId([1; 32]), DocumentName::new("config").ok());
+        let read = || node.inspect(target.clone(), BTreeMap::new(), |_| Ok(()));
+        let running = node.document_permits(target.clone()).await;
+        let mut stalled = Box::pin(read());
+        assert!((&mut stalled).now_or_never().is_none());
+        drop(running);
+        timeout(Duration::from_secs(20), read()).await.expect("the permit is passed on").expect("read");
+        stalled.await.expect("its result is kept");
     }
 
     #[test]
