@@ -82,12 +82,14 @@ pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;
 pub use json::{Json, JsonError, JsonErrorKind};
 pub(crate) use linear::linear_value;
-pub(crate) use origin::Origin;
+pub(crate) use origin::{EditId, Origin};
 pub use patch::{Patch, PatchError, PatchStep};
 pub use plain::PlainDocument;
 pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
-pub(crate) use saved::{Fit, Matching, NotWritten, OnClash, Rewrite, SavedEdit, Waiting};
+pub(crate) use saved::{
+    Fit, Matching, NewerWrite, NotWritten, OnClash, Resolution, Rewrite, SavedEdit, Waiting,
+};
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub(crate) use stale::merged_put;
 pub use timeline::{HeadsFault, PastChange};

@@ -23,6 +23,9 @@ impl Feature {
     /// ask everyone.
     pub const RELEASE_0_4: Self = Self { since: [0, 4, 0] };
 
+    /// The features of 0.5.0: a node confirms only the changes that it shows.
+    pub(crate) const RELEASE_0_5: Self = Self { since: [0, 5, 0] };
+
     /// The same as [`Self::RELEASE_0_2`]. It does not follow later releases, because that would switch off the
     /// features of 0.2.0 during an upgrade.
     pub const ALL: Self = Self::RELEASE_0_2;

@@ -2,9 +2,11 @@
 
 pub use crate::backoff::Backoff;
 pub use crate::identity::tables::accepts_with_new_table;
+pub use crate::replica::command::{OwnWrites, WaitRequest};
 pub use crate::replica::freshness::{Confirmation, FreshnessReport, Source};
 pub use crate::replica::selection::{Selected, Selection};
 pub use crate::retention::replaced_base_hash;
+pub use crate::store::retention::DECISIONS_SUFFIX;
 pub use crate::view::preview::{Preview, preview_readmission};
 
 /// The `what` of the `Refusal::TooMany` for an erasure that must be planned again.
@@ -48,4 +50,20 @@ pub fn names<S: crate::store::Store>(
     replica: &crate::replica::Replica<S>,
 ) -> std::collections::BTreeMap<[u8; 32], crate::charter::Label> {
     replica.names()
+}
+
+/// Counts the overdue edits of a space.
+///
+/// # Errors
+/// [`ReadFault`](crate::view::ReadFault).
+pub fn count_overdue(
+    reader: &crate::view::Reader,
+    space: crate::id::SpaceId,
+) -> Result<u64, crate::view::ReadFault> {
+    let mut count = 0;
+    crate::store::retention::Kind::Overdue.each(reader.store(), reader.space(space)?.index, |_, _| {
+        count += 1;
+        Ok(())
+    })?;
+    Ok(count)
 }

@@ -33,7 +33,7 @@
 mod authority;
 mod background;
 mod cause;
-mod command;
+pub(crate) mod command;
 mod compat;
 mod core;
 mod dispatch;

@@ -31,7 +31,9 @@ pub use built::BuiltView;
 pub(crate) use built::{Effort, Refreshed, Size};
 pub use cache::{Built, ViewCache};
 pub use hidden::HiddenChange;
-pub(crate) use hidden::{Cause, Hidden, preview, quarantine_rows, write_overdue};
+pub(crate) use hidden::{
+    Cause, Choice, Hidden, OverdueEdits, Rewritten, ShownEdits, preview, quarantine_rows,
+};
 pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;

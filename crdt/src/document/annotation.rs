@@ -80,6 +80,10 @@ impl SeqRange {
         u64::from_be_bytes([0, 0, a, b, c, d, e, f])
     }
 
+    pub(crate) fn of(change: &ChangeChunk) -> Self {
+        Self { actor: Self::short(change.actor), first: change.seq, last: change.seq }
+    }
+
     fn parse(word: &str) -> Option<Self> {
         let (actor, seqs) = word.strip_prefix('z')?.split_once(':')?;
         let (first, last) = seqs.split_once('-')?;
@@ -156,7 +160,11 @@ impl Annotation {
 
     /// Reads the annotation in a change's own message. That of a deletion is in its carrier.
     pub fn of(change: &ChangeChunk) -> Self {
-        let mut lines = change.message.as_deref().unwrap_or_default().lines();
+        Self::parse(change.message.as_deref())
+    }
+
+    pub(super) fn parse(message: Option<&str>) -> Self {
+        let mut lines = message.unwrap_or_default().lines();
         let Some(tag) = lines.next_back().filter(|tag| tag.starts_with('~')) else { return Self::default() };
         let words = || tag.split(' ').skip(1);
         Self {

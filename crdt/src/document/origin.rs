@@ -9,8 +9,12 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 
 use super::digest;
+use crate::chunk::ChangeChunk;
 use crate::history::originals;
 use crate::id::ChangeHash;
+
+/// Undos of one edit that are recognised by their IDs. Sequence ranges identify any further ones.
+const UNDOS_MAX: u64 = 16;
 
 /// Identifies an edit, however often it is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -20,6 +24,16 @@ pub(crate) struct EditId(#[n(0)] pub(super) u64);
 impl EditId {
     pub(super) fn of(change: ChangeHash) -> Self {
         Self(u64::from_be_bytes(std::array::from_fn(|at| change.0[at])))
+    }
+
+    /// The edit that a change makes, repeats or undoes.
+    pub(crate) fn of_chunk(change: &ChangeChunk) -> Self {
+        Origin::parse(change.message.as_deref()).map_or(Self::of(change.hash), |origin| origin.id)
+    }
+
+    /// The IDs that undos of this edit get.
+    pub(crate) fn undos(self) -> impl Iterator<Item = Self> {
+        (0..UNDOS_MAX).map(move |earlier| self.undo(earlier))
     }
 
     /// The hashes that give an ordinary change this ID.

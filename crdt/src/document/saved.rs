@@ -11,14 +11,16 @@ mod describe;
 mod elements;
 mod from_values;
 mod locate;
+mod newer;
 mod record;
 mod removals;
+mod resolution;
 #[cfg(test)]
 mod tests;
 mod waiting;
 mod write;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use automerge::Automerge;
 use minicbor::{Decode, Encode};
@@ -27,13 +29,15 @@ use sha2::{Digest, Sha256};
 use super::origin::EditId;
 use super::read::{Crashed, Entry, Node, View};
 use super::tag::Intent;
-use super::{Json, Pointer, digest};
+use super::{Annotation, Json, Pointer, SeqRange, digest};
 use crate::id::ChangeHash;
 
 use elements::Span;
 pub(crate) use locate::Fit;
 pub(super) use locate::{Later, Located, Rule};
+pub(crate) use newer::NewerWrite;
 pub(crate) use record::Matching;
+pub(crate) use resolution::Resolution;
 pub(crate) use waiting::Waiting;
 pub(crate) use write::{NotWritten, OnClash, Rewrite};
 
@@ -44,10 +48,10 @@ type Version<'a> = View<'a, Automerge>;
 #[cbor(map)]
 pub(crate) struct SavedEdit {
     #[n(0)]
-    pub(super) id: EditId,
+    pub(crate) id: EditId,
     /// The changes that it supersedes, oldest first. Empty for an undo.
     #[n(1)]
-    pub(super) originals: Vec<ChangeHash>,
+    pub(crate) originals: Vec<ChangeHash>,
     /// The annotation, as a commit message.
     #[n(2)]
     pub(super) annotation: Option<String>,
@@ -57,6 +61,9 @@ pub(crate) struct SavedEdit {
     target: Target,
     #[n(5)]
     body: Body,
+    /// The conflicts that it settles. Absent before 0.5.0.
+    #[n(6)]
+    pub(crate) resolutions: Option<Vec<Resolution>>,
 }
 
 /// The document that an edit was made to.
@@ -196,14 +203,49 @@ impl SavedEdit {
 
     /// Returns true if it changes nothing, like a change that only joins branches.
     pub(crate) fn is_empty(&self) -> bool {
-        self.target != Target::New && self.body == Body::Operations(Vec::new())
+        self.target != Target::New && self.body == Body::Operations(Vec::new()) && self.resolutions.is_none()
     }
 
     /// Returns true if it is itself a re-issue or an undo, and would count twice beside another node's.
     pub(crate) fn may_count_twice(&self) -> bool {
-        let accumulates =
-            |operation: &Operation| matches!(operation.action, Action::Increment(_) | Action::Splice(..));
+        let accumulates = |operation: &Operation| match &operation.action {
+            Action::Splice(_, hunks) => {
+                hunks.iter().any(|hunk| hunk.inserts() || !hunk.removed.iter().all(Span::is_exact))
+            }
+            action => matches!(action, Action::Increment(_)),
+        };
         self.is_derived() && self.operations().iter().any(accumulates)
+    }
+
+    /// Returns true if it was saved from a re-issue of a change that is no undo.
+    pub(crate) fn is_plain_reissue(&self) -> bool {
+        matches!(self.originals[..], [first, _, ..] if self.id == EditId::of(first))
+    }
+
+    /// Returns true if it replaces and removes nothing.
+    pub(crate) fn only_adds(&self) -> bool {
+        !self.operations().is_empty()
+            && self.operations().iter().all(|operation| operation.only_adds(self.intent))
+    }
+
+    pub(crate) fn annotation(&self) -> Annotation {
+        Annotation::parse(self.annotation.as_deref())
+    }
+
+    /// Makes an undo name the changes that it reverses, as many as fit.
+    pub(crate) fn set_undone(&mut self, ranges: &BTreeSet<SeqRange>) {
+        let mut annotation = self.annotation();
+        annotation.undone.clear();
+        for range in ranges.iter().rev() {
+            annotation.record_undone(*range);
+        }
+        self.annotation = annotation.commit_message();
+    }
+
+    /// The edit with its ID and annotation, but no effect.
+    pub(crate) fn emptied(self) -> Self {
+        let body = Body::Operations(Vec::new());
+        Self { body, target: Target::Existing, resolutions: None, ..self }
     }
 
     /// Leaves out the fields for which `is_skipped` returns true. The root pointer stands for all of them.
@@ -236,9 +278,13 @@ impl SavedEdit {
         }
     }
 
-    /// Returns true if it deletes the document or removes a field.
-    pub(super) fn removes(&self) -> bool {
+    pub(crate) fn deletes(&self) -> bool {
         matches!(self.body, Body::Delete(_))
+    }
+
+    /// Returns true if it deletes the document or removes a field.
+    pub(crate) fn removes(&self) -> bool {
+        self.deletes()
             || self.operations().iter().any(|operation| matches!(operation.action, Action::Remove(_)))
     }
 
@@ -260,6 +306,17 @@ impl SavedEdit {
 }
 
 impl Operation {
+    /// Returns true for an increment, and for an explicit insertion into a list.
+    fn only_adds(&self, intent: Intent) -> bool {
+        match &self.action {
+            Action::Splice(_, hunks) => {
+                intent != Intent::Set
+                    && hunks.iter().all(|hunk| hunk.removed.is_empty() && hunk.text().is_none())
+            }
+            action => matches!(action, Action::Increment(_)),
+        }
+    }
+
     fn keys(&self) -> impl Iterator<Item = &Key> {
         self.parents.iter().map(|(key, _)| key).chain([&self.key])
     }
@@ -309,7 +366,7 @@ pub(super) fn value_digest(value: &Json) -> u64 {
 fn writers_digest(version: &Version<'_>, entry: &Entry) -> Result<u64, Crashed> {
     let scope = version.scope;
     let ids = entry.rivals.iter().map(|(_, id)| id).chain([&entry.id]).filter_map(|id| scope.op(id));
-    let writers = std::collections::BTreeSet::from_iter(ids.map(|op| scope.edit_id(op).0));
+    let writers = BTreeSet::from_iter(ids.map(|op| scope.edit_id(op).0));
     let inner = match &entry.node {
         Node::Map(maps) => version.members(maps)?.into_values().collect(),
         Node::List(lists) => version.elements(lists)?,

@@ -12,6 +12,10 @@ pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was r
 pub(super) const JOIN_OF_REVOKED_KEY: &str =
     "this key was revoked; only an admin's `starling grant` readmits it";
 const TOO_MANY_SPACES: &str = "spaces";
+const OVERDUE_HELD: &str = "deliver overdue edits that are held for a decision";
+const OVERDUE_PENDING: &str = "deliver overdue edits that are not written again yet";
+const OVERDUE_BESIDE_OLDER: &str = "deliver overdue edits while a member is older than 0.4.0";
+const OVERDUE_GIVEN_UP: &str = "deliver a write that was discarded or erased";
 
 /// A specific cause of a [`Refusal`], from [`Refusal::specific_cause`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,6 +29,14 @@ pub enum RefusalCause {
     TooManyEntryPuts,
     /// This node has reached its limit of spaces.
     TooManySpaces,
+    /// A wait met an overdue edit that needs a person's decision.
+    OverdueHeld,
+    /// A wait ended before an overdue edit was written again.
+    OverduePending,
+    /// The same, because a member is older than 0.4.0 or was never heard from.
+    OverdueBesideOlderMember,
+    /// The write to confirm became overdue, and was discarded or erased.
+    OverdueGivenUp,
 }
 
 impl From<RefusalCause> for Refusal {
@@ -34,6 +46,10 @@ impl From<RefusalCause> for Refusal {
             RefusalCause::TooManyEntries => Self::TooMany { what: TOO_MANY_NAMES },
             RefusalCause::TooManyEntryPuts => Self::TooMany { what: TOO_MANY_PUTS },
             RefusalCause::TooManySpaces => Self::TooMany { what: TOO_MANY_SPACES },
+            RefusalCause::OverdueHeld => Self::NotAllowed { action: OVERDUE_HELD },
+            RefusalCause::OverduePending => Self::NotAllowed { action: OVERDUE_PENDING },
+            RefusalCause::OverdueBesideOlderMember => Self::NotAllowed { action: OVERDUE_BESIDE_OLDER },
+            RefusalCause::OverdueGivenUp => Self::NotAllowed { action: OVERDUE_GIVEN_UP },
         }
     }
 }
@@ -46,6 +62,10 @@ impl Refusal {
             Self::TooMany { what: TOO_MANY_NAMES } => Some(RefusalCause::TooManyEntries),
             Self::TooMany { what: TOO_MANY_PUTS } => Some(RefusalCause::TooManyEntryPuts),
             Self::TooMany { what: TOO_MANY_SPACES } => Some(RefusalCause::TooManySpaces),
+            Self::NotAllowed { action: OVERDUE_HELD } => Some(RefusalCause::OverdueHeld),
+            Self::NotAllowed { action: OVERDUE_PENDING } => Some(RefusalCause::OverduePending),
+            Self::NotAllowed { action: OVERDUE_BESIDE_OLDER } => Some(RefusalCause::OverdueBesideOlderMember),
+            Self::NotAllowed { action: OVERDUE_GIVEN_UP } => Some(RefusalCause::OverdueGivenUp),
             _ => None,
         }
     }
@@ -69,6 +89,10 @@ mod tests {
             RefusalCause::TooManyEntries,
             RefusalCause::TooManyEntryPuts,
             RefusalCause::TooManySpaces,
+            RefusalCause::OverdueHeld,
+            RefusalCause::OverduePending,
+            RefusalCause::OverdueBesideOlderMember,
+            RefusalCause::OverdueGivenUp,
         ] {
             assert_eq!(Refusal::from(cause).specific_cause(), Some(cause));
         }

@@ -1,8 +1,9 @@
 //! Local requests about one space, added since 0.1.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use super::AwaitedSync;
+use super::{AwaitedSync, Nodes};
 use crate::charter::{Draft, Ticket, VerifiedStatement};
 use crate::entry::{Put, Saved};
 use crate::id::{ChangeHash, DocumentName};
@@ -62,7 +63,7 @@ pub enum Command {
         /// The overdue changes.
         changes: BTreeSet<ChangeHash>,
     },
-    /// Gives up an overdue edit on this node.
+    /// Gives up an overdue edit, together with its undos.
     DiscardOverdue {
         /// The document.
         document: DocumentName,
@@ -76,4 +77,30 @@ pub enum Command {
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Charter(super::selection::Selection),
+    /// Like [`LocalRequest::Wait`](super::LocalRequest::Wait), optionally for the caller's own writes only.
+    /// The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    Wait(WaitRequest),
+}
+
+/// A request to wait for confirmation.
+#[derive(Debug)]
+pub struct WaitRequest {
+    /// `None` for the whole space.
+    pub document: Option<DocumentName>,
+    /// `None` if every overdue edit counts.
+    pub own_writes: Option<OwnWrites>,
+    /// The members that must confirm.
+    pub nodes: Nodes,
+    /// The time after which it fails.
+    pub timeout: Duration,
+}
+
+/// The writes that a caller has just made.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnWrites {
+    /// A commit that is no later than the first of them. Every edit that became overdue since may be one.
+    pub since: u64,
+    /// The head after a single write. If that change becomes overdue, no other edit counts.
+    pub change: Option<ChangeHash>,
 }

@@ -1,7 +1,7 @@
 //! Routes each input to its handler.
 
 use super::authority::readmit::{readmit, readmit_all};
-use super::command::Command;
+use super::command::{Command, WaitRequest};
 use super::core::Core;
 use super::documents::increments::Work;
 use super::effect::{Effect, Refusal, Reply, Verdict};
@@ -11,7 +11,6 @@ use super::retention::readmit_overdue;
 use super::step::Step;
 use super::sync::compare::CompareRequest;
 use super::sync::sessions::InFlight;
-use super::sync::waits::WaitRequest;
 use crate::address::Address;
 use crate::charter::IssueError;
 use crate::document::Annotation;
@@ -59,8 +58,9 @@ impl Core {
             Event::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
             Event::Loaded(result) => self.loaded(step, result),
             Event::Command { ticket, space, command } => {
-                let reply = self.command(step, ticket, space, command);
-                step.reply(ticket, reply);
+                if let Some(reply) = self.command(step, ticket, space, command).transpose() {
+                    step.reply(ticket, reply);
+                }
             }
             Event::Notice { peer, id, notice } => {
                 self.on_peer_message(step, peer);
@@ -130,11 +130,12 @@ impl Core {
         let reply = match request {
             LocalRequest::Write(write) => return self.write(step, ticket, &write, &Annotation::default()),
             LocalRequest::Wait { space, document, nodes, timeout } => {
-                let (space, request) =
-                    (self.spaces.require(space), WaitRequest { ticket, document, nodes, timeout });
-                let started =
-                    space.and_then(|space| self.waits.start(step, space, &mut self.documents, request));
-                return step.reply_if_refused(ticket, started);
+                return self.start_wait(
+                    step,
+                    ticket,
+                    space,
+                    WaitRequest { document, own_writes: None, nodes, timeout },
+                );
             }
             LocalRequest::Compare { space, document, peer, timeout } => {
                 let (comparisons, context) = self.comparing(step);
@@ -181,14 +182,32 @@ impl Core {
         step.reply(ticket, reply);
     }
 
+    fn start_wait(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        space: SpaceId,
+        request: WaitRequest,
+    ) {
+        let started = self.spaces.require(space).and_then(|space| {
+            self.waits.start(step, space, &mut self.documents, self.identity.key(), ticket, request)
+        });
+        step.reply_if_refused(ticket, started);
+    }
+
+    /// Returns `None` if the reply follows later.
     fn command(
         &mut self,
         step: &mut Step<'_>,
         ticket: RequestTicket,
         space: SpaceId,
         command: Command,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Option<Reply>, Refusal> {
         match command {
+            Command::Wait(request) => {
+                self.start_wait(step, ticket, space, request);
+                return Ok(None);
+            }
             Command::Submit(statements) => {
                 self.space(space)?.check_erasures(self.identity.key(), &statements)?;
                 self.submit(step, space, statements)?;
@@ -249,10 +268,10 @@ impl Core {
             }
             Command::RestoreEntries(saved) => self.entries.restore(step.now, &self.spaces, space, saved),
             Command::FormerMembers => {
-                return self.reporter().former_members(self.now, space).map(Reply::Members);
+                return self.reporter().former_members(self.now, space).map(Reply::Members).map(Some);
             }
         }
-        Ok(Reply::Done)
+        Ok(Some(Reply::Done))
     }
 
     fn peer_up(&mut self, step: &mut Step<'_>, peer: AuthorKey, address: Address, inbound: bool) {

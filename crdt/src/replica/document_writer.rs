@@ -26,7 +26,7 @@ use super::space::Space;
 use super::step::{Step, Touch};
 use crate::document::{Annotation, Document, Edit, Json, LocalChange, Rewrite};
 use crate::history::DocumentHistory;
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::identity::Identity;
 use crate::incarnation::VerifiedIncarnation;
 use crate::store::StoreError;
@@ -102,16 +102,6 @@ impl<'a> DocumentWriter<'a> {
     /// Loads a history unless it is cached. A long one may lack its older changes.
     pub(super) fn load_history(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<(), StoreError> {
         self.core.load_history(step, self.id, name)
-    }
-
-    /// Loads enough of a history to look up `hashes`.
-    pub(super) fn load_history_for(
-        &mut self,
-        step: &Step<'_>,
-        name: &DocumentName,
-        hashes: &[ChangeHash],
-    ) -> Result<(), StoreError> {
-        self.core.load_history_for(step, (self.id, name), &[], hashes)
     }
 
     /// Loads every change that is excluded, or that a removal or a fork may exclude.
@@ -211,7 +201,8 @@ impl<'a> DocumentWriter<'a> {
     }
 
     /// Lets `write` make saved edits in the current document, as this node's regular actor. It must return every change
-    /// that it makes. A slow build moves to the background, and the call fails with [`WriteError::Loading`].
+    /// that it makes. A slow build moves to the background, and the call fails with [`WriteError::Loading`]. The
+    /// caller checks the quota.
     pub(super) fn write_saved(
         &mut self,
         step: &mut Step<'_>,
@@ -247,7 +238,6 @@ impl<'a> DocumentWriter<'a> {
         name: &DocumentName,
     ) -> Result<(), WriteError> {
         self.check_permission(name)?;
-        self.check_quota()?;
         prepare_write(self, step, name)?;
         if self.core.loads.is_loading(&self.key(name)) {
             return Err(WriteError::Loading);

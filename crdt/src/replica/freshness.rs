@@ -356,12 +356,13 @@ pub(super) fn tick(
         space.freshness.replaced_key.take_if(|key| space.charter.is_removed(*key));
         space.retention.on_session(step, space.index, peer);
         if is_confirmed {
-            space.on_current_session(now, peer);
+            space.on_current_session(peer);
         }
     }
     let mut must_greet = Vec::new();
     spaces.each_awake(|space| {
         space.freshness.update(&space.charter, own, peers.policy().seeds().filter_map(|(_, peer)| peer));
+        space.resume_readmission();
         if space.freshness.is_checking() {
             let members = anti_entropy.peers().iter().filter(|(key, _)| space.charter.is_member(**key));
             let connected = Vec::from_iter(members.map(|(key, peer)| (*key, peer.since)));

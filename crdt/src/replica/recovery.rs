@@ -45,6 +45,8 @@ pub struct Recovery {
     pub replaced_keys: BTreeSet<AuthorKey>,
     /// The admin keys that run no node.
     pub offline_admins: BTreeSet<AuthorKey>,
+    /// The number of overdue edits on each member that has any, by its last report.
+    pub overdue: std::collections::BTreeMap<AuthorKey, u64>,
     /// The members that are written off, and no longer hold back newer features.
     pub forced_write_offs: BTreeSet<AuthorKey>,
     /// How full the membership log is, in percent of the nearest of its limits.

@@ -115,6 +115,11 @@ impl Reporter<'_> {
                 .collect(),
             replaced_keys: space.charter.replaced_keys().collect(),
             offline_admins: space.charter.offline_admins().collect(),
+            overdue: space
+                .retention
+                .overdue_summaries(self.own)
+                .map(|(holder, summary)| (holder, summary.changes))
+                .collect(),
             forced_write_offs: space
                 .presence
                 .members()

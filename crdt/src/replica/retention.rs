@@ -5,12 +5,15 @@
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
 //! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
+//! - `decisions` replicates what was decided about those edits, and `delivery` makes waits account for them.
 //!
 //! Documents are loaded and written through a [`DocumentWriter`](super::document_writer::DocumentWriter). Requests for
 //! sync sessions are returned to the caller.
 
 mod admission;
 mod apply;
+mod decisions;
+mod delivery;
 mod erase;
 mod expiry;
 pub(super) mod job;
@@ -33,6 +36,7 @@ pub(super) use self::admission::{prepare_write, without_pruned};
 use self::keeper::Keeper;
 use self::links::Link;
 use self::overdue::OverdueIndex;
+pub(super) use self::overdue::{Fate, Overdue, OverdueEvents};
 pub(super) use self::readmission::readmit_overdue;
 use self::receipts::Receipts;
 pub(super) use self::tick::tick;

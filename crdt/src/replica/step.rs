@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::effect::{Counted, Effect, Note, Refusal, Reply};
 use super::event::Action;
 use super::input::RequestTicket;
+use super::retention::OverdueEvents;
 use crate::chunk::ChangeChunk;
 use crate::document::LocalChange;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
@@ -29,6 +30,8 @@ pub(super) struct Step<'s> {
     pub(super) unsigned: BTreeMap<(SpaceId, DocumentName), UnsignedChanges>,
     /// Documents whose quarantine must be reviewed.
     pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
+    /// The overdue edits that were saved or ended, until the waits have followed them.
+    pub(super) overdue: OverdueEvents,
     /// Number of rebuilds of each long document in this step.
     pub(super) rebuilds: BTreeMap<DocumentKey, u32>,
     /// Documents created or deleted in this step.
@@ -87,6 +90,7 @@ impl<'s> Step<'s> {
             touched: BTreeMap::new(),
             unsigned: BTreeMap::new(),
             unreviewed: BTreeSet::new(),
+            overdue: OverdueEvents::new(),
             cold: Vec::new(),
             rebuilds: BTreeMap::new(),
             source_peers: BTreeSet::new(),

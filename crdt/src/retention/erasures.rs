@@ -100,7 +100,7 @@ impl Erasures {
     }
 
     /// Returns true if an erased change wrote this one again.
-    pub(super) fn has_repeated(&self, name: &DocumentName, change: ChangeHash) -> bool {
+    pub(crate) fn has_repeated(&self, name: &DocumentName, change: ChangeHash) -> bool {
         self.listed(name, hash_as_actor(change)) == BY_HASH
     }
 

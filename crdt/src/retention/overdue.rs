@@ -1,16 +1,16 @@
 //! Saves changes as edits, which can be applied again without their history.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::EXPIRED_MESSAGE;
 use super::{Erasures, Rules};
 use crate::chunk::ChangeChunk;
 use crate::codec;
-use crate::document::{Annotations, Base, Document, Json, Matching, ReadError, SavedEdit};
+use crate::document::{Annotations, Base, Document, Json, Matching, ReadError, Resolution, SavedEdit};
 use crate::history::{Source, StoredChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
-use crate::store::retention::{ChangeId, OverdueRecord};
+use crate::store::retention::{ChangeId, DECISIONS_SUFFIX, OverdueRecord};
 use crate::store::tables::record;
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
@@ -50,6 +50,9 @@ pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Opti
         is_replaced_base: true,
         edit: None,
         is_automatic: None,
+        commit: None,
+        is_superseded: None,
+        is_only_copy: None,
         is_missed: None,
     })
 }
@@ -96,6 +99,9 @@ pub(crate) fn of_missed(
         is_replaced_base: true,
         edit: None,
         is_automatic: None,
+        commit: None,
+        is_superseded: None,
+        is_only_copy: None,
         is_missed: Some(true),
     }))
 }
@@ -104,6 +110,9 @@ pub(crate) fn of_missed(
 pub(super) struct Recorder {
     document: Document,
     annotations: Annotations,
+    /// The conflicts that each applied change has settled.
+    resolutions: BTreeMap<ChangeHash, Vec<Resolution>>,
+    holds_decisions: bool,
     /// Number of changes recorded. It orders a deletion and the next change, whose counters are equal.
     count: u64,
     expiring_keepers: BTreeSet<AuthorKey>,
@@ -126,6 +135,8 @@ impl Recorder {
         Self {
             document,
             annotations: Annotations::default(),
+            resolutions: BTreeMap::new(),
+            holds_decisions: name.as_str().ends_with(DECISIONS_SUFFIX),
             count: 0,
             expiring_keepers: rules.expiring_keepers.clone(),
             may_lose_base,
@@ -135,11 +146,21 @@ impl Recorder {
         }
     }
 
-    pub(super) fn apply(&mut self, changes: &[StoredChange]) {
-        self.document.apply(&Vec::from_iter(changes.iter().map(|change| change.bytes.as_slice())));
+    pub(super) fn apply(&mut self, changes: &[StoredChange]) -> Result<(), ReadError> {
+        for run in
+            changes.chunk_by(|one, next| !Resolution::is_in(&one.chunk) && !Resolution::is_in(&next.chunk))
+        {
+            let before = Resolution::is_in(&run[0].chunk).then(|| self.document.conflicts()).transpose()?;
+            self.document.apply(&Vec::from_iter(run.iter().map(|change| change.bytes.as_slice())));
+            if let Some(before) = before {
+                let settled = Resolution::between(&before, &self.document.conflicts()?);
+                self.resolutions.insert(run[0].chunk.hash, settled);
+            }
+        }
         if let Some(overdue) = &mut self.overdue {
             overdue.extend(changes.iter().map(|change| change.chunk.hash));
         }
+        Ok(())
     }
 
     /// Returns `None` for an invalid change, an expiry, and one that only joins branches or carries an annotation.
@@ -170,7 +191,14 @@ impl Recorder {
         if is_rival {
             edit = SavedEdit::whole(chunk.hash, Some(self.document.value_after(chunk.hash)?));
         }
-        Ok((!edit.is_empty()).then(|| OverdueRecord {
+        edit.resolutions = self.resolutions.remove(&chunk.hash).filter(|settled| !settled.is_empty());
+        // The ledger lists every pruned re-issue of an overdue edit. One after a fork has no serial number, and its
+        // original may have counted on a keeper without the proof.
+        let is_only_copy =
+            edit.is_plain_reissue() && ChangeId::from(chunk).serial.is_some() && !self.may_lose_base;
+        // A record of decisions has no operations, but must not be lost.
+        let is_decision = self.holds_decisions && edit.originals.len() > 1;
+        Ok((is_decision || !edit.is_empty()).then(|| OverdueRecord {
             change: chunk.hash,
             id: chunk.into(),
             author,
@@ -185,7 +213,10 @@ impl Recorder {
             is_replaced_base: is_rival,
             is_missed: None,
             edit: Some(codec::encode(&edit).into()),
-            is_automatic: self.overdue.is_some().then_some(true),
+            is_automatic: (self.overdue.is_some() || self.holds_decisions).then_some(true),
+            commit: None,
+            is_superseded: None,
+            is_only_copy: is_only_copy.then_some(true),
         }))
     }
 }

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use super::overdue::{self, Recorder};
 use super::prefix::Prefix;
 use super::{Baseline, Erasures};
-use crate::chunk::ChangeChunk;
 use crate::document::{Base, Document};
-use crate::history::{Frontier, Outline, Source, Stream, originals};
+use crate::history::{Frontier, Outline, Source, Stream};
 use crate::id::{AuthorKey, DocumentName};
 use crate::id::{ChangeHash, StatementId};
 use crate::planted::is_planted;
@@ -233,13 +232,17 @@ impl Rules {
         })
     }
 
+    /// Returns true if the baseline has an edit that was saved earlier, or a re-issue of it.
+    pub(crate) fn is_applied(&self, name: &DocumentName, edit: &OverdueRecord) -> bool {
+        self.is_repeated(name, edit)
+            || (!edit.is_replaced_base && self.baseline.ledger.contains(name, edit.id))
+    }
+
     /// Returns true if the edit of a change that no longer applies was written again elsewhere.
-    fn is_repeated(&self, name: &DocumentName, chunk: &ChangeChunk) -> bool {
-        let is_repeated = |change| {
+    fn is_repeated(&self, name: &DocumentName, edit: &OverdueRecord) -> bool {
+        [edit.change, edit.original()].into_iter().any(|change| {
             self.baseline.ledger.has_repeated(name, change) || self.erasures.has_repeated(name, change)
-        };
-        is_repeated(chunk.hash)
-            || matches!(chunk.message.as_deref().and_then(originals).as_deref(), Some([original]) if is_repeated(*original))
+        })
     }
 
     /// Saves the changes between two frontiers as edits. `later` holds the dependencies of each actor's first.
@@ -259,13 +262,12 @@ impl Rules {
         let document = document.ok_or_else(|| source.damaged_base())?;
         let mut recorder = Recorder::new(document, self, source.name, old);
         let (mut stream, mut saved) = (Stream::new(source, kept, frontier)?, Vec::new());
+        let corrupt = |error| StoreError::Corrupt(format!("document {:?}: {error}", source.name));
         while let Some(group) = stream.next_group()? {
-            recorder.apply(&group);
+            recorder.apply(&group).map_err(corrupt)?;
             for chunk in group.iter().map(|change| &change.chunk) {
                 let edit = recorder.record(chunk, overdue::author(source, old, chunk.actor)?);
-                let edit = edit
-                    .map_err(|error| StoreError::Corrupt(format!("document {:?}: {error}", source.name)))?;
-                let edit = edit.filter(|_| !self.is_repeated(source.name, chunk));
+                let edit = edit.map_err(corrupt)?.filter(|edit| !self.is_repeated(source.name, edit));
                 saved.extend(match quarantine_code(source, chunk.hash)?.as_deref() {
                     Some(REISSUED | OVERDUE) => None,
 

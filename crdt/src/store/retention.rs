@@ -36,6 +36,9 @@ pub(crate) enum Kind {
     FeedStart = 9,
 }
 
+/// The end of the name of each document that records decisions about overdue edits.
+pub const DECISIONS_SUFFIX: &str = ".starling-decisions";
+
 /// Start of every key.
 pub(crate) const PREFIX: &[u8] = b"retention/";
 
@@ -180,9 +183,18 @@ pub(crate) struct OverdueRecord {
     /// The encoded saved edit. Absent in the records of release 0.3.0, and in those for a base.
     #[n(13)]
     pub(crate) edit: Option<ByteVec>,
-    /// Present if its author may write it again without a person's decision.
+    /// Present if its author may write it again without a person's decision. Otherwise it is *held*.
     #[n(14)]
     pub(crate) is_automatic: Option<bool>,
+    /// The commit that saved it. Absent before 0.5.0.
+    #[n(15)]
+    pub(crate) commit: Option<u64>,
+    /// Present if its author has since written the same place, which counts as a clash.
+    #[n(16)]
+    pub(crate) is_superseded: Option<bool>,
+    /// Present for a re-issue whose original is certainly not in the base.
+    #[n(17)]
+    pub(crate) is_only_copy: Option<bool>,
 }
 
 impl OverdueRecord {

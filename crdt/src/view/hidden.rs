@@ -14,7 +14,7 @@ use crate::incarnation::Incarnation;
 use crate::store::Table;
 use crate::store::tables::record;
 
-pub(crate) use overdue::write_overdue;
+pub(crate) use overdue::{Choice, OverdueEdits, Rewritten, ShownEdits};
 pub(crate) use rows::{Cause, Hidden, quarantine_rows};
 
 /// A valid change that is not shown.

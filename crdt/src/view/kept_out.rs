@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::{Hidden, ReadFault, Reader};
+use super::{Hidden, OverdueEdits, ReadFault, Reader, ShownEdits};
 use crate::chunk::ChangeChunk;
 use crate::codec;
 use crate::delta::Delta;
-use crate::document::{Document, PastChange, PoisonReason, Waiting};
+use crate::document::{PastChange, PoisonReason};
 use crate::history::{Source, chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
@@ -165,10 +165,11 @@ impl Reader {
             .then(|| self.present(space, &name).ok())
             .flatten();
         let more = dropped.len().saturating_sub(DOCUMENT_CHANGES_MAX) as u64;
-        let (listed, mut waiting) = (dropped.into_iter().take(DOCUMENT_CHANGES_MAX), Waiting::default());
-        let mut changes = Vec::from_iter(
-            listed.filter_map(|hidden| describe_dropped(hidden, present.as_ref(), &mut waiting)),
-        );
+        let listed = Vec::from_iter(dropped.into_iter().take(DOCUMENT_CHANGES_MAX));
+        let records = Vec::from_iter(listed.iter().filter_map(|hidden| hidden.edit.clone()));
+        let edits = OverdueEdits::new(&records, &ShownEdits::default()).describe(present.as_ref());
+        let mut changes =
+            Vec::from_iter(listed.into_iter().filter_map(|hidden| describe_dropped(hidden, &edits)));
         // The sort is stable, so overdue edits stay in causal order.
         changes.sort_by_key(|kept| {
             (kept.code.as_deref() != Some(OVERDUE)).then_some((kept.writer.time_seconds, kept.writer.seq))
@@ -294,11 +295,12 @@ impl Reader {
 /// Describes an edit that is no longer in history.
 fn describe_dropped(
     Hidden { change, row, author, edit, .. }: Hidden,
-    present: Option<&Document>,
-    waiting: &mut Waiting,
+    edits: &BTreeMap<ChangeHash, String>,
 ) -> Option<KeptOut> {
     let QuarantineRecord { mut reason, code, since, .. } = row;
-    reason.extend(edit.map(|edit| format!(": {}", edit.describe(present, waiting))));
+    let text =
+        edits.get(&change).map_or("its values were erased, so it can only be dismissed", String::as_str);
+    reason.extend(edit.map(|_| format!(": {text}")));
     Some(KeptOut { change, reason, code, since, writer: author?, rests_on: Vec::new(), holds_back: None })
 }
 

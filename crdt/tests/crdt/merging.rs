@@ -2,12 +2,14 @@
 
 mod always;
 mod cases;
+mod delivery;
 mod fleet;
 mod manual;
 mod oracle;
 mod overdue;
 mod paths;
 mod random;
+mod returning;
 mod saves;
 mod stale;
 mod tokens;

@@ -47,9 +47,13 @@ impl SavedEdit {
         let text = match &self.body {
             Body::Delete(_) => "delete the document".to_owned(),
             Body::Restore(value) => format!("put {}", value.0.to_text()),
-            Body::Operations(operations) if operations.is_empty() => "no values".to_owned(),
             Body::Operations(operations) => {
-                Vec::from_iter(operations.iter().flat_map(Operation::describe)).join("; ")
+                let resolutions = self.resolutions.iter().flatten();
+                let resolutions =
+                    resolutions.map(|saved| format!("resolve the conflict at {:?}", saved.pointer));
+                let parts =
+                    Vec::from_iter(resolutions.chain(operations.iter().flat_map(Operation::describe)));
+                if parts.is_empty() { "no values".to_owned() } else { parts.join("; ") }
             }
         };
         truncated(text, chars_max)

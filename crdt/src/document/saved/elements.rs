@@ -48,6 +48,10 @@ enum Name {
 }
 
 impl Span {
+    pub(super) fn only_element_of(id: EditId) -> Self {
+        Self { position: 0, length: 1, name: Name::Edit { id, rank: 0, count: 1 } }
+    }
+
     /// Returns true if an element that cannot be found has certainly been removed.
     pub(super) fn is_exact(&self) -> bool {
         matches!(self.name, Name::Operation(..))

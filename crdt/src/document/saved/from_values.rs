@@ -17,7 +17,16 @@ impl SavedEdit {
             intent: Intent::Set,
             target: Target::Existing,
             body,
+            resolutions: None,
         }
+    }
+
+    /// An edit without effect, whose change only names these hashes as its originals. `None` if there are none.
+    pub(crate) fn naming(hashes: &[ChangeHash]) -> Option<Self> {
+        Some(Self {
+            originals: hashes.to_vec(),
+            ..Self::of_body(*hashes.first()?, Body::Operations(Vec::new()))
+        })
     }
 
     /// The edit that gives a document this value, or else deletes it.

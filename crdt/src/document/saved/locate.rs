@@ -69,6 +69,8 @@ pub(in crate::document) struct Located {
     pub(super) fit: Fit,
     /// Empty objects to create first.
     pub(super) parents: BTreeMap<Pointer, Json>,
+    /// Conflicts to settle first.
+    pub(super) resolved: Vec<Pointer>,
     pub(super) write: Write,
 }
 
@@ -83,6 +85,7 @@ pub(super) enum Write {
 
 impl Document {
     pub(in crate::document) fn locate(&self, edit: &SavedEdit, rule: Rule<'_>) -> Result<Located, ReadError> {
+        let unresolved = self.unresolved(edit)?;
         self.with_view(None, |present| {
             let earlier =
                 if let Rule::History(later) = rule { Some(present.within(later.version)) } else { None };
@@ -97,6 +100,11 @@ impl Document {
                 located: Located::default(),
             };
             locator.located.write = locator.document()?;
+            locator.located.resolved = unresolved.same;
+            match locator.overwrites() {
+                true => locator.located.resolved.extend(unresolved.changed),
+                false => locator.located.clashes.extend(unresolved.changed),
+            }
             Ok(locator.located)
         })
     }

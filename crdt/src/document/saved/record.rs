@@ -106,7 +106,15 @@ impl Document {
             }
             _ => Target::Existing,
         };
-        Ok(SavedEdit { id: node.edit_id(), originals: Vec::new(), annotation: None, intent, target, body })
+        Ok(SavedEdit {
+            id: node.edit_id(),
+            originals: Vec::new(),
+            annotation: None,
+            intent,
+            target,
+            body,
+            resolutions: None,
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Action, Body, Operation, SavedEdit};
-use crate::document::tag::Intent;
+use crate::document::Pointer;
 
 /// The places of the edits that were not written. A list counts as one place.
 #[derive(Default)]
@@ -25,17 +25,31 @@ impl Waiting {
 
     /// Increments and explicit insertions into a list count whatever was set before them, so they wait only for a removal.
     pub(crate) fn blocks(&self, edit: &SavedEdit) -> bool {
-        let Body::Operations(operations) = &edit.body else { return !self.changed.is_empty() };
-        let only_adds = |operation: &Operation| match &operation.action {
-            Action::Splice(_, hunks) => {
-                edit.intent != Intent::Set
-                    && hunks.iter().all(|hunk| hunk.removed.is_empty() && hunk.text().is_none())
-            }
-            action => matches!(action, Action::Increment(_)),
-        };
+        self.meets(
+            edit,
+            |operation| if operation.only_adds(edit.intent) { &self.removed } else { &self.changed },
+        )
+    }
+
+    /// Returns true if the edit touches one of the places in any way.
+    pub(crate) fn overlaps(&self, edit: &SavedEdit) -> bool {
+        self.meets(edit, |_| &self.changed)
+    }
+
+    /// Adds a place that a write replaces.
+    pub(super) fn add_place(&mut self, place: &Pointer) {
+        self.changed.insert(place.steps().to_vec());
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.changed.is_empty()
+    }
+
+    fn meets<'a>(&self, edit: &SavedEdit, places: impl Fn(&Operation) -> &'a BTreeSet<Vec<String>>) -> bool {
+        let Body::Operations(operations) = &edit.body else { return !self.is_empty() };
         operations.iter().any(|operation| {
             let path = Vec::from_iter(operation.fields().cloned());
-            let earlier = if only_adds(operation) { &self.removed } else { &self.changed };
+            let earlier = places(operation);
             (0..path.len()).any(|length| earlier.contains(&path[..length]))
                 || earlier.range(path.clone()..).next().is_some_and(|inner| inner.starts_with(&path))
         })

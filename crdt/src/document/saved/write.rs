@@ -133,6 +133,9 @@ impl Document {
         deletion: Deletion,
         changes: &mut Vec<LocalChange>,
     ) -> Result<(), EditError> {
+        for pointer in located.resolved {
+            changes.extend(self.edit(commit, &Edit::Resolve { pointer, value: None })?.changes);
+        }
         if !located.parents.is_empty() {
             // In a change of their own, they merge with the equal ones that other nodes create.
             let steps = located.parents.into_iter().map(|(pointer, value)| Step::Replace { pointer, value });
@@ -143,6 +146,7 @@ impl Document {
             Write::Script(script) => self.run(commit, &script)?,
             Write::Restore(value) => return self.write_restored(commit, value, changes),
             Write::Delete => self.edit_with(commit, &Edit::Remove, deletion)?,
+            Write::Nothing if !changes.is_empty() => return Ok(()),
             Write::Nothing if self.exists() => self.run(commit, &Script::default())?,
             Write::Nothing => {
                 changes.push(self.commit_empty(Commit {

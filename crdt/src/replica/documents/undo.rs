@@ -15,6 +15,7 @@ pub(super) fn write(
     name: &DocumentName,
     edits: &[SavedEdit],
 ) -> Result<Written, WriteError> {
+    writer.check_quota()?;
     let mut failure = None;
     let written = writer.write_saved(step, name, |document, how| {
         let write = |edit| {

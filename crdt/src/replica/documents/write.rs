@@ -120,6 +120,10 @@ impl Core {
             }
             _ => self.apply_edit(step, write, annotation)?,
         };
+        let space = self.spaces.require_mut(write.space)?;
+        space
+            .hold_superseded(step, self.identity.key(), &write.document, &write.edit, &outcome.written.heads)
+            .inspect_err(|error| step.abort = Some(error.clone().into()))?;
         if let Some(id) = request {
             self.request_ids.remember(step, id, &outcome);
         }

@@ -1,8 +1,8 @@
 //! Keeps pruned and erased changes out of history, and prepares a document for a new first change.
 
-use super::Progress;
 use super::apply::{IfEmpty, install_document};
 use super::erase::erase_document;
+use super::{Fate, Progress};
 use crate::chunk::Serial;
 use crate::delta::VerifiedDelta;
 use crate::history::{ItemKey, Source, originals};
@@ -15,7 +15,7 @@ use crate::replica::effect::{Counted, Refusal, store_error};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::retention::Deleted;
-use crate::store::retention::DormantRecord;
+use crate::store::retention::{DECISIONS_SUFFIX, DormantRecord};
 use crate::store::{StoreError, StoreRead, Table};
 
 impl Space {
@@ -84,13 +84,16 @@ impl Space {
                 .is_some_and(|ahead| ahead == 1 || (ahead > 1 && !retention.agrees_with(from)))
     }
 
-    /// Clears the overdue edits that an admitted delta writes again.
+    /// Clears the overdue edits that an admitted delta writes again, or decides about.
     pub(crate) fn note_reissues(
         &mut self,
         step: &mut Step<'_>,
         delta: &VerifiedDelta,
     ) -> Result<(), StoreError> {
         let name = &delta.delta().document;
+        if name.as_str().ends_with(DECISIONS_SUFFIX) {
+            self.retention.overdue.review_all();
+        }
         if !self.retention.overdue.has(name) {
             return Ok(());
         }
@@ -98,7 +101,7 @@ impl Space {
             delta.chunks().iter().filter_map(|chunk| originals(chunk.message.as_deref()?)).flatten(),
         );
         if !named.is_empty() && !self.is_late(&step.transaction, delta.delta())? {
-            self.retention.overdue.remove(step, self.index, name, &named);
+            self.retention.overdue.remove(step, self.index, name, named, Fate::Written);
             self.retention.schedule.wake();
         }
         Ok(())

@@ -80,6 +80,29 @@ impl Retention {
             .all(|id| own.processed.contains(id) && theirs.processed.contains(id))
     }
 
+    /// Returns true if this node has processed every baseline that a peer offers. Until then, the peer may store a
+    /// change that it will never show.
+    pub(crate) fn has_baselines_of(&self, peer: AuthorKey) -> bool {
+        let Some(theirs) = self.links.get(&peer).and_then(|link| link.summary.as_ref()) else {
+            return !self.is_enabled();
+        };
+        let processed = self.summary().processed;
+        theirs.offered.iter().all(|id| processed.contains(id))
+    }
+
+    /// Returns true if a peer offers a baseline that this node has not looked at.
+    pub(crate) fn is_offered_another(&self) -> bool {
+        let own = self.summary();
+        let mut offered =
+            self.links.values().flat_map(|link| &link.summary).flat_map(|theirs| &theirs.offered);
+        offered.any(|id| !own.offered.contains(id) && !own.processed.contains(id))
+    }
+
+    /// Returns true if a baseline is about to replace documents, so that changes may become overdue.
+    pub(crate) fn awaits_installation(&self) -> bool {
+        self.is_enabled() && (self.progress == Progress::Unfinished || self.is_offered_another())
+    }
+
     /// Returns true if the last exchange with a peer left nothing to do, and this node has not changed since. A peer that
     /// has changed sends its summary itself.
     pub(crate) fn is_settled_with(&self, peer: AuthorKey) -> bool {

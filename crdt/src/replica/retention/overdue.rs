@@ -1,23 +1,61 @@
-//! An index of a space's overdue edits, for warnings and readmission.
+//! The index of a space's overdue edits. Every change to their records goes through it.
+//!
+//! An edit is *automatic* until its first clash, and *held* for a person from then on. It ends written or given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::decisions::{Decision, Unrecorded};
 use super::readmission::Readmission;
-use crate::codec::Signable;
+use crate::charter::Charter;
+use crate::codec::{self, Signable};
+use crate::document::SavedEdit;
 use crate::exchange::retention::OverdueSummary;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::replica::recovery::Affected;
 use crate::replica::step::Step;
-use crate::retention::{Erasures, Ledger};
+use crate::retention::{Erasures, Rules};
 use crate::store::retention::{Kind, OverdueRecord, name_in};
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};
 
 #[derive(Default)]
 pub(super) struct OverdueIndex {
-    /// The author of each edit, by document. It mirrors the stored records.
-    authors: BTreeMap<DocumentName, BTreeMap<ChangeHash, AuthorKey>>,
+    /// It mirrors the stored records.
+    edits: BTreeMap<DocumentName, BTreeMap<ChangeHash, Overdue>>,
     pub(super) readmission: Readmission,
+    pub(super) unrecorded: Unrecorded,
+}
+
+/// The part of a record that is kept in memory.
+#[derive(Clone, Copy)]
+pub(crate) struct Overdue {
+    pub(crate) change: ChangeHash,
+    /// The commit that saved it.
+    pub(crate) commit: u64,
+    pub(super) author: AuthorKey,
+    pub(super) is_automatic: bool,
+}
+
+/// An event in the life of an overdue edit, which waits follow.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Saved,
+    Written,
+    GivenUp,
+}
+
+/// The events of one step, by space and document.
+pub(crate) type OverdueEvents = BTreeMap<SpaceIndex, BTreeMap<DocumentName, Vec<(Overdue, Fate)>>>;
+
+impl From<&OverdueRecord> for Overdue {
+    fn from(record: &OverdueRecord) -> Self {
+        Self {
+            change: record.change,
+            commit: record.commit.unwrap_or(0),
+            author: record.author,
+            is_automatic: record.is_automatic.is_some(),
+        }
+    }
 }
 
 impl OverdueIndex {
@@ -25,8 +63,8 @@ impl OverdueIndex {
         let mut found = Self::default();
         Kind::Overdue.each(store, index, |key, row| {
             if let Some((name, edit)) = name_in(key).zip(record::<OverdueRecord>(row, "overdue edit").ok()) {
-                found.readmission.add(&name);
-                found.authors.entry(name).or_default().insert(edit.change, edit.author);
+                found.readmission.postpone(&name);
+                found.edits.entry(name).or_default().insert(edit.change, (&edit).into());
             }
             Ok(())
         })?;
@@ -34,13 +72,28 @@ impl OverdueIndex {
     }
 
     pub(super) fn has(&self, name: &DocumentName) -> bool {
-        self.authors.contains_key(name)
+        self.edits.contains_key(name)
     }
 
     pub(super) fn contains(&self, name: &DocumentName, change: &ChangeHash) -> bool {
-        self.authors.get(name).is_some_and(|edits| edits.contains_key(change))
+        self.edits.get(name).is_some_and(|edits| edits.contains_key(change))
     }
 
+    /// The edits of one document, or of all.
+    pub(super) fn of(&self, name: Option<&DocumentName>) -> impl Iterator<Item = &Overdue> {
+        let documents = match name {
+            Some(name) => self.edits.range::<DocumentName, _>(name..=name),
+            None => self.edits.range::<DocumentName, _>(..),
+        };
+        documents.flat_map(|(_, edits)| edits.values())
+    }
+
+    /// Schedules every document, because a decision may have arrived.
+    pub(super) fn review_all(&mut self) {
+        self.edits.keys().for_each(|name| self.readmission.schedule(name));
+    }
+
+    /// Saves new edits. One that is saved already keeps its state.
     pub(super) fn add(
         &mut self,
         step: &mut Step<'_>,
@@ -49,10 +102,29 @@ impl OverdueIndex {
         edits: &[OverdueRecord],
     ) {
         for edit in edits {
-            self.readmission.add(name);
-            step.transaction.put(Table::Meta, OverdueRecord::key(index, name, edit.change), edit);
-            self.authors.entry(name.clone()).or_default().insert(edit.change, edit.author);
+            let mut edit = OverdueRecord { commit: Some(step.commit), ..edit.clone() };
+            let known = self.edits.get(name).and_then(|edits| edits.get(&edit.change));
+            edit.is_automatic.take_if(|_| known.is_some_and(|known| !known.is_automatic));
+            self.update(step, index, name, &edit);
+            self.readmission.on_saved(name);
+            step.overdue
+                .entry(index)
+                .or_default()
+                .entry(name.clone())
+                .or_default()
+                .push(((&edit).into(), Fate::Saved));
         }
+    }
+
+    pub(super) fn update(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        name: &DocumentName,
+        edit: &OverdueRecord,
+    ) {
+        step.transaction.put(Table::Meta, OverdueRecord::key(index, name, edit.change), edit);
+        self.edits.entry(name.clone()).or_default().insert(edit.change, edit.into());
     }
 
     pub(super) fn remove(
@@ -60,64 +132,134 @@ impl OverdueIndex {
         step: &mut Step<'_>,
         index: SpaceIndex,
         name: &DocumentName,
-        changes: &[ChangeHash],
+        changes: impl IntoIterator<Item = ChangeHash>,
+        fate: Fate,
     ) {
-        let Some(edits) = self.authors.get_mut(name) else { return };
-        for change in changes.iter().filter(|change| edits.remove(change).is_some()) {
-            step.transaction.remove(Table::Meta, OverdueRecord::key(index, name, *change));
-            self.readmission.resume(name);
+        let Some(edits) = self.edits.get_mut(name) else { return };
+        for edit in changes.into_iter().filter_map(|change| edits.remove(&change)) {
+            step.transaction.remove(Table::Meta, OverdueRecord::key(index, name, edit.change));
+            step.overdue.entry(index).or_default().entry(name.clone()).or_default().push((edit, fate));
+            // An automatic edit may have waited for this one.
+            self.readmission.schedule(name);
         }
         if edits.is_empty() {
-            self.authors.remove(name);
+            self.edits.remove(name);
             self.readmission.forget(name);
         }
     }
 
-    fn remove_where(
+    /// Applies decisions to a document's edits. Returns those that changed an edit, each with its original change.
+    pub(super) fn apply(
         &mut self,
         step: &mut Step<'_>,
         index: SpaceIndex,
-        is_removed: impl Fn(&DocumentName, &OverdueRecord) -> bool,
-    ) -> Result<(), StoreError> {
-        for name in Vec::from_iter(self.authors.keys().cloned()) {
-            let edits = OverdueRecord::all(&step.transaction, index, &name)?;
-            let removed =
-                Vec::from_iter(edits.iter().filter(|edit| is_removed(&name, edit)).map(|edit| edit.change));
-            self.remove(step, index, &name, &removed);
+        name: &DocumentName,
+        decide: impl Fn(&OverdueRecord) -> Option<Decision>,
+    ) -> Result<Vec<(Decision, ChangeHash)>, StoreError> {
+        let mut applied = Vec::new();
+        let mut follows_discard = false;
+        for mut record in OverdueRecord::all(&step.transaction, index, name)? {
+            // Its author had seen increments that the counter may now lack.
+            if follows_discard && let Some(mut edit) = record.saved_edit() {
+                edit.require_same_counts();
+                self.amend(step, index, name, &mut record, &edit);
+            }
+            let Some(decision) = decide(&record) else { continue };
+            match decision {
+                Decision::Discarded => {
+                    follows_discard = true;
+                    self.remove(step, index, name, [record.change], Fate::GivenUp);
+                }
+                Decision::Held if record.is_automatic.is_none() => continue,
+                Decision::Superseded if record.is_superseded.is_some() => continue,
+                Decision::Held | Decision::Superseded => {
+                    record.is_automatic = None;
+                    record.is_superseded = (decision == Decision::Superseded).then_some(true);
+                    self.update(step, index, name, &record);
+                }
+            }
+            applied.push((decision, record.original()));
         }
+        Ok(applied)
+    }
+
+    /// Like [`Self::apply`] for decisions that this node makes, which must also be recorded in the space.
+    pub(super) fn decide(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        name: &DocumentName,
+        decide: impl Fn(&OverdueRecord) -> Option<Decision>,
+    ) -> Result<(), StoreError> {
+        let applied = self.apply(step, index, name, decide)?;
+        self.unrecorded.add(name, applied);
         Ok(())
     }
 
-    /// Removes the edits that a keeper had after all, or that were readmitted on another node.
-    pub(super) fn clear_applied(
+    /// Stores another version of a record's saved edit, if it differs.
+    pub(super) fn amend(
         &mut self,
         step: &mut Step<'_>,
         index: SpaceIndex,
-        ledger: &Ledger,
-    ) -> Result<(), StoreError> {
-        self.remove_where(step, index, |name, edit| {
-            ledger.has_repeated(name, edit.change)
-                || (!edit.is_replaced_base && ledger.contains(name, edit.id))
-        })
+        name: &DocumentName,
+        record: &mut OverdueRecord,
+        edit: &SavedEdit,
+    ) {
+        let encoded = Some(codec::encode(edit).into());
+        if record.edit.is_some() && record.edit != encoded {
+            record.edit = encoded;
+            self.update(step, index, name, record);
+        }
     }
 
-    /// Removes all edits, if an operator has dismissed the warning about exactly these. Those that are about to be
+    fn names(&self) -> Vec<DocumentName> {
+        self.edits.keys().cloned().collect()
+    }
+
+    /// Removes the edits that a keeper had after all, or that were readmitted on another node.
+    pub(super) fn on_installed(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        rules: &Rules,
+        height: u64,
+    ) -> Result<(), StoreError> {
+        for name in self.names() {
+            for mut edit in OverdueRecord::all(&step.transaction, index, &name)? {
+                if rules.is_applied(&name, &edit) {
+                    self.remove(step, index, &name, [edit.change], Fate::Written);
+                } else if rules.ordered_from >= height && edit.is_only_copy.take().is_some() {
+                    // The baseline merges a rival, which may have had the original.
+                    self.update(step, index, &name, &edit);
+                }
+            }
+        }
+        self.review_all();
+        Ok(())
+    }
+
+    /// Discards all edits, if an operator has dismissed the warning about exactly these. Those that are about to be
     /// written again come first.
     pub(super) fn discard_dismissed(
         &mut self,
         step: &mut Step<'_>,
         index: SpaceIndex,
-        dismissed: impl FnOnce() -> BTreeSet<[u8; 16]>,
-    ) {
-        if self.readmission.wakeup().is_none()
-            && self.summary().is_some_and(|summary| dismissed().contains(&summary.id))
+        charter: &Charter,
+        own: AuthorKey,
+    ) -> Result<(), StoreError> {
+        if self.readmission.wakeup().is_some()
+            || self.summary().is_none_or(|summary| !charter.dismissed(own).contains(&summary.id))
         {
-            for (name, edits) in std::mem::take(self).authors {
-                edits.into_keys().for_each(|change| {
-                    step.transaction.remove(Table::Meta, OverdueRecord::key(index, &name, change))
-                });
-            }
+            return Ok(());
         }
+        let keys = charter.lineage(own);
+        // Another member may still write its automatic edits, so only this node's copies of them go.
+        let is_final = |edit: &OverdueRecord| edit.is_automatic.is_none() || keys.contains(&edit.author);
+        for name in self.names() {
+            self.decide(step, index, &name, |edit| is_final(edit).then_some(Decision::Discarded))?;
+            self.apply(step, index, &name, |_| Some(Decision::Discarded))?;
+        }
+        Ok(())
     }
 
     /// Removes the edits that were saved before their document's erasure.
@@ -128,28 +270,31 @@ impl OverdueIndex {
         erasures: &Erasures,
         released: &BTreeSet<StatementId>,
     ) -> Result<(), StoreError> {
-        self.remove_where(step, index, |name, edit| {
-            erasures
-                .last(name)
-                .is_some_and(|erasure| released.contains(&erasure) && edit.erasure != Some(erasure))
-        })
+        for name in self.names() {
+            if let Some(erasure) = erasures.last(&name).filter(|erasure| released.contains(erasure)) {
+                self.apply(step, index, &name, |edit| {
+                    (edit.erasure != Some(erasure)).then_some(Decision::Discarded)
+                })?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn summary(&self) -> Option<OverdueSummary> {
-        let changes = || self.authors.values().flat_map(BTreeMap::keys);
-        let hash =
-            changes().fold(Signable::new("starling/overdue"), |all, change| all.bytes(&change.0)).hash();
-        let id = std::array::from_fn(|at| hash[at]);
-        (!self.authors.is_empty()).then(|| OverdueSummary {
-            id,
-            changes: changes().count() as u64,
-            documents: self.authors.len() as u64,
+        let hash = self
+            .of(None)
+            .fold(Signable::new("starling/overdue"), |all, edit| all.bytes(&edit.change.0))
+            .hash();
+        (!self.edits.is_empty()).then(|| OverdueSummary {
+            id: std::array::from_fn(|at| hash[at]),
+            changes: self.of(None).count() as u64,
+            documents: self.edits.len() as u64,
         })
     }
 
     /// Adds the details that only the holder knows.
     pub(super) fn describe(&self, affected: &mut Affected) {
-        affected.first_document = self.authors.keys().next().cloned();
-        affected.authors = self.authors.values().flat_map(BTreeMap::values).copied().collect();
+        affected.first_document = self.edits.keys().next().cloned();
+        affected.authors = self.of(None).map(|edit| edit.author).collect();
     }
 }

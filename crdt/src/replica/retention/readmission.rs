@@ -1,52 +1,67 @@
-//! Writes overdue edits again: those that a person selects, and this node's own after a sync with a current member.
+//! Writes overdue edits again: this node's own in the step that saves them, and others when a person selects them.
+//!
+//! Where this node cannot write its edits yet, its clients go on without them. A newer write then holds those that it
+//! supersedes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Progress;
-use crate::codec;
-use crate::document::OnClash;
+use super::decisions::{Decision, Decisions};
+use super::overdue::Fate;
+use crate::document::{Edit, NewerWrite, OnClash};
+use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::document_writer::DocumentWriter;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::effect::Refusal;
 use crate::replica::space::Space;
 use crate::replica::step::Step;
+use crate::retention::{Deleted, replaced_base_hash};
 use crate::store::StoreError;
 use crate::store::retention::OverdueRecord;
 use crate::time::Moment;
-use crate::view::write_overdue;
+use crate::view::{Choice, OverdueEdits, Rewritten, ShownEdits};
 
-/// Most edits written in one step.
-const WRITTEN_MAX: usize = 64;
-/// Most documents visited in one step.
-const DOCUMENTS_MAX: usize = 16;
-/// Time between the sync and the first write, in which the other neighbours can bring a rival baseline.
-const DELAY: Duration = Duration::from_secs(3);
+/// Edits after which a step leaves the rest to the next.
+const WRITTEN_MAX: usize = 1_024;
+/// Most documents visited in one step: all that one page of an installation can hold.
+const DOCUMENTS_MAX: usize = 64;
+/// Pause while a document is loaded in the background.
+const LOADING_PAUSE: Duration = Duration::from_millis(250);
 
-/// The documents in which this node may have edits to write by itself. After a start, it tries all of them once.
+/// The documents whose overdue edits this node must look at.
 #[derive(Default)]
 pub(super) struct Readmission {
-    /// They wait for the next complete sync.
-    untried: BTreeSet<DocumentName>,
     due: BTreeSet<DocumentName>,
     at: Moment,
+    /// They wait for the next complete sync.
+    postponed: BTreeSet<DocumentName>,
+    /// True if that sync has happened.
+    has_synced: bool,
+    /// False from a start until a sync or an installation. The store may be an old copy that lacks a decision.
+    is_in_touch: bool,
 }
 
 impl Readmission {
-    pub(super) fn add(&mut self, name: &DocumentName) {
-        self.due.remove(name);
-        self.untried.insert(name.clone());
+    pub(super) fn on_saved(&mut self, name: &DocumentName) {
+        self.is_in_touch = true;
+        self.at = Moment::default();
+        self.schedule(name);
     }
 
-    /// Tries a document again at once, unless it waits for a sync: a later edit may have waited for one that is gone.
-    pub(super) fn resume(&mut self, name: &DocumentName) {
-        self.due.extend((!self.untried.contains(name)).then(|| name.clone()));
+    pub(super) fn schedule(&mut self, name: &DocumentName) {
+        self.due.insert(name.clone());
+    }
+
+    pub(super) fn postpone(&mut self, name: &DocumentName) {
+        self.due.remove(name);
+        self.postponed.insert(name.clone());
     }
 
     pub(super) fn forget(&mut self, name: &DocumentName) {
         self.due.remove(name);
-        self.untried.remove(name);
+        self.postponed.remove(name);
     }
 
     pub(super) fn wakeup(&self) -> Option<Moment> {
@@ -56,20 +71,23 @@ impl Readmission {
 
 impl Space {
     /// Handles a complete sync with a member that does not await one itself.
-    pub(crate) fn on_current_session(&mut self, now: Moment, peer: AuthorKey) {
-        if !self.retention.overdue.readmission.untried.is_empty()
-            && self.retention.agrees_with(peer)
-            && self.may_readmit()
-        {
-            let Readmission { untried, due, at } = &mut self.retention.overdue.readmission;
-            if due.is_empty() {
-                *at = now + DELAY;
-            }
-            due.append(untried);
+    pub(crate) fn on_current_session(&mut self, peer: AuthorKey) {
+        if !self.retention.overdue.readmission.postponed.is_empty() && self.retention.agrees_with(peer) {
+            self.retention.overdue.readmission.has_synced = true;
         }
     }
 
-    /// Gives up one overdue edit, so that later ones no longer wait for it.
+    /// Resumes the postponed documents after a sync, as soon as every member counts repeats once.
+    pub(crate) fn resume_readmission(&mut self) {
+        if self.retention.overdue.readmission.has_synced && self.counts_repeats_once() {
+            let queue = &mut self.retention.overdue.readmission;
+            queue.has_synced = false;
+            queue.is_in_touch = true;
+            queue.due.append(&mut queue.postponed);
+        }
+    }
+
+    /// Gives up an overdue edit, together with its undos.
     pub(crate) fn discard_overdue(
         &mut self,
         step: &mut Step<'_>,
@@ -77,72 +95,119 @@ impl Space {
         change: ChangeHash,
     ) -> Result<(), StoreError> {
         let records = OverdueRecord::all(&step.transaction, self.index, name)?;
-        let later = records
-            .into_iter()
-            .skip_while(|record| record.change != change)
-            .filter(|record| record.edit.is_some());
-        let amended = later.filter_map(|record| {
-            let mut edit = record.saved_edit()?;
-            edit.require_same_counts();
-            let edit = Some(codec::encode(&edit).into());
-            (edit != record.edit).then_some(OverdueRecord { edit, ..record })
-        });
-        self.retention.overdue.add(step, self.index, name, &Vec::from_iter(amended));
-        // The person may be about to discard the next one too.
-        self.retention.overdue.readmission.add(name);
-        self.retention.overdue.remove(step, self.index, name, &[change]);
+        let discarded = OverdueEdits::new(&records, &ShownEdits::default()).discarded_with(change);
         self.retention.schedule.wake();
-        Ok(())
+        self.retention.overdue.decide(step, self.index, name, |record| {
+            discarded.contains(&record.change).then_some(Decision::Discarded)
+        })
     }
 
-    /// Returns true if no baseline or erasure is about to replace the documents, and a repeat would count once.
-    fn may_readmit(&self) -> bool {
+    /// Holds the overdue edits of the node `own` that its new write supersedes, even if that changed nothing.
+    pub(crate) fn hold_superseded(
+        &mut self,
+        step: &mut Step<'_>,
+        own: AuthorKey,
+        name: &DocumentName,
+        write: &Edit,
+        heads: &[ChangeHash],
+    ) -> Result<(), StoreError> {
+        let overdue = &mut self.retention.overdue;
+        let Some(write) = overdue.has(name).then(|| NewerWrite::of(write, heads)).flatten() else {
+            return Ok(());
+        };
+        let keys = self.charter.lineage(own);
+        let mut decisions = BTreeMap::new();
+        for mut record in OverdueRecord::all(&step.transaction, self.index, name)? {
+            let is_open = keys.contains(&record.author) && record.is_superseded.is_none();
+            let Some(mut edit) = is_open.then(|| record.saved_edit()).flatten() else { continue };
+            if !write.supersedes(&mut edit) {
+                overdue.amend(step, self.index, name, &mut record, &edit);
+            } else if !edit.only_adds() {
+                decisions.insert(record.change, Decision::Superseded);
+            } else if record.is_automatic.is_some() {
+                decisions.insert(record.change, Decision::Held);
+            }
+        }
+        if decisions.is_empty() {
+            return Ok(());
+        }
+        overdue.decide(step, self.index, name, |record| decisions.get(&record.change).copied())
+    }
+
+    /// Returns true if no other baseline or erasure is about to replace a document, and a repeat would count once.
+    fn may_readmit(&self, name: &DocumentName) -> bool {
         let retention = &self.retention;
-        retention.progress == Progress::Complete
+        retention.overdue.readmission.is_in_touch
+            && retention.progress != Progress::Damaged
             && retention.rivals.is_empty()
-            && retention.pending_erasures().next().is_none()
+            && !retention.is_offered_another()
+            && retention.terms.erasures.last(name).is_none_or(|erasure| !retention.pending.contains(&erasure))
             && !self.freshness.is_awaited()
             && self.counts_repeats_once()
     }
 }
 
-/// Writes some of this node's own edits, if they are due. Whatever cannot be tried now waits for another sync.
+/// Applies the known decisions to the documents that are due, and then writes this node's automatic edits.
 pub(super) fn readmit_own(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
-    let mut count = 0;
-    for _ in 0..DOCUMENTS_MAX {
-        let (own, space) = (writer.own_key(), writer.space_mut());
-        let queue = &space.retention.overdue.readmission;
-        let Some(name) =
-            queue.due.first().filter(|_| queue.at <= step.now.monotonic && count < WRITTEN_MAX).cloned()
-        else {
-            break;
-        };
-        space.retention.overdue.readmission.add(&name);
-        space.retention.schedule.wake();
-        if !space.may_readmit() {
+    let queue = &mut writer.space_mut().retention.overdue.readmission;
+    if queue.wakeup().is_none_or(|due| due > step.now.monotonic) {
+        return Ok(());
+    }
+    // After an error, they wait for the next sync.
+    let names = Vec::from_iter(queue.due.iter().take(DOCUMENTS_MAX).cloned());
+    names.iter().for_each(|name| queue.postpone(name));
+    let decisions = Decisions::read(&step.transaction, writer.space(), writer.own_key())?;
+    let mut written = 0;
+    for name in &names {
+        if written >= WRITTEN_MAX {
+            writer.space_mut().retention.overdue.readmission.schedule(name);
             continue;
         }
-        let keys = space.charter.lineage(own);
-        let is_own = |record: &OverdueRecord| record.is_automatic.is_some() && keys.contains(&record.author);
-        let outcome = write(writer, step, &name, is_own, OnClash::Refuse);
-        let queue = &mut writer.space_mut().retention.overdue.readmission;
-        let has_more = match outcome {
-            Ok(written) => {
-                count += written;
-                written == WRITTEN_MAX
-            }
-            Err(WriteError::Loading) => {
-                queue.at = step.now.monotonic + DELAY;
-                true
-            }
-            Err(WriteError::Refused(Refusal::Store(error))) => return Err(error),
-            // The space is full, or this node may not write the document. The warning stays.
-            Err(WriteError::Refused(_)) => continue,
-        };
-        queue.forget(&name);
-        queue.due.extend(has_more.then_some(name));
+        step.attempt(|step| readmit_document(writer, step, name, &decisions).map(|count| written += count));
     }
+    writer.space_mut().retention.schedule.wake();
     Ok(())
+}
+
+/// Returns the number of edits written.
+fn readmit_document(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    decisions: &Decisions,
+) -> Result<usize, StoreError> {
+    let keys = BTreeSet::from_iter(writer.space().charter.lineage(writer.own_key()));
+    let index = writer.space().index;
+    let overdue = &mut writer.space_mut().retention.overdue;
+    overdue.apply(step, index, name, |record| decisions.about(name, record.original()))?;
+    if !overdue.of(Some(name)).any(|edit| edit.is_automatic && keys.contains(&edit.author)) {
+        overdue.readmission.forget(name);
+        return Ok(0);
+    }
+    if !writer.space().may_readmit(name) {
+        return Ok(0);
+    }
+    let outcome = write(writer, step, name, Choice::Automatic(&keys));
+    let overdue = &mut writer.space_mut().retention.overdue;
+    match outcome {
+        Ok(Rewritten { done, held, has_more, .. }) => {
+            let clashes =
+                |record: &OverdueRecord| keys.contains(&record.author) && held.contains(&record.change);
+            overdue.decide(step, index, name, |record| clashes(record).then_some(Decision::Held))?;
+            if !has_more {
+                overdue.readmission.forget(name);
+            }
+            return Ok(done.len());
+        }
+        Err(WriteError::Loading) => {
+            overdue.readmission.at = step.now.monotonic + LOADING_PAUSE;
+            overdue.readmission.schedule(name);
+        }
+        Err(WriteError::Refused(Refusal::Store(error))) => return Err(error),
+        // The space is full, or this node may not write the document. The warning stays.
+        Err(WriteError::Refused(_)) => {}
+    }
+    Ok(0)
 }
 
 /// Writes some of a document's overdue edits again. Returns false if none of `changes` is overdue.
@@ -155,49 +220,43 @@ pub(crate) fn readmit_overdue(
 ) -> Result<bool, Refusal> {
     let is_overdue = changes.iter().any(|change| writer.space().retention.overdue.contains(name, change));
     if is_overdue {
-        write(writer, step, name, |record| changes.contains(&record.change), on_clash)
-            .map_err(WriteError::into_refusal)?;
+        write(writer, step, name, Choice::Named(changes, on_clash)).map_err(WriteError::into_refusal)?;
     }
     Ok(is_overdue)
 }
 
-/// Returns the number of edits written.
 fn write(
     writer: &mut DocumentWriter<'_>,
     step: &mut Step<'_>,
     name: &DocumentName,
-    is_selected: impl Fn(&OverdueRecord) -> bool,
-    on_clash: OnClash,
-) -> Result<usize, WriteError> {
+    choice: Choice<'_>,
+) -> Result<Rewritten, WriteError> {
     let index = writer.space().index;
-    let mut records = OverdueRecord::all(&step.transaction, index, name)?;
-    if !records.iter().any(&is_selected) {
-        return Ok(0);
-    }
+    writer.check_quota()?;
     // A later baseline may have let an original apply, or another node may have readmitted it. Only a build
     // tells whether an original that a peer has sent back applies.
     writer.build_for_write(step, name)?;
-    writer.load_history_for(step, name, &Vec::from_iter(records.iter().map(|record| record.change)))?;
+    writer.flush(step, name)?;
+    let mut records = OverdueRecord::all(&step.transaction, index, name)?;
+    let shown = ShownEdits::read(Source { store: &step.transaction, space: index, name })?;
+    let rules = writer.space().rules(step.now, writer.own_key(), None, Deleted::Drop);
     let history = writer.history(name)?;
-    let shown = history.reissues().iter().filter(|(hash, _)| history.shows(hash));
-    let repeated = BTreeSet::from_iter(shown.flat_map(|(_, originals)| originals));
-    let is_base_shown = |record: &OverdueRecord| {
+    let is_in_base = |record: &mut OverdueRecord| {
         let head = history.tip(record.id.actor).filter(|(_, hash)| history.shows(hash));
-        head.is_some_and(|(_, hash)| crate::retention::replaced_base_hash(hash) == record.change)
+        rules.is_applied(name, record)
+            || history.shows(&record.change)
+            || head.is_some_and(|(_, hash)| replaced_base_hash(hash) == record.change)
     };
-    let is_done = |record: &mut OverdueRecord| {
-        repeated.contains(&record.change) || history.shows(&record.change) || is_base_shown(record)
-    };
-    let mut done = Vec::from_iter(records.extract_if(.., is_done).map(|record| record.change));
-    let mut written = Vec::new();
+    let in_base = Vec::from_iter(records.extract_if(.., is_in_base).map(|record| record.change));
+    let edits = OverdueEdits::new(&records, &shown);
+    let mut result = Rewritten::default();
     writer.write_saved(step, name, |document, how| {
-        let edits = write_overdue(document, &records, is_selected, (on_clash, how)).take(WRITTEN_MAX);
-        edits.inspect(|(original, _)| written.push(*original)).flat_map(|(_, changes)| changes).collect()
+        result = edits.write(document, choice, how, WRITTEN_MAX);
+        std::mem::take(&mut result.changes)
     })?;
-    done.extend(&written);
+    result.done.extend(in_base);
     let retention = &mut writer.space_mut().retention;
-    retention.overdue.readmission.add(name);
-    retention.overdue.remove(step, index, name, &done);
+    retention.overdue.remove(step, index, name, result.done.iter().copied(), Fate::Written);
     retention.schedule.wake();
-    Ok(written.len())
+    Ok(result)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::work::Stage;
 use super::{Progress, Retention};
 use crate::charter::RetentionPolicy;
+use crate::exchange::retention::OverdueSummary;
 use crate::id::{AuthorKey, StatementId};
 use crate::replica::recovery::{Affected, Incident, IncidentKind};
 use crate::replica::space::Space;
@@ -22,6 +23,8 @@ pub struct RetentionStatus {
     pub policy: Option<RetentionPolicy>,
     /// The named keepers that can still prune, in order.
     pub keepers: Vec<AuthorKey>,
+    /// The keepers that are written off.
+    pub written_off_keepers: Vec<AuthorKey>,
     /// The last prune that this node has installed.
     pub last_prune: Option<Prune>,
     /// The digest of that prune's baseline if other nodes ignore it, because its keeper lost the role and no admin accepted it.
@@ -109,14 +112,22 @@ impl Retention {
         })
     }
 
-    /// The overdue edits of all members, and the baselines that this node refused or gave up.
-    pub(crate) fn incidents(&self, own: AuthorKey) -> Vec<Incident> {
-        let reported = self.receipts.all().filter(|receipt| receipt.author() != own);
+    /// The overdue edits of this node, and those that other members have reported.
+    pub(crate) fn overdue_summaries(
+        &self,
+        own: AuthorKey,
+    ) -> impl Iterator<Item = (AuthorKey, OverdueSummary)> {
+        let reported = self.receipts.all().filter(move |receipt| receipt.author() != own);
         let held = reported
             .map(|receipt| (receipt.author(), receipt.overdue))
             .chain([(own, self.overdue.summary())]);
+        held.filter_map(|(holder, summary)| Some((holder, summary?)))
+    }
+
+    /// The overdue edits of all members, and the baselines that this node refused or gave up.
+    pub(crate) fn incidents(&self, own: AuthorKey) -> Vec<Incident> {
         let mut groups = BTreeMap::<_, (Vec<AuthorKey>, Affected)>::new();
-        for (holder, summary) in held.filter_map(|(holder, summary)| Some((holder, summary?))) {
+        for (holder, summary) in self.overdue_summaries(own) {
             let (holders, affected) = groups.entry(summary.id).or_default();
             (affected.changes, affected.documents) = (summary.changes, summary.documents);
             holders.push(holder);
@@ -148,6 +159,13 @@ impl Space {
             has_opted_in: retention.is_enabled(),
             policy: policy.cloned(),
             keepers: retention.terms.keepers.clone(),
+            written_off_keepers: retention
+                .terms
+                .keepers
+                .iter()
+                .copied()
+                .filter(|keeper| self.presence.write_off(*keeper).is_some())
+                .collect(),
             last_prune: retention.last_prune(),
             invalid_prune: retention
                 .installed

@@ -11,7 +11,7 @@ use super::expiry::{Expiry, expire};
 use super::keeper::{Keeper, KeeperRecord};
 use super::readmission::readmit_own;
 use super::work::{Cutting, Stage};
-use super::{Progress, Retention};
+use super::{Progress, Retention, decisions};
 use crate::exchange::Signed;
 use crate::exchange::retention::{ABSENT_MAX, ERASED_MAX, Receipt, Summary};
 use crate::id::AuthorKey;
@@ -76,6 +76,7 @@ impl Retention {
             has_news.then_some(announce_at),
             sign_at.filter(|_| is_idle),
             self.overdue.readmission.wakeup(),
+            self.overdue.unrecorded.wakeup(),
             self.expiry.wakeup(),
             self.keeper.as_ref().map(|keeper| keeper.check_at),
         ];
@@ -337,6 +338,9 @@ pub(crate) fn tick(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Opti
         retention.work = Stage::Idle.into();
         retention.schedule.retry.fail(step.now.monotonic);
     }
+    // In the commit that installs a document, so that no client sees it without this node's edits.
+    step.attempt(|step| readmit_own(writer, step));
+    step.attempt(|step| decisions::record(writer, step));
     blob_source
 }
 
@@ -351,9 +355,8 @@ fn tend(
     let is_dirty = is_dirty | retention.schedule.retry.take_due(now);
     if is_dirty {
         let Space { retention, index, charter, .. } = writer.space_mut();
-        retention.overdue.discard_dismissed(step, *index, || charter.dismissed(own));
+        retention.overdue.discard_dismissed(step, *index, charter, own)?;
     }
-    step.attempt(|step| readmit_own(writer, step));
     let is_cut_due = keep(writer, step);
     step.attempt(|step| expire(writer, step));
 

@@ -15,7 +15,8 @@ use crate::exchange::{DocumentHeads, Response};
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::{Core, SyncParts};
-use crate::replica::effect::{Note, Reply, Verdict};
+use crate::replica::documents::loads::WriteError;
+use crate::replica::effect::{Note, Reply, Verdict, store_error};
 use crate::replica::step::Step;
 use crate::store::tables::document_record;
 use crate::store::{StoreError, StoreRead, Table};
@@ -112,6 +113,7 @@ impl Core {
                 self.waits.on_liveness(space);
             }
         }
+        self.waits.follow_overdue(step, &self.spaces, &mut self.documents);
         let mut from = 0;
         while let Some(Departure { ticket, space, holders, resume_at }) =
             self.waits.finish(step, &self.spaces, from)
@@ -148,11 +150,42 @@ impl Core {
         let mut held = vec![items.is_none_or(|items| is_staying && items == space.items.fingerprint())];
         for DocumentHeads { document, heads } in documents.iter().take(CONFIRMED_DOCUMENTS_MAX) {
             match self.holds(step, peer, id, document, heads)? {
-                Ok(holds) => held.push(holds),
+                Ok(holds) => held.push(holds && self.fits_base(step, id, document, heads)?),
                 Err(over) => return Ok(busy(over)),
             }
         }
         Ok(Response::Confirmed(held))
+    }
+
+    /// Returns false if stored changes need history that was pruned here, so that the next prune drops them. Only a
+    /// build tells, which every received change gets soon anyway.
+    fn fits_base(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+        heads: &[ChangeHash],
+    ) -> Result<bool, StoreError> {
+        let Some(space) = self.spaces.get(&id).filter(|space| space.retention.is_enabled()) else {
+            return Ok(true);
+        };
+        let index = space.index;
+        if (Source { store: &step.transaction, space: index, name }).outline()?.is_none() {
+            return Ok(true);
+        }
+        if !self.has_history(step, id, name)? || self.loads.is_loading(&(index, name.clone())) {
+            return Ok(false);
+        }
+        match self.load(step, id, name) {
+            Err(WriteError::Loading) => return Ok(false),
+            loaded => loaded.map_err(|error| store_error(error.into_refusal()))?,
+        }
+        for head in heads {
+            if step.transaction.value(Table::Quarantine, &index.quarantined(name, *head))?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns true if the document contains `heads`. Loads the history, at the cost of the peer's budget, only if the

@@ -6,30 +6,39 @@
 //!
 //! A wait that precedes leaving a space accepts only direct responses, because a heartbeat may be stale. A node that is
 //! about to leave never confirms the whole space, so nodes that leave concurrently cannot rely on each other's copies.
+//!
+//! No wait succeeds while this node has an overdue edit in its [`scope`].
 
 mod liveness;
 mod polls;
 mod remote;
+mod scope;
 pub(crate) mod waiter;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::polls::Polls;
+use self::scope::Scope;
 use self::waiter::{OnConfirmed, PendingRequest, Waiter};
 use super::confirm::CONFIRMED_DOCUMENTS_MAX;
 use super::sessions::{AntiEntropy, Connected, InFlight, Sessions};
 use crate::exchange::{DocumentHeads, Request, Response};
+use crate::feature::Feature;
 use crate::gossip::ScreenedAnswer;
 use crate::history::Source;
-use crate::id::{AuthorKey, DocumentName, SpaceId};
+use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::limits::WAITERS_MAX;
+use crate::replica::cause::RefusalCause;
+use crate::replica::command::WaitRequest;
 use crate::replica::documents::cache::Documents;
 use crate::replica::effect::{Refusal, Reply, Waited};
 use crate::replica::input::{Nodes, RequestTicket};
+use crate::replica::retention::Fate;
 use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
+use crate::store::StoreError;
 use crate::time::Moment;
 
 /// Bounds on the delay before asking a peer again about a write it lacked. The delay is the time waited so far, because
@@ -57,15 +66,6 @@ pub(crate) struct Waits {
     is_leaf: bool,
 }
 
-/// A request to wait for confirmation.
-pub(crate) struct WaitRequest {
-    pub(crate) ticket: RequestTicket,
-    /// `None` for the whole space.
-    pub(crate) document: Option<DocumentName>,
-    pub(crate) nodes: Nodes,
-    pub(crate) timeout: Duration,
-}
-
 /// A space that another node has confirmed in full. The caller leaves it and replies.
 pub(crate) struct Departure {
     pub(crate) ticket: RequestTicket,
@@ -89,21 +89,29 @@ impl Waits {
         step: &Step<'_>,
         space: &Space,
         documents: &mut Documents,
-        WaitRequest { ticket, document, nodes, timeout }: WaitRequest,
+        own: AuthorKey,
+        ticket: RequestTicket,
+        WaitRequest { document, own_writes, nodes, timeout }: WaitRequest,
     ) -> Result<(), Refusal> {
         self.check_capacity()?;
         let mut waiter = Waiter::new(step.now.monotonic, ticket, space.id, nodes, timeout);
+        waiter.scope = own_writes.map_or(Scope::Everything, Scope::Own);
         if let Some(document) = document {
-            let key = (space.index, document.clone());
-            let heads = match documents.history(&key) {
-                Some(history) => history.view_heads(),
-                None => Source { store: &step.transaction, space: key.0, name: &document }
-                    .record()?
-                    .map(|record| record.heads)
-                    .unwrap_or_default(),
-            };
-            if heads.is_empty() {
+            let heads = current_heads(step, space, documents, &document)?;
+            let history = documents.history(&(space.index, document.clone()));
+            // A repeated request ID returns the heads of an old write.
+            if let Some(change) = own_writes.and_then(|writes| writes.change)
+                && !heads.contains(&change)
+                && history.is_none_or(|history| !history.shows(&change))
+                && space.is_discarded(&step.transaction, own, &document, change)?
+            {
+                return Err(RefusalCause::OverdueGivenUp.into());
+            }
+            if heads.is_empty() && space.overdue_edits(Some(&document)).next().is_none() {
                 return Err(Refusal::UnknownDocument(document));
+            }
+            for edit in space.overdue_edits(Some(&document)) {
+                waiter.scope.follow(edit, Fate::Saved, step.commit);
             }
             waiter.document = Some(DocumentHeads { document, heads });
         }
@@ -123,8 +131,9 @@ impl Waits {
         timeout: Duration,
     ) -> Result<(), Refusal> {
         self.check_capacity()?;
-        let waiter = Waiter::new(now, ticket, space.id, Nodes::Count(1), timeout);
-        self.waiters.push(Waiter { on_confirmed: OnConfirmed::Leave, ..waiter });
+        let mut waiter = Waiter::new(now, ticket, space.id, Nodes::Count(1), timeout);
+        waiter.on_confirmed = OnConfirmed::Leave;
+        self.waiters.push(waiter);
         Ok(())
     }
 
@@ -150,6 +159,27 @@ impl Waits {
         let first_deadline = self.waiters.iter().map(|waiter| waiter.until).min()?;
         let due = self.next_requests(peers).map(|(_, due)| due);
         Some(due.chain(self.next_poll(peers).map(|(at, _)| at)).fold(first_deadline, Moment::min))
+    }
+
+    /// Restarts the waits for the documents in which this step has saved or ended overdue edits.
+    pub(crate) fn follow_overdue(&mut self, step: &mut Step<'_>, spaces: &Spaces, documents: &mut Documents) {
+        let events = std::mem::take(&mut step.overdue);
+        self.waiters.retain_mut(|waiter| {
+            let Some(space) = spaces.get(&waiter.space) else { return true };
+            let of_space = events.get(&space.index).into_iter().flatten();
+            let events =
+                Vec::from_iter(of_space.filter(|(name, _)| waiter.name().is_none_or(|own| own == *name)));
+            if events.is_empty() {
+                return true;
+            }
+            waiter.restart(step.now.monotonic);
+            for (edit, fate) in events.into_iter().flat_map(|(_, events)| events) {
+                waiter.scope.follow(edit, *fate, step.commit);
+            }
+            let Some(DocumentHeads { document, heads }) = &mut waiter.document else { return true };
+            let current = current_heads(step, space, documents, document).map(|current| *heads = current);
+            current.map_err(|error| step.reply(waiter.ticket, Err(error.into()))).is_ok()
+        });
     }
 
     /// Replies to the waits that have ended, starting at index `from`. Stops at the first space that may be left,
@@ -206,12 +236,27 @@ impl Waits {
         };
         // The fingerprint does not include this step's writes until the step ends.
         let has_unsigned_writes = step.unsigned.keys().any(|(space, _)| *space == waiter.space);
-        let fingerprint = (!has_unsigned_writes).then(|| space.items.fingerprint());
+        let is_final = !has_unsigned_writes && !space.retention.awaits_installation();
+        let fingerprint = is_final.then(|| space.items.fingerprint());
         let not_waited_for = waiter.update_holders(space, fingerprint);
         // An empty space has no data to lose.
         let is_empty =
             waiter.on_confirmed == OnConfirmed::Leave && space.items.is_empty() && !has_unsigned_writes;
         let satisfied = waiter.is_satisfied(&not_waited_for) || is_empty;
+        let undelivered = match waiter.scope {
+            Scope::GivenUp => Some(RefusalCause::OverdueGivenUp),
+            scope => space.undelivered(waiter.name(), |edit| scope.includes(edit)),
+        };
+        if let Some(cause) = undelivered {
+            // A member's decision could still arrive, until the members have what this node has.
+            let is_hopeless =
+                cause == RefusalCause::OverdueGivenUp || (cause == RefusalCause::OverdueHeld && satisfied);
+            if !is_hopeless && step.now.monotonic < waiter.until {
+                return Status::Waiting;
+            }
+            step.reply(waiter.ticket, Err(cause.into()));
+            return Status::Replied;
+        }
         if !satisfied && step.now.monotonic < waiter.until {
             return Status::Waiting;
         }
@@ -258,7 +303,8 @@ impl Waits {
         due.sort_by_key(|(due, _)| *due);
         let space = due.first()?.1.space;
         let items = spaces.get(&space)?.items.fingerprint();
-        let mut pending = PendingRequest { space, whole_space: Vec::new(), items, documents: Vec::new() };
+        let mut pending =
+            PendingRequest { space, sent_at: now, whole_space: Vec::new(), items, documents: Vec::new() };
         let mut documents = Vec::new();
         for (_, waiter) in due.into_iter().filter(|(_, waiter)| waiter.space == space) {
             match &waiter.document {
@@ -295,7 +341,7 @@ impl Waits {
         answer: Option<ScreenedAnswer>,
     ) -> bool {
         self.schedule_retry(now, peer, pending);
-        let confirmations = match answer {
+        let mut confirmations = match answer {
             Some(ScreenedAnswer::Plain(Response::Confirmed(confirmations))) => confirmations,
             Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
                 let pause = Duration::from_millis(retry_after_ms.into()).clamp(RETRY_DELAY.0, BUSY_MAX);
@@ -309,6 +355,16 @@ impl Waits {
         {
             space.note_fingerprint(now, peer, pending.items);
         }
+        if let Some(space) =
+            spaces.get(&pending.space).filter(|space| !space.retention.has_baselines_of(peer))
+        {
+            // A fingerprint covers quarantined changes too. So does an older node's answer about a document.
+            let is_older = space.presence.lacking(Feature::RELEASE_0_5).any(|member| member == peer);
+            confirmations
+                .iter_mut()
+                .take(if is_older { usize::MAX } else { 1 })
+                .for_each(|holds| *holds = false);
+        }
         pending.apply_confirmations(&mut self.waiters, peer, &confirmations);
 
         let missed_gossip = |waiter: &Waiter| {
@@ -318,4 +374,17 @@ impl Waits {
         };
         self.waiters.iter().any(missed_gossip)
     }
+}
+
+fn current_heads(
+    step: &Step<'_>,
+    space: &Space,
+    documents: &mut Documents,
+    name: &DocumentName,
+) -> Result<Vec<ChangeHash>, StoreError> {
+    if let Some(history) = documents.history(&(space.index, name.clone())) {
+        return Ok(history.view_heads());
+    }
+    let record = Source { store: &step.transaction, space: space.index, name }.record()?;
+    Ok(record.map(|record| record.heads).unwrap_or_default())
 }

@@ -1,7 +1,17 @@
-//! Turns the records of overdue edits into saved edits, describes them and writes them in their order.
+//! A document's overdue edits: reads them from their records, describes them and writes them in their order.
+//!
+//! `groups` finds the edits that are written or held together, and `write` writes them.
 
+mod groups;
+mod shown;
+mod write;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) use self::shown::ShownEdits;
+pub(crate) use self::write::{Choice, Rewritten};
 use crate::codec;
-use crate::document::{Document, Json, LocalChange, OnClash, Rewrite, SavedEdit, Waiting};
+use crate::document::{Document, Json, SavedEdit, SeqRange, Waiting};
 use crate::id::ChangeHash;
 use crate::store::retention::OverdueRecord;
 
@@ -29,51 +39,94 @@ impl OverdueRecord {
         self.is_replaced_base && self.is_missed.is_none()
     }
 
-    /// Gives its values, and those of the `present` document where they clash. `waiting` collects the document's edits that
-    /// cannot be written, so they must be described in order.
-    pub(crate) fn describe(&self, present: Option<&Document>, waiting: &mut Waiting) -> String {
-        let Some(edit) = self.saved_edit() else {
-            return "its values were erased, so it can only be dismissed".to_owned();
-        };
-        let text = edit.describe(VALUES_CHARS_MAX);
-        let clashes = present.and_then(|present| edit.describe_clashes(present, VALUES_CHARS_MAX));
-        let obstacle = match clashes {
-            Some(clashes) => clashes,
-            None if waiting.blocks(&edit) => "it waits for an earlier edit".to_owned(),
-            None if edit.may_count_twice() => {
-                "it undoes or repeats a change, which another node may have done too".to_owned()
-            }
-            None if self.is_rival() => "the equal present value may stem from other edits".to_owned(),
-            None => return text,
-        };
-        waiting.add(&edit);
-        format!("{text}, but {obstacle}")
+    /// The change that first made the edit. It differs from the record's if a re-issue has become overdue too.
+    pub(crate) fn original(&self) -> ChangeHash {
+        self.saved_edit().and_then(|edit| edit.originals.first().copied()).unwrap_or(self.change)
     }
 }
 
-/// Writes the selected ones of a document's overdue edits, as the iterator advances. Yields each that is done, with its
-/// new changes. `records` must be in causal order.
-pub(crate) fn write_overdue(
-    document: &mut Document,
-    records: &[OverdueRecord],
-    is_selected: impl Fn(&OverdueRecord) -> bool,
-    (on_clash, how): (OnClash, &mut Rewrite),
-) -> impl Iterator<Item = (ChangeHash, Vec<LocalChange>)> {
-    let (is_forced, mut waiting) = (on_clash == OnClash::Overwrite, Waiting::default());
-    let count = records.iter().rposition(&is_selected).map_or(0, |last| last + 1);
-    records[..count].iter().filter_map(move |record| {
-        let mut edit = record.saved_edit()?;
-        if let Some(before) = record.before.as_ref().filter(|_| is_forced && !document.exists()) {
-            edit = edit.restoring(Json::parse(before).ok()?)?;
+/// The readable overdue edits of one document, in causal order.
+pub(crate) struct OverdueEdits<'a>(Vec<Entry<'a>>);
+
+struct Entry<'a> {
+    record: &'a OverdueRecord,
+    edit: SavedEdit,
+    /// True if the document has the edit already.
+    is_done: bool,
+    /// True if the base may hold another node's copy of it.
+    may_count_twice: bool,
+    /// The position of the first edit of its group.
+    group: usize,
+    /// For an undo, the positions of the overdue edits that it reverses.
+    reverses: BTreeSet<usize>,
+    /// For an undo, the other changes that it reverses.
+    also_reverses: BTreeSet<SeqRange>,
+    /// True for an edit that is fully undone, and for that undo.
+    is_cancelled: bool,
+    /// True for the second half of the undo of a counter's first increment, which removes the counter if it is unused.
+    is_conditional: bool,
+}
+
+impl Entry<'_> {
+    /// The reason why it needs `--force` whatever the present value is.
+    fn doubt(&self) -> Option<&'static str> {
+        if self.record.is_superseded.is_some() {
+            Some("its author has written the same place since")
+        } else if self.may_count_twice {
+            Some("it undoes or repeats a change, which another node may have done too")
+        } else {
+            self.record.is_rival().then_some("the equal present value may stem from other edits")
         }
-        let is_safe = !(record.is_rival() || edit.may_count_twice() || waiting.blocks(&edit));
-        if is_selected(record)
-            && (is_safe || is_forced)
-            && let Ok(changes) = document.write_saved(&edit, on_clash, how)
-        {
-            return Some((record.change, changes));
-        }
-        waiting.add(&edit);
-        None
-    })
+    }
+}
+
+impl<'a> OverdueEdits<'a> {
+    /// `records` must be in causal order.
+    pub(crate) fn new(records: &'a [OverdueRecord], shown: &ShownEdits) -> Self {
+        let edits = records.iter().filter_map(|record| Some((record, record.saved_edit()?)));
+        let mut entries = Vec::from_iter(edits.enumerate().map(|(group, (record, edit))| Entry {
+            is_done: shown.repeats(record.change) || shown.contains(edit.id),
+            may_count_twice: edit.may_count_twice() && record.is_only_copy.is_none(),
+            record,
+            edit,
+            group,
+            reverses: BTreeSet::new(),
+            also_reverses: BTreeSet::new(),
+            is_cancelled: false,
+            is_conditional: false,
+        }));
+        groups::link(&mut entries, shown);
+        Self(entries)
+    }
+
+    /// The edits that are given up with one: its group, but not what an undo reverses.
+    pub(crate) fn discarded_with(&self, change: ChangeHash) -> BTreeSet<ChangeHash> {
+        let Some(chosen) = self.0.iter().find(|entry| entry.record.change == change) else {
+            return [change].into();
+        };
+        let first = chosen.reverses.last().map_or(0, |last| last + 1);
+        let group = self.0[first..].iter().filter(|entry| entry.group == chosen.group);
+        group.map(|entry| entry.record.change).collect()
+    }
+
+    /// Gives each edit's values, and those of the `present` document where they clash.
+    pub(crate) fn describe(&self, present: Option<&Document>) -> BTreeMap<ChangeHash, String> {
+        let mut waiting = Waiting::default();
+        let describe = |entry: &Entry<'_>| {
+            let mut text = entry.edit.describe(VALUES_CHARS_MAX);
+            let obstacle = present
+                .and_then(|present| entry.edit.describe_clashes(present, VALUES_CHARS_MAX))
+                .or_else(|| waiting.blocks(&entry.edit).then(|| "it waits for an earlier edit".to_owned()))
+                .or_else(|| entry.doubt().map(str::to_owned));
+            if !entry.reverses.is_empty() {
+                text += " (undoes an earlier edit, and is written or discarded with it)";
+            }
+            if let Some(obstacle) = obstacle.filter(|_| !entry.is_cancelled && !entry.is_conditional) {
+                waiting.add(&entry.edit);
+                text += &format!(", but {obstacle}");
+            }
+            (entry.record.change, text)
+        };
+        self.0.iter().map(describe).collect()
+    }
 }

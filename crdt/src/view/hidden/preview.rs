@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Hidden, HiddenChange, write_overdue};
+use super::{Choice, Hidden, HiddenChange, OverdueEdits, ShownEdits};
 use crate::document::{Annotation, Document, Json, Matching, OnClash, Rewrite};
 use crate::history::{Source, changes_up_to, seqs};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
@@ -40,13 +40,8 @@ pub fn preview_readmission(
     }
     let records = Vec::from_iter(hidden.into_iter().filter_map(|hidden| hidden.edit));
     let (on_clash, mut how) = (if is_forced { OnClash::Overwrite } else { OnClash::Refuse }, Rewrite::TRIAL);
-    let written = write_overdue(
-        &mut document,
-        &records,
-        |record| selected.contains(&record.change),
-        (on_clash, &mut how),
-    );
-    done.extend(written.map(|(change, _)| change));
+    let edits = OverdueEdits::new(&records, &ShownEdits::read(source)?);
+    done.extend(edits.write(&mut document, Choice::Named(&selected, on_clash), &mut how, usize::MAX).done);
     Ok(Preview { values: [before, value(&document)?], remaining: &selected - &done })
 }
 

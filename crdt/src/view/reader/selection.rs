@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
 use crate::chunk::ChangeChunk;
-use crate::document::{Annotation, Annotations, Origin, SeqRange, Undoable, merged_put};
+use crate::document::{Annotation, Annotations, EditId, Origin, SeqRange, Undoable, merged_put};
 use crate::history::{Frontier, Source, Stream};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
 use crate::view::Witness;
 
@@ -110,7 +110,7 @@ impl Reader {
             if !annotation.undone.is_empty()
                 && (selects_own || !filter.is_author(witness.author(change.actor)?))
             {
-                undos.push((change.actor, change.seq, annotation.clone()));
+                undos.push((SeqRange::of(change), EditId::of_chunk(change), annotation.clone()));
             }
             Ok(())
         })?;
@@ -119,16 +119,15 @@ impl Reader {
         }
         // An undo that was itself undone does not count.
         let mut undone = UndoneChanges::default();
-        for (actor, seq, undo) in undos.iter().rev() {
-            if undone.undo_of(*actor, *seq).is_none() {
-                undo.undone
-                    .iter()
-                    .for_each(|range| undone.0.entry(range.actor).or_default().push((*range, undo)));
+        for (seqs, id, undo) in undos.iter().rev() {
+            if undone.undo_of(*seqs, *id).is_none() {
+                undone.add(*id, undo);
             }
         }
         let mut found = Undoable::default();
         each_change(source, &tips, |change, annotation| {
-            let (is_undo, undo) = (!annotation.undone.is_empty(), undone.undo_of(change.actor, change.seq));
+            let is_undo = !annotation.undone.is_empty();
+            let undo = undone.undo_of(SeqRange::of(change), EditId::of_chunk(change));
             let is_selected = !(selects_own && is_undo)
                 && (filter.matches(change, annotation, witness)?
                     || edit_of(change).is_some_and(|edit| edits.contains(&edit)));
@@ -145,15 +144,26 @@ impl Reader {
     }
 }
 
-/// The changes that undos have reversed, by short actor.
+/// The undos that stand. Their sequence ranges miss an edit that was written again since, but their IDs do not.
 #[derive(Default)]
-struct UndoneChanges<'a>(BTreeMap<u64, Vec<(SeqRange, &'a Annotation)>>);
+struct UndoneChanges<'a> {
+    by_actor: BTreeMap<u64, Vec<(SeqRange, &'a Annotation)>>,
+    by_id: BTreeMap<EditId, &'a Annotation>,
+}
 
-impl UndoneChanges<'_> {
+impl<'a> UndoneChanges<'a> {
+    fn add(&mut self, id: EditId, undo: &'a Annotation) {
+        self.by_id.insert(id, undo);
+        for range in &undo.undone {
+            self.by_actor.entry(range.actor).or_default().push((*range, undo));
+        }
+    }
+
     /// The annotation of the undo that reversed a change.
-    fn undo_of(&self, actor: Actor, seq: u64) -> Option<&Annotation> {
-        let mut ranges = self.0.get(&SeqRange::short(actor))?.iter();
-        ranges.find(|(range, _)| (range.first..=range.last).contains(&seq)).map(|(_, undo)| *undo)
+    fn undo_of(&self, change: SeqRange, id: EditId) -> Option<&Annotation> {
+        let mut ranges = self.by_actor.get(&change.actor).into_iter().flatten();
+        let named = ranges.find(|(range, _)| (range.first..=range.last).contains(&change.first));
+        named.map(|(_, undo)| *undo).or_else(|| id.undos().find_map(|undo| self.by_id.get(&undo).copied()))
     }
 }
 

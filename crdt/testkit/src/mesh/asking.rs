@@ -82,10 +82,16 @@ impl Mesh {
 
     /// Gives a node a command and returns its reply, in one step.
     pub fn command(&mut self, index: usize, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
+        let ticket = self.start_command(index, space, command);
+        self.nodes[index].replies.remove(&ticket).expect("answered in the same step")
+    }
+
+    /// Gives a node a command, and returns the ticket of its reply.
+    pub fn start_command(&mut self, index: usize, space: SpaceId, command: Command) -> u64 {
         self.tickets += 1;
         self.nodes[index].inbox.push(Event::Command { ticket: RequestTicket(self.tickets), space, command });
         self.step(index);
-        self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")
+        self.tickets
     }
 
     /// Sends several requests to a node in one step.

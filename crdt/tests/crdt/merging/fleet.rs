@@ -5,6 +5,7 @@ use std::time::Duration;
 use starling_crdt::document::{Annotation, Document, Edit, Json};
 use starling_crdt::feature::VERSION;
 use starling_crdt::id::{ChangeHash, SpaceId};
+use starling_crdt::replica::Command;
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
@@ -48,9 +49,25 @@ impl Fleet {
         (1..self.mesh.nodes.len()).for_each(|node| self.mesh.partition(&Vec::from_iter(0..node), &[node]));
     }
 
-    pub(super) fn heal(&mut self) {
+    pub(super) fn reconnect(&mut self) {
         self.mesh.heal();
         self.mesh.connect_all();
+    }
+
+    /// Lengthens the retention, so that nothing more is pruned.
+    pub(super) fn stop_pruning(&mut self) {
+        self.mesh.set_retention(self.space, [100_000, 100_000], &[0]);
+    }
+
+    /// Discards the first overdue edit of a document.
+    pub(super) fn discard(&mut self, node: usize, name: &str) {
+        let change = self.mesh.quarantined(node, self.space, name)[0].change;
+        let discard = Command::DiscardOverdue { document: name.parse().unwrap(), change };
+        self.mesh.command(node, self.space, discard).unwrap();
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.reconnect();
         self.wait(15);
     }
 

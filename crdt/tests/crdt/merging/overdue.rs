@@ -14,7 +14,7 @@ use super::undo::counters;
 pub(super) const START: &str = r#"put {"a":"secret","l":[{"id":1}],"n":#10,"t":{"$text":"80"}}"#;
 
 /// Node 1 writes the second list of commands while the keeper writes the first and prunes.
-fn diverge(fleet: &mut Fleet, name: &str, sides: [&str; 2]) {
+pub(super) fn diverge(fleet: &mut Fleet, name: &str, sides: [&str; 2]) {
     fleet.run(0, name, &counters(START));
     fleet.split();
     (0..2)
@@ -33,7 +33,7 @@ pub(super) fn random_command(draws: &mut Draws) -> String {
     texts[draws.below(texts.len())].trim().to_owned()
 }
 
-fn field(fleet: &Fleet, name: &str, pointer: &str) -> String {
+pub(super) fn field(fleet: &Fleet, name: &str, pointer: &str) -> String {
     fleet.shown(name);
     fleet.document(0, name).read(Some(&super::pointer(pointer)), None).unwrap().to_text()
 }
@@ -177,9 +177,11 @@ fn alternating_edits_of_two_hosts_return_without_a_pause_and_despite_an_early_di
     fleet.wait_for_prune();
     fleet.mesh.heal();
     fleet.mesh.connect_all();
-    fleet.wait(2);
+    while fleet.quarantined(2, "doc").is_empty() {
+        fleet.mesh.run_to_next_step();
+    }
     let ids =
-        Vec::from_iter(fleet.mesh.recovery(0, fleet.space).incidents.iter().map(|incident| incident.id));
+        Vec::from_iter(fleet.mesh.recovery(2, fleet.space).incidents.iter().map(|incident| incident.id));
     assert!(!ids.is_empty());
     fleet.mesh.administer(0, fleet.space, |planner| planner.dismiss(ids)).unwrap();
     fleet.wait(8);
@@ -279,7 +281,7 @@ fn any_chain_of_edits_returns_whole_if_the_keeper_wrote_elsewhere() {
 }
 
 #[test]
-fn discarding_an_edit_releases_those_that_waited_for_it() {
+fn discarding_an_edit_lets_a_person_readmit_those_that_waited_for_it() {
     let mut fleet = Fleet::with_keepers(2, &[0]);
     diverge(&mut fleet, "doc", ["rm; inc /n 5", "rm; inc /n 2; inc /n 1"]);
     fleet.heal();
@@ -290,6 +292,9 @@ fn discarding_an_edit_releases_those_that_waited_for_it() {
         .command(1, fleet.space, Command::DiscardOverdue { document: "doc".parse().unwrap(), change })
         .unwrap();
     fleet.wait(10);
+    assert_eq!(fleet.shown("doc"), counters(r#"{"n":#5}"#));
+    fleet.mesh.readmit_all(1, fleet.space);
+    fleet.wait(1);
     assert_eq!((fleet.shown("doc"), fleet.quarantined(1, "doc")), (counters(r#"{"n":#8}"#), vec![]));
 }
 

@@ -106,7 +106,7 @@ impl Space {
             retention.schedule.retry = RetryTimer::default();
             step.transaction.remove(Table::Meta, Kind::Unfinished.key(self.index, &[]));
         }
-        retention.overdue.clear_applied(step, self.index, &rules.baseline.ledger)?;
+        retention.overdue.on_installed(step, self.index, rules, retention.height())?;
         step.actions.extend(retention.last_prune().map(|prune| Action::Pruned(self.id, prune)));
         Ok(Stage::Collect(Default::default(), None).into())
     }

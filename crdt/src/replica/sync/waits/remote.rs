@@ -64,6 +64,7 @@ impl Waits {
         let space = spaces.get(&id)?;
         let mut pending = PendingRequest {
             space: id,
+            sent_at: now,
             whole_space: Vec::new(),
             items: space.items.fingerprint(),
             documents: Vec::new(),

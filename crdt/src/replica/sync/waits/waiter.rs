@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::scope::Scope;
 use crate::exchange::DocumentHeads;
-use crate::id::{AuthorKey, SpaceId};
+use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::presence::{State, VerifiedBeacon};
 use crate::replica::input::{Nodes, RequestTicket};
 use crate::replica::space::Space;
@@ -17,6 +18,9 @@ pub(super) struct Waiter {
     pub(super) space: SpaceId,
     /// The document and heads to confirm, or `None` for the whole space.
     pub(super) document: Option<DocumentHeads>,
+    pub(super) scope: Scope,
+    /// The last time at which an overdue edit changed what must be confirmed. Requests up to then do not count.
+    restarted_at: Option<Moment>,
     pub(super) nodes: Nodes,
     pub(super) on_confirmed: OnConfirmed,
     pub(super) began: Moment,
@@ -61,6 +65,8 @@ impl Waiter {
             ticket,
             space,
             document: None,
+            scope: Scope::default(),
+            restarted_at: None,
             nodes,
             on_confirmed: OnConfirmed::Reply,
             began: now,
@@ -77,13 +83,23 @@ impl Waiter {
         }
     }
 
+    pub(super) fn name(&self) -> Option<&DocumentName> {
+        self.document.as_ref().map(|document| &document.document)
+    }
+
+    /// Forgets the confirmations so far, and those on their way.
+    pub(super) fn restart(&mut self, now: Moment) {
+        self.holders.clear();
+        self.restarted_at = Some(now);
+    }
+
     /// Returns the earliest time for a request to `peer`, or `None` if its confirmation is not needed.
     pub(super) fn due(&self, peer: AuthorKey) -> Option<Moment> {
         self.missing.contains(&peer).then(|| self.retry_at.get(&peer).copied().unwrap_or(self.began))
     }
 
     /// Updates `holders` and `missing` from member states and heartbeats. Returns the members that are away or have
-    /// left. `fingerprint` covers the whole space, and is `None` while this step has pending writes.
+    /// left. `fingerprint` covers the whole space, and is `None` while it is about to change.
     pub(super) fn update_holders(&mut self, space: &Space, fingerprint: Option<u64>) -> Vec<AuthorKey> {
         if self.on_confirmed == OnConfirmed::Leave && (fingerprint.is_none() || self.confirmed != fingerprint)
         {
@@ -129,6 +145,7 @@ impl Waiter {
 /// The waits covered by one confirmation request.
 pub(crate) struct PendingRequest {
     pub(super) space: SpaceId,
+    pub(super) sent_at: Moment,
     pub(super) whole_space: Vec<RequestTicket>,
     /// The item fingerprint sent in the request.
     pub(super) items: u64,
@@ -151,7 +168,7 @@ impl PendingRequest {
         for waiter in waiters {
             let Some(holds) = answers.get(&waiter.ticket) else { continue };
             waiter.acknowledged.insert(member);
-            if **holds {
+            if **holds && waiter.restarted_at < Some(self.sent_at) {
                 waiter.holders.insert(member);
                 waiter.confirmed = Some(self.items);
             }
