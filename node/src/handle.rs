@@ -117,7 +117,8 @@ impl NodeHandle {
     /// Sends a command to the replica and waits for the reply.
     pub(crate) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, AskError> {
         let (reply, replied) = oneshot::channel();
-        self.inbox.command(space, command, reply)?;
+        let ticket = self.inbox.command(space, command, reply)?;
+        let _notify_on_drop = NotifyOnDrop { inbox: &self.inbox, ticket, space: Some(space) };
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
     }
 

@@ -475,6 +475,7 @@ impl Node {
             return Err(NodeDied);
         }
         tracing::info!(event = "stopping", "stopping");
+        log_overdue(self.handle.reader());
         // Finish requests in progress, then let the replica announce its departure, then close the network.
         let served = match end {
             StopCause::Requested => (&mut serving).await.is_ok(),
@@ -613,3 +614,12 @@ fn start_network(
 
 #[cfg(test)]
 mod tests;
+
+/// Logs the edits that stay behind on a stopping node.
+fn log_overdue(reader: &starling_crdt::view::Reader) {
+    for space in crate::service::read::space_names(reader).unwrap_or_default().into_keys() {
+        if let Ok(edits @ 1..) = starling_crdt::internal::count_overdue(reader, space) {
+            tracing::warn!(event = "overdue_at_stop", %space, edits, "overdue edits are not delivered; keep this node's data");
+        }
+    }
+}

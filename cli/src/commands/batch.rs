@@ -86,7 +86,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         session.client = session.client.with_always_set();
     }
     let space = session.space().await?;
-    args.confirm.check(&session, &space).await?;
+    let own_writes = args.confirm.begin(&session, &space).await?;
     tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
     tally.unit.announce(out);
     let is_remote = matches!(session.address, NodeAddress::Http { .. });
@@ -105,7 +105,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     }
     let printed = std::mem::take(&mut tally.printed);
     tally.end()?;
-    write::confirm_all(&session, &space, &args.confirm).await?;
+    write::confirm_all(&session, &space, &args.confirm, &own_writes).await?;
     printed.end()?;
     Ok(Exit::Done)
 }

@@ -15,6 +15,7 @@ use starling_api::member::{Holder, Member, MemberState};
 
 use crate::args::{Global, duration};
 use crate::commands::members::health;
+use crate::commands::members::overdue::Overdue;
 use crate::commands::{age, counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -64,8 +65,12 @@ pub(crate) async fn run(global: &Global, args: CompareArgs, out: &mut Output) ->
         );
     }
     let compared = ComparedList { items: parts.into_iter().flat_map(|part| part.items).collect() };
+    let is_compared = |member: &Member| {
+        member.state == MemberState::Own || nodes.iter().any(|word| answers_to(member, word))
+    };
+    let overdue = Overdue::load(&session, &space).await.warn(is_compared);
     if out.is_json() {
-        out.json(&compared)?;
+        out.json(&overdue.beside(&compared))?;
     } else if out.is_terminal() && compared.items.len() > 1 {
         print_summary(&compared.items, out)?;
     } else {
@@ -134,7 +139,7 @@ async fn doc_and_nodes(
     Ok((None, words))
 }
 
-fn answers_to(member: &Member, text: &str) -> bool {
+pub(super) fn answers_to(member: &Member, text: &str) -> bool {
     member.name == text || (text.len() >= 4 && member.key.starts_with(&text.to_ascii_lowercase()))
 }
 

@@ -4,16 +4,18 @@ use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::recovery::Dismiss;
 use starling_api::warning::{
-    HIDDEN_CHANGES, LATE_CHANGES, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
+    HIDDEN_CHANGES, LATE_CHANGES, NO_KEEPER, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
 };
 
 use crate::across;
 use crate::args::Global;
+use crate::commands::compare::answers_to;
+use crate::commands::members::{health::is_written_off, overdue::Overdue};
 use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
 use crate::connect::Session;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::output::Layout;
-use crate::output::{Output, hint};
+use crate::output::{Output, hint, note};
 use starling_api::warning::MEMBERS_AWAY;
 
 /// Clear a warning that you have reviewed.
@@ -58,9 +60,13 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
     if let Some(key) = key {
         key.submit(&session, &space, dismissed.drafts.take(), Intent::Dismiss).await?;
     }
+    let overdue = match args.member.is_empty() {
+        true => Overdue::default(),
+        false => report_write_off(&session, &space, &args.member).await?,
+    };
     let code = &request.code;
     if out.is_json() {
-        out.json(&dismissed)?;
+        out.json(&overdue.beside(&dismissed))?;
     } else if dismissed.incidents == 0 {
         out.sentence(&format!("{code} is not raised on this node"))?;
     } else if dismissed.every_node {
@@ -77,4 +83,20 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
         hint("overdue edits among them are discarded; `starling readmit` still restores the others");
     }
     Ok(Exit::Done)
+}
+
+/// Warns of what is lost with the members that were written off.
+async fn report_write_off(session: &Session, space: &str, named: &[String]) -> Result<Overdue, Failure> {
+    let members = session.client.full_members(space).await?.items;
+    let keepers = session.client.retention(space).await?.keepers;
+    let is_gone =
+        |key: &String| members.iter().any(|full| full.member.key == *key && is_written_off(&full.member));
+    if !keepers.is_empty() && keepers.iter().all(|keeper| is_gone(&keeper.key)) {
+        note(&format!(
+            "warning: every keeper is written off, so nothing is pruned or expires; name another with the command \
+             that `starling status` gives for {}",
+            NO_KEEPER.code
+        ));
+    }
+    Ok(Overdue::of(&members).warn(|member| named.iter().any(|word| answers_to(member, word))))
 }

@@ -113,7 +113,7 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
     } else {
         let mut session = Session::open_to_write(global, &args.message)?;
         let space = session.space().await?;
-        args.confirm.check(&session, &space).await?;
+        let own_writes = args.confirm.begin(&session, &space).await?;
         tally.unit = Unit::start(&mut session, &space, &args.message, None).await?;
         tally.unit.announce(out);
         Sender { session: &session, space: &space, bar: progress(None, "imported") }
@@ -121,7 +121,7 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
             .await?;
         let printed = std::mem::take(&mut tally.printed);
         tally.end(args.dry_run, started.elapsed(), out)?;
-        write::confirm_all(&session, &space, &args.confirm).await?;
+        write::confirm_all(&session, &space, &args.confirm, &own_writes).await?;
         printed.end()?;
         return Ok(Exit::Done);
     }

@@ -1,6 +1,7 @@
 //! `starling members`: lists the members of a space and their states.
 
 pub(super) mod health;
+pub(crate) mod overdue;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -53,6 +54,8 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
         print_summary(&list.items, session.client.space(&space).await?.changes, out)?;
     } else {
         print_all_columns(&list.items, out)?;
+        out.flush()?;
+        overdue::Overdue::of(&list.items).warn(|_| true);
     }
     Ok(Exit::Done)
 }
@@ -62,6 +65,8 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
     let row = |full: &FullMember| {
         let member = &full.member;
         let is_heard = member.age_ms.is_some() && member.state != MemberState::Own;
+        let sync = health::sync(member, changes).or(is_heard.then(|| "unknown".to_owned()));
+        let overdue = full.overdue.map(|edits| super::counted(edits, "overdue edit"));
         vec![
             format!("{} {}", health::of(member).mark(), member.name),
             rights(full, out),
@@ -70,7 +75,7 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
             } else {
                 health::state(member.state, member.since_ms)
             },
-            health::sync(member, changes).or(is_heard.then(|| "unknown".to_owned())).unwrap_or_default(),
+            Vec::from_iter(sync.into_iter().chain(overdue)).join(", "),
             health::round_trip(member),
             member.version.clone().unwrap_or_default(),
             out.id(&member.key),

@@ -83,7 +83,7 @@ async fn revert_many(
     args: &RevertArgs,
     out: &mut Output,
 ) -> Outcome {
-    args.write.confirm.check(&session, space).await?;
+    let own_writes = args.write.confirm.begin(&session, space).await?;
     if !args.dry_run && !args.yes {
         let prefix = args.prefix.as_deref().unwrap_or_default();
         bulk::confirm(&format!("revert every document under {prefix} to {}", args.to))?;
@@ -101,7 +101,7 @@ async fn revert_many(
     report.pages(out, page).await?;
     report.end(out)?;
     if !args.dry_run {
-        write::confirm_all(&session, space, &args.write.confirm).await?;
+        write::confirm_all(&session, space, &args.write.confirm, &own_writes).await?;
     }
     Ok(Exit::Done)
 }

@@ -12,6 +12,7 @@ use starling_api::member::Holder;
 
 use crate::across;
 use crate::args::{Global, duration};
+use crate::commands::members::overdue::Overdue;
 use crate::commands::offline::admin_key::AdminKeyArgs;
 use crate::commands::{bulk, counted};
 use crate::connect::Session;
@@ -121,6 +122,8 @@ pub(crate) async fn remove(
         Some(key) => Some(key.charter(&session, &space).await?),
         None => None,
     };
+    // A revocation drops the member's report.
+    let overdue = Overdue::load(&session, &space).await;
     let mut change = match session.client.revoke(&space, &request).await {
         // A node before 0.4.0 does not know the field.
         Err(error)
@@ -134,6 +137,8 @@ pub(crate) async fn remove(
         }
         change => change?,
     };
+    let overdue =
+        overdue.warn(|member| change.members.iter().chain(&change.revoked).any(|it| it.key == member.key));
     for Holder { key, name } in &change.senior {
         note(&format!(
             "{name} is a more senior admin and stays; write it off with `{}`",
@@ -161,7 +166,7 @@ pub(crate) async fn remove(
         key.remove((&session, &space), &request, &before, &mut change).await?;
     }
     if out.is_json() {
-        out.json(&change)?;
+        out.json(&overdue.beside(&change))?;
     } else {
         lines(&change, out).iter().try_for_each(|line| out.sentence(line))?;
     }

@@ -101,7 +101,7 @@ async fn remove_below(
     args: &RmArgs,
     out: &mut Output,
 ) -> Outcome {
-    args.confirm.check(session, space).await?;
+    let own_writes = args.confirm.begin(session, space).await?;
     if !args.dry_run && !args.yes {
         match count_below(session, space, prefix).await? {
             0 => return Ok(Exit::Done),
@@ -145,7 +145,7 @@ async fn remove_below(
         });
     }
     if !args.dry_run {
-        write::confirm_all(session, space, &args.confirm).await?;
+        write::confirm_all(session, space, &args.confirm, &own_writes).await?;
     }
     printed.end()?;
     Ok(Exit::Done)

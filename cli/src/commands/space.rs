@@ -9,6 +9,7 @@ use starling_api::member::{MemberState, Right};
 use starling_api::space::{JoinState, LeaveQuery, Space};
 
 use crate::args::Global;
+use crate::commands::members::overdue::Overdue;
 use crate::commands::offline::bootstrap;
 use crate::commands::when;
 use crate::commands::{counted, retention};
@@ -163,6 +164,7 @@ async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<
         space.name,
         space.id,
     );
+    Overdue::load(session, &space.id).await.warn(|member| member.state == MemberState::Own);
     if args.dry_run {
         if out.is_json() {
             out.json(&space)?;

@@ -87,7 +87,7 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
     bulk::check_prefix(args.prefix.as_deref())?;
     let mut session = Session::open(global)?;
     let space = session.space().await?;
-    args.confirm.check(&session, &space).await?;
+    let own_writes = args.confirm.begin(&session, &space).await?;
     let requests = requests(&session.client, &space, &args).await?;
     if let Some(author) = args.author.as_ref().filter(|_| !args.dry_run && !args.yes) {
         bulk::confirm(&format!(
@@ -116,7 +116,7 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
         ));
     }
     if !args.dry_run {
-        write::confirm_all(&session, &space, &args.confirm).await?;
+        write::confirm_all(&session, &space, &args.confirm, &own_writes).await?;
     }
     Ok(Exit::Done)
 }

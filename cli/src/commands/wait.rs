@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use starling_api::ExitCode as Exit;
-use starling_api::member::{Nodes, Wait, Waited};
+use starling_api::member::{FullWaited, Nodes, Wait, WaitQuery};
 
 use crate::across;
 use crate::args::{Global, duration};
-use crate::commands::write::{few_names, note_left_out, unconfirmed};
+use crate::commands::write::{few_names, is_final, note_left_out, unconfirmed, undelivered};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Layout, Output};
@@ -27,7 +27,7 @@ const WAITS_AT_ONCE_MAX: usize = 64;
 
 /// Wait until other nodes have this node's current changes.
 ///
-/// Exits with 6 on timeout. The changes are still durable on this node.
+/// Exits with 6 on timeout, or if this node holds overdue edits (see `quarantine`). The changes are still durable on this node.
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
     /// Document to wait for (default: the whole space).
@@ -60,20 +60,30 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     .await
 }
 
-async fn wait(session: &Session, space: &str, args: &WaitArgs, timeout: Duration) -> Result<Waited, Failure> {
+async fn wait(
+    session: &Session,
+    space: &str,
+    args: &WaitArgs,
+    timeout: Duration,
+) -> Result<FullWaited, Failure> {
     let (mut requests, timeout_ms) = divided(timeout);
     let wait = Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms };
     loop {
-        let waited = session.client.wait(space, &wait).await?;
+        let asked = Instant::now();
+        let answer = session.client.full_wait(space, &wait, &WaitQuery::default()).await?;
         requests -= 1;
-        if waited.satisfied || requests == 0 {
-            return Ok(waited);
+        if answer.waited.satisfied
+            || requests == 0
+            || (answer.problem.is_some() && is_final(asked, Duration::from_millis(timeout_ms)))
+        {
+            return Ok(answer);
         }
     }
 }
 
-fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
-    print(waited, out)?;
+fn report(answer: &FullWaited, args: &WaitArgs, out: &mut Output) -> Outcome {
+    print(answer, out)?;
+    let waited = &answer.waited;
     if waited.satisfied {
         if out.is_terminal() && !out.is_json() && !waited.not_waited_for.is_empty() {
             out.sentence(&format!("away, not waited for: {}", few_names(&waited.not_waited_for)))?;
@@ -83,6 +93,9 @@ fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
         return Ok(Exit::Done);
     }
     out.flush()?;
+    if let Some(problem) = &answer.problem {
+        return Err(undelivered("some changes are not delivered", problem));
+    }
     let what = format!("too few nodes have the changes: {}, required: {}", waited.holders.len(), args.nodes);
     Err(unconfirmed(what, &waited.missing, &waited.not_waited_for))
 }
@@ -94,9 +107,13 @@ fn divided(timeout: Duration) -> (u128, u64) {
     (requests, u64::try_from(timeout.as_millis().div_ceil(requests)).unwrap_or(u64::MAX))
 }
 
-fn print(waited: &Waited, out: &mut Output) -> io::Result<()> {
+fn print(answer: &FullWaited, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        return out.json(waited);
+        return out.json(answer);
+    }
+    let waited = &answer.waited;
+    if out.is_terminal() && answer.problem.is_some() {
+        return Ok(());
     }
     if out.is_terminal() {
         return out.sentence(&format!("confirmed by {}", few_names(&waited.holders)));

@@ -8,8 +8,9 @@ use starling_api::ExitCode as Exit;
 use starling_api::client::WriteOptions;
 use starling_api::command::suggest;
 use starling_api::document::{Operation, WriteResponse};
+use starling_api::member::WaitQuery;
 
-pub(crate) use self::confirm::{confirm_all, few_names, note_left_out, unconfirmed};
+pub(crate) use self::confirm::{confirm_all, few_names, is_final, note_left_out, unconfirmed, undelivered};
 use crate::args::{Global, WriteArgs};
 use crate::commands::similar;
 use crate::connect::Session;
@@ -80,8 +81,12 @@ impl Write {
                  to record a value anyway",
             );
         }
+        let mut own = WaitQuery::default();
+        own.since = Some(written.position.to_string());
+        own.change = Some(written.heads.to_string()).filter(|heads| written.changed && !heads.contains(','));
         let named =
-            confirm::await_named(&session, &space, Some(&doc), &args.confirm, &mut written.confirmed).await;
+            confirm::await_named(&session, &space, Some(&doc), &own, &args.confirm, &mut written.confirmed)
+                .await;
         print(&doc, kind, &response, out)?;
         out.flush()?;
         let written = &response.written;

@@ -38,7 +38,7 @@ use crate::{
     document::{BatchLine, BatchResult, IDEMPOTENCY_HEADER, NDJSON_MEDIA_TYPE, WatchQuery},
     feed::FeedQuery,
     keep::{Compacted, Verification, Verify},
-    member::{MemberList, Wait, Waited},
+    member::{FullWaited, MemberList, Wait, WaitQuery, Waited},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
@@ -240,8 +240,25 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn wait(&self, space: &str, wait: &Wait) -> Result<Waited, ClientError> {
+        Ok(self.full_wait(space, wait, &WaitQuery::default()).await?.waited)
+    }
+
+    /// Like [`Self::wait`]. It can ignore older overdue edits, and says if such edits made it fail.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn full_wait(
+        &self,
+        space: &str,
+        wait: &Wait,
+        query: &WaitQuery,
+    ) -> Result<FullWaited, ClientError> {
+        let path = route::with_query(
+            &route::wait(space),
+            &[("since", query.since.as_deref()), ("change", query.change.as_deref())],
+        );
         let limit = Duration::from_millis(wait.timeout_ms).saturating_add(WAIT_TIME_EXTRA);
-        let request = self.json_request(Method::POST, &route::wait(space), wait)?;
+        let request = self.json_request(Method::POST, &path, wait)?;
         let (status, _, body) = self.exchange_within(limit.max(self.request_time_max), request).await?;
         self.parse(status, &body)
     }

@@ -151,11 +151,14 @@ pub struct FullMember {
     /// Every right that no other implies, strongest first. Absent before 0.3.0.
     #[serde(default)]
     pub rights: Vec<Right>,
+    /// The number of its overdue edits by its last report, if it has any. They may exist nowhere else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<u64>,
 }
 
 impl From<Member> for FullMember {
     fn from(member: Member) -> Self {
-        Self { rights: vec![Right::new(member.role, member.prefix.clone())], member }
+        Self { overdue: None, rights: vec![Right::new(member.role, member.prefix.clone())], member }
     }
 }
 
@@ -263,4 +266,51 @@ pub struct Waited {
     pub not_waited_for: Vec<Holder>,
     /// True if enough members have the data.
     pub satisfied: bool,
+}
+
+/// Query of a wait for the caller's own writes, which older overdue edits do not fail. Nodes before 0.5.0 ignore it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct WaitQuery {
+    /// The position of the first write, or of a wait before it. Edits that were overdue before then are ignored.
+    pub since: Option<String>,
+    /// With `since`, the head after a single write. If that change becomes overdue, all other edits are ignored.
+    pub change: Option<String>,
+}
+
+/// Response of a wait, with the fields added in 0.5.0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Waited"))]
+#[non_exhaustive]
+pub struct FullWaited {
+    /// The fields that every release has.
+    #[serde(flatten)]
+    pub waited: Waited,
+    /// Present if overdue edits on the node made the wait fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<crate::Problem>,
+    /// The node's position, for `since` in a later wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
+}
+
+impl FullWaited {
+    /// The confirmation of a write, which counts only the other nodes.
+    #[must_use]
+    pub fn into_confirmed(self, asked: Nodes) -> crate::document::Confirmed {
+        let Waited { holders, missing, not_waited_for, satisfied } = self.waited;
+        // The first holder is the node itself.
+        let holders = Vec::from_iter(holders.into_iter().skip(1));
+        let count = holders.len() as u64;
+        crate::document::Confirmed {
+            asked,
+            count,
+            satisfied,
+            holders,
+            missing,
+            not_waited_for,
+            problem: self.problem,
+        }
+    }
 }

@@ -178,7 +178,7 @@ impl Inbox {
         space: SpaceId,
         command: Command,
         reply: impl Into<Caller>,
-    ) -> Result<(), AskError> {
+    ) -> Result<RequestTicket, AskError> {
         let mut state = self.state();
         if state.closed {
             return Err(AskError::Stopped);
@@ -189,7 +189,7 @@ impl Inbox {
         let ticket = state.register(reply);
         state.local.push(Some(space), Event::Command { ticket, space, command }, 0, Instant::now());
         self.wake(state);
-        Ok(())
+        Ok(ticket)
     }
 
     /// Notifies the replica that the caller has stopped waiting. Does nothing if the reply was already sent.

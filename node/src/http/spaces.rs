@@ -4,7 +4,7 @@ use axum::http::{StatusCode, request::Parts};
 use starling_api::{
     Code, Problem,
     compare::{Compare, ComparedList},
-    member::{FullMemberList, Wait, Waited},
+    member::{FullMemberList, FullWaited, Wait, WaitQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Space, SpaceLeft, SpaceList,
     },
@@ -72,10 +72,11 @@ pub(super) async fn members(
 pub(super) async fn wait(
     service: Service,
     PathParams(space): PathParams<String>,
+    QueryParams(query): QueryParams<WaitQuery>,
     JsonBody(request): JsonBody<Wait>,
-) -> JsonResult<Waited> {
-    let waited = service.wait(&space, request).await?;
-    Ok(JsonResponse(if waited.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, waited))
+) -> JsonResult<FullWaited> {
+    let answer = service.full_wait(&space, request, query).await?;
+    Ok(JsonResponse(if answer.waited.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, answer))
 }
 
 pub(super) async fn compare(

@@ -16,7 +16,7 @@ use std::{
 
 use starling_api::Code;
 use starling_crdt::charter::Charter;
-use starling_crdt::internal::{Selected, Selection};
+use starling_crdt::internal::{Selected, Selection, WaitRequest};
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
@@ -24,8 +24,8 @@ use starling_crdt::{
     id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX},
     replica::{
-        Command, Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply,
-        SpaceReport, Status, Waited, Write, Written,
+        Command, Compacted, Compared, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport,
+        Status, Waited, Write, Written,
     },
     seal::EpochKey,
     store::{StoreError, StoreRead},
@@ -217,16 +217,16 @@ impl Backend {
 
     /// Sends a request that waits for other nodes, and cancels it if the caller's token lapses. The wait for the
     /// caller's allowance counts towards `timeout`, and `request` gets the remainder.
-    async fn ask_peers(
+    async fn ask_peers<F: Future<Output = Result<Reply, ServiceError>>>(
         &self,
         resource: Resource,
         timeout: Duration,
-        request: impl FnOnce(Duration) -> LocalRequest,
+        request: impl FnOnce(Duration) -> F,
     ) -> Result<Reply, ServiceError> {
         let asking = async {
             let began = Instant::now();
             let _permits = self.acquire_within(resource, 1, timeout).await?;
-            self.ask(request(timeout.saturating_sub(began.elapsed()))).await
+            request(timeout.saturating_sub(began.elapsed())).await
         };
         tokio::select! {
             reply = asking => reply,
@@ -441,14 +441,9 @@ impl Backend {
         charter.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
     }
 
-    pub(super) async fn wait(
-        &self,
-        space: SpaceId,
-        document: Option<DocumentName>,
-        nodes: Nodes,
-        timeout: Duration,
-    ) -> Result<Waited, ServiceError> {
-        let request = |timeout| LocalRequest::Wait { space, document, nodes, timeout };
+    pub(super) async fn wait(&self, space: SpaceId, wait: WaitRequest) -> Result<Waited, ServiceError> {
+        let timeout = wait.timeout;
+        let request = |timeout| self.command(space, Command::Wait(WaitRequest { timeout, ..wait }));
         match self.ask_peers(Resource::Waits, timeout, request).await? {
             Reply::Waited(waited) => Ok(waited),
             other => Err(unexpected(&other)),
@@ -463,7 +458,7 @@ impl Backend {
         peer: AuthorKey,
         timeout: Duration,
     ) -> Result<Compared, ServiceError> {
-        let request = |timeout| LocalRequest::Compare { space, document, peer, timeout };
+        let request = |timeout| self.ask(LocalRequest::Compare { space, document, peer, timeout });
         match self.ask_peers(Resource::Comparisons, timeout, request).await? {
             Reply::Compared(compared) => Ok(compared),
             other => Err(unexpected(&other)),

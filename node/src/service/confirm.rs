@@ -9,18 +9,21 @@ use starling_api::{
     Code,
     document::{Confirmed, WriteQuery},
     duration,
-    member::Nodes,
+    member::{FullWaited, Nodes, Wait, WaitQuery, Waited},
+    space::Role,
 };
 use starling_crdt::{
-    id::{DocumentName, SpaceId},
-    replica,
+    id::{DocumentName, Position, SpaceId},
+    internal::{OwnWrites, WaitRequest, is_of_store},
+    replica::{self, Written},
 };
 
 use super::{
-    ServiceError,
+    Service, ServiceError,
+    access::Part,
     backend::Backend,
     limits::{CONFIRM_TIME_DEFAULT, WAIT_TIME_MAX},
-    refused, report,
+    read, refused, report,
 };
 
 /// The number of nodes that must confirm a write, and the timeout.
@@ -56,52 +59,97 @@ impl Confirm {
     }
 }
 
-/// Waits until enough other nodes have the document's current state, or until the timeout.
+impl Service {
+    /// Waits until other members hold what this node holds of a space or document, or until the timeout.
+    pub async fn wait(&self, space: &str, request: Wait) -> Result<Waited, ServiceError> {
+        Ok(self.full_wait(space, request, WaitQuery::default()).await?.waited)
+    }
+
+    /// Like [`Self::wait`]. It can ignore older overdue edits, and says if such edits made it fail.
+    pub async fn full_wait(
+        &self,
+        space: &str,
+        request: Wait,
+        query: WaitQuery,
+    ) -> Result<FullWaited, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
+        let wait = WaitRequest {
+            document: request.doc.as_deref().map(read::document_name).transpose()?,
+            own_writes: own_writes(node, &query)?,
+            // The request counts this node, and the replica counts only the others.
+            nodes: others(request.nodes, 1),
+            timeout: Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX),
+        };
+        let mut answer = wait_for(node, space, wait).await?;
+        answer.position = Some(read::position(node.reader())?.to_string());
+        Ok(answer)
+    }
+}
+
+fn own_writes(node: &Backend, query: &WaitQuery) -> Result<Option<OwnWrites>, ServiceError> {
+    let invalid = |detail| refused(Code::BadRequest, detail);
+    let change = query
+        .change
+        .as_deref()
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| invalid("change must be a full hash"))?;
+    let Some(since) = &query.since else {
+        return change.map_or(Ok(None), |_| Err(invalid("change requires since")));
+    };
+    let since: Position =
+        since.parse().map_err(|_| invalid("since must be the position of a write or a wait"))?;
+    // Another store's commits say nothing about the age of the edits here.
+    Ok(is_of_store(since, node.store().store_id()).then_some(OwnWrites { since: since.commit, change }))
+}
+
+fn others(nodes: Nodes, own: usize) -> replica::Nodes {
+    match nodes {
+        Nodes::All => replica::Nodes::All,
+        Nodes::AtLeast(count) => {
+            replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(own))
+        }
+    }
+}
+
+/// Waits until enough other nodes have a write, or until the timeout.
 pub(super) async fn wait(
     node: &Backend,
     space: SpaceId,
     document: DocumentName,
-    confirm: Confirm,
-) -> Confirmed {
-    match wait_for(node, space, document, confirm).await {
-        Ok(confirmed) => confirmed,
-        Err(refused) => Confirmed { problem: Some(*refused.0), ..unconfirmed(confirm.nodes) },
-    }
-}
-
-fn unconfirmed(asked: Nodes) -> Confirmed {
-    Confirmed {
-        asked,
-        count: 0,
-        satisfied: false,
-        holders: Vec::new(),
-        missing: Vec::new(),
-        not_waited_for: Vec::new(),
-        problem: None,
-    }
-}
-
-async fn wait_for(
-    node: &Backend,
-    space: SpaceId,
-    document: DocumentName,
+    written: &Written,
     Confirm { nodes, timeout }: Confirm,
-) -> Result<Confirmed, ServiceError> {
-    let wanted = match nodes {
-        Nodes::All => replica::Nodes::All,
-        Nodes::AtLeast(count) => replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX)),
+) -> Confirmed {
+    // A write that changed nothing relies on all earlier ones.
+    let change = written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
+    let own_writes = Some(OwnWrites { since: written.position.commit, change });
+    let wait = WaitRequest { document: Some(document), own_writes, nodes: others(nodes, 0), timeout };
+    let failed = |error: ServiceError| Confirmed {
+        problem: Some(error.into_problem()),
+        ..FullWaited::default().into_confirmed(nodes)
     };
-    let waited = node.wait(space, Some(document), wanted, timeout).await?;
+    wait_for(node, space, wait).await.map_or_else(failed, |answer| answer.into_confirmed(nodes))
+}
+
+async fn wait_for(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<FullWaited, ServiceError> {
+    let outcome = match node.wait(space, wait).await {
+        Err(error) if error.code() != Code::OnlyCopy => return Err(error),
+        outcome => outcome,
+    };
     let members = node.members(space).await?;
-    let named = |keys: Vec<_>| keys.into_iter().map(|key| report::holder(key, &members)).collect();
-    Ok(Confirmed {
-        count: waited.holders.len() as u64,
-        satisfied: waited.satisfied,
-        holders: named(waited.holders),
-        missing: named(waited.missing),
-        not_waited_for: named(waited.not_waited_for),
-        ..unconfirmed(nodes)
-    })
+    let named = |keys: Vec<_>| Vec::from_iter(keys.into_iter().map(|key| report::holder(key, &members)));
+    let mut answer = FullWaited::default();
+    answer.waited.holders = named(vec![node.key()]);
+    match outcome {
+        Ok(waited) => {
+            answer.waited.satisfied = waited.satisfied;
+            answer.waited.holders.extend(named(waited.holders));
+            answer.waited.missing = named(waited.missing);
+            answer.waited.not_waited_for = named(waited.not_waited_for);
+        }
+        Err(undelivered) => answer.problem = Some(undelivered.into_problem()),
+    }
+    Ok(answer)
 }
 
 #[cfg(test)]

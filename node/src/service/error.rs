@@ -77,11 +77,39 @@ impl From<ReadFault> for ServiceError {
 /// Hint for a key that lacks a right.
 const OTHER_ROLE: &str = "`starling members` shows the roles; for a higher one, ask an admin for a ticket (`starling invite --role ROLE`) or a `starling grant`";
 
+/// The problem of a wait that overdue edits have failed.
+fn undelivered(cause: RefusalCause) -> Option<Problem> {
+    let (detail, hint) = match cause {
+        RefusalCause::OverdueHeld => (
+            "overdue edits are held in this node's quarantine, and no other node shows them",
+            "`starling quarantine` lists them; apply or discard them with `starling readmit`",
+        ),
+        RefusalCause::OverduePending => (
+            "overdue edits in this node's quarantine are not written again yet; their author needs a sync, free quota \
+             and the right to write",
+            "`starling quarantine` lists them; wait longer, or apply them with `starling readmit --all`",
+        ),
+        RefusalCause::OverdueBesideOlderMember => (
+            "overdue edits stay in this node's quarantine while a member is older than 0.4.0 or was never heard from",
+            "`starling quarantine` lists them; upgrade that member, or apply them with `starling readmit --all`",
+        ),
+        RefusalCause::OverdueGivenUp => (
+            "the write became overdue, and was discarded or erased",
+            "read the document, and write again if you still want the change",
+        ),
+        _ => return None,
+    };
+    Some(Problem::new(Code::OnlyCopy, detail).with_hint(hint))
+}
+
 impl From<Refusal> for ServiceError {
     fn from(refusal: Refusal) -> Self {
         let detail = refusal.to_string();
         let new = |code| Problem::new(code, detail.clone());
         let cause = refusal.specific_cause();
+        if let Some(problem) = cause.and_then(undelivered) {
+            return problem.into();
+        }
         let problem = match refusal {
             Refusal::UnknownSpace(_) => {
                 new(Code::UnknownSpace).with_hint("`starling space list` shows the spaces of this node")

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_api::{
     Code,
-    member::{FullMemberList, Member, MemberList, Nodes, Wait, Waited},
+    member::{FullMemberList, Member, MemberList},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
         SpaceList,
@@ -13,15 +13,15 @@ use starling_api::{
 use starling_crdt::{
     charter::{Label, Prefix, Ticket},
     id::{AuthorKey, SpaceId},
-    replica::{self, MemberReport},
+    replica::MemberReport,
 };
 
 use super::{
     Service, ServiceError,
     access::{Part, Target},
     backend::Backend,
-    limits::{LEAVE_TIME_MAX, STATUS_SHORT_TIME_MAX, WAIT_TIME_MAX},
-    monitor, read, refused, report,
+    limits::{LEAVE_TIME_MAX, STATUS_SHORT_TIME_MAX},
+    monitor, refused, report,
 };
 
 impl Service {
@@ -103,39 +103,19 @@ impl Service {
         })
     }
 
-    /// Like [`Self::members`], with every right of each member.
+    /// Like [`Self::members`], with the rights and the overdue edits of each member.
     pub async fn full_members(&self, space: &str) -> Result<FullMemberList, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
         let (reports, mut list) = (node.members(space).await?, FullMemberList::default());
         let members = node.describe_members(space, &reports).into_iter().zip(&reports);
         list.items =
             members.map(|(member, report)| report::with_rights(member, &report.member.rights)).collect();
+        let overdue = node.recovery(space).await.overdue;
+        for (item, report) in list.items.iter_mut().zip(&reports) {
+            item.overdue = overdue.get(&report.member.key).copied();
+        }
         list.items.sort_by(|a, b| (&a.member.name, &a.member.key).cmp(&(&b.member.name, &b.member.key)));
         Ok(list)
-    }
-
-    /// Waits until other members hold what this node holds of a space or document, or until the timeout.
-    pub async fn wait(&self, space: &str, request: Wait) -> Result<Waited, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
-        let document = request.doc.as_deref().map(read::document_name).transpose()?;
-        let nodes = match request.nodes {
-            Nodes::All => replica::Nodes::All,
-            Nodes::AtLeast(count) => {
-                // The request counts this node, and the replica counts only the others.
-                replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(1))
-            }
-        };
-        let timeout = Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX);
-        let waited = node.wait(space, document, nodes, timeout).await?;
-        let members = node.members(space).await?;
-        let named = |keys: Vec<_>| keys.into_iter().map(|key| report::holder(key, &members)).collect();
-        let answer = Waited {
-            satisfied: waited.satisfied,
-            holders: named(std::iter::once(node.key()).chain(waited.holders).collect()),
-            missing: named(waited.missing),
-            not_waited_for: named(waited.not_waited_for),
-        };
-        Ok(answer)
     }
 }
 

@@ -57,7 +57,7 @@ impl Service {
         let write = Write { space, document: document.clone(), edit, condition, request_id };
         let (written, base) = node.write(write, self.with_token_name(annotation)).await?;
         let confirmed = match confirm {
-            Some(confirm) => Some(confirm::wait(node, space, document, confirm).await),
+            Some(confirm) => Some(confirm::wait(node, space, document, &written, confirm).await),
             None => None,
         };
         Ok(WriteOutcome { written, confirmed, base })

@@ -122,10 +122,15 @@ impl RecoverySnapshot {
     }
 
     fn no_keeper(&self, space: &SpaceReport) -> Option<Warning> {
-        let period =
-            self.retention.policy.as_ref().filter(|_| self.retention.keepers.is_empty())?.period()?;
-        let mut warning =
-            NO_KEEPER.warn(format!("{:?} has a retention policy, but no keeper is left", space.name));
+        let keepers = &self.retention.keepers;
+        let period = self
+            .retention
+            .policy
+            .as_ref()
+            .filter(|_| *keepers == self.retention.written_off_keepers)?
+            .period()?;
+        let cause = if keepers.is_empty() { "no keeper is left" } else { "every keeper is written off" };
+        let mut warning = NO_KEEPER.warn(format!("{:?} has a retention policy, but {cause}", space.name));
         let own = space.membership.as_ref();
         if let Some(own) = own.filter(|own| own.rights.iter().any(|right| right.covers(Role::Writer, None))) {
             warning.command = suggest("space retention")

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_api::charter::Revoke;
 use starling_api::command::suggest;
-use starling_api::member::Holder;
+use starling_api::member::{Holder, Member, MemberState};
 use starling_api::{Code, Problem};
 
 use super::{RevokeArgs, advise, confirm, names, run_in_one};
 use crate::across::{self, SPACES_AT_ONCE_MAX};
 use crate::args::Global;
 use crate::commands::counted;
+use crate::commands::members::overdue::Overdue;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Layout, Output, SpaceLabel, note};
@@ -151,6 +152,13 @@ pub(super) async fn run(
             counted(spaces.len() as u64, "space"),
             across::names(&spaces)
         ));
+        for space in &spaces {
+            let is_named = |member: &Member| hosts.iter().any(|host| host.key == member.key);
+            let is_away = |member: &Member| matches!(member.state, MemberState::Away | MemberState::Left);
+            Overdue::load(&session, &space.id)
+                .await
+                .warn(|member| is_named(member) || (hosts.is_empty() && is_away(member)));
+        }
         confirm("revoking", "nobody was revoked")?;
     }
     (args.yes, args.removal.is_one_of_several) = (true, true);

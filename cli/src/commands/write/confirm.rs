@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use starling_api::client::Confirm;
 use starling_api::document::Confirmed;
-use starling_api::member::{Holder, MemberState, Nodes, Wait, Waited};
-use starling_api::{ExitCode as Exit, fleet};
+use starling_api::member::{FullWaited, Holder, MemberState, Nodes, Wait, WaitQuery, Waited};
+use starling_api::{Code, ExitCode as Exit, Problem, fleet};
 
 use crate::args::ConfirmArgs;
 use crate::commands::members::health::distinct;
@@ -36,6 +36,19 @@ impl ConfirmArgs {
         self.confirm.is_some() || !self.confirm_from.is_empty()
     }
 
+    /// Like [`Self::check`] for a command that writes many documents. Returns the argument of [`confirm_all`].
+    pub(crate) async fn begin(&self, session: &Session, space: &str) -> Result<WaitQuery, Failure> {
+        self.check(session, space).await?;
+        let mut own = WaitQuery::default();
+        if self.is_given() {
+            let wait = Wait { doc: None, nodes: Nodes::AtLeast(1), timeout_ms: 0 };
+            // Without a position, every overdue edit counts.
+            own.since =
+                session.client.full_wait(space, &wait, &own).await.ok().and_then(|answer| answer.position);
+        }
+        Ok(own)
+    }
+
     /// Refuses a `--confirm-from` that no member could satisfy. Call it before writing.
     pub(crate) async fn check(&self, session: &Session, space: &str) -> Result<(), Failure> {
         if self.confirm_from.is_empty() {
@@ -62,13 +75,14 @@ pub(super) async fn await_named(
     session: &Session,
     space: &str,
     doc: Option<&str>,
+    own: &WaitQuery,
     args: &ConfirmArgs,
     counted: &mut Option<Confirmed>,
 ) -> Result<(), Failure> {
     if args.confirm_from.is_empty() || counted.as_ref().is_some_and(|counted| !counted.satisfied) {
         return Ok(());
     }
-    let confirmed = counted.get_or_insert_with(|| confirmed(Nodes::AtLeast(1), Waited::default()));
+    let confirmed = counted.get_or_insert_with(|| FullWaited::default().into_confirmed(Nodes::AtLeast(1)));
     let deadline = Instant::now() + args.timeout.unwrap_or(TIMEOUT_DEFAULT);
     let (mut holders, mut request_time) = (1, REQUEST_TIME_MIN);
     let mut waited = None::<Waited>;
@@ -91,7 +105,14 @@ pub(super) async fn await_named(
             return Err(with_holders(failure, &confirmed.holders));
         }
         // A node waits only for a count, so ask for one more holder each time.
-        let answer = wait(session, space, doc, Nodes::AtLeast(holders + 1), left.min(request_time)).await?;
+        let time = left.min(request_time);
+        let asked = Instant::now();
+        let FullWaited { waited: answer, problem, .. } =
+            wait(session, space, doc, own, Nodes::AtLeast(holders + 1), time).await?;
+        if problem.is_some() && (time == left || is_final(asked, time)) {
+            confirmed.problem = problem;
+            return judge(confirmed);
+        }
         holders = answer.holders.len() as u32;
         if !answer.satisfied {
             request_time = (2 * request_time).min(REQUEST_TIME_MAX);
@@ -108,7 +129,12 @@ pub(super) async fn await_named(
 }
 
 /// Waits until other nodes have all of this node's changes in the space. Used by commands that write many documents.
-pub(crate) async fn confirm_all(session: &Session, space: &str, args: &ConfirmArgs) -> Result<(), Failure> {
+pub(crate) async fn confirm_all(
+    session: &Session,
+    space: &str,
+    args: &ConfirmArgs,
+    own: &WaitQuery,
+) -> Result<(), Failure> {
     let mut counted = None;
     if let Some(Confirm { nodes, timeout }) = args.count() {
         // The route counts this node too.
@@ -116,9 +142,11 @@ pub(crate) async fn confirm_all(session: &Session, space: &str, args: &ConfirmAr
             Nodes::All => Nodes::All,
             Nodes::AtLeast(count) => Nodes::AtLeast(count.saturating_add(1)),
         };
-        judge(counted.insert(confirmed(nodes, wait(session, space, None, with_own, timeout).await?)))?;
+        judge(
+            counted.insert(wait(session, space, None, own, with_own, timeout).await?.into_confirmed(nodes)),
+        )?;
     }
-    await_named(session, space, None, args, &mut counted).await?;
+    await_named(session, space, None, own, args, &mut counted).await?;
     counted.iter().for_each(|counted| hint(&format!("confirmed by {}", few_names(&counted.holders))));
     Ok(())
 }
@@ -127,30 +155,31 @@ async fn wait(
     session: &Session,
     space: &str,
     doc: Option<&str>,
+    own: &WaitQuery,
     nodes: Nodes,
     time: Duration,
-) -> Result<Waited, Failure> {
+) -> Result<FullWaited, Failure> {
     let timeout_ms = u64::try_from(time.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
-    session.client.wait(space, &Wait { doc: doc.map(str::to_owned), nodes, timeout_ms }).await.map_err(
-        |error| {
+    session
+        .client
+        .full_wait(space, &Wait { doc: doc.map(str::to_owned), nodes, timeout_ms }, own)
+        .await
+        .map_err(|error| {
             let what = "written locally, but confirmation failed";
             Failure::new(Exit::Unconfirmed, "unconfirmed", what).caused_by(&error).next(UNCONFIRMED_HINT)
-        },
-    )
+        })
 }
 
-fn confirmed(asked: Nodes, Waited { holders, missing, not_waited_for, satisfied }: Waited) -> Confirmed {
-    // The first holder is this node.
-    let holders = Vec::from_iter(holders.into_iter().skip(1));
-    Confirmed {
-        asked,
-        count: holders.len() as u64,
-        satisfied,
-        holders,
-        missing,
-        not_waited_for,
-        problem: None,
-    }
+/// Returns true if a wait has failed well before its timeout, which a node does only if more time would not help.
+pub(crate) fn is_final(asked: Instant, timeout: Duration) -> bool {
+    asked.elapsed() < timeout / 2
+}
+
+/// Returns the failure of a wait that met overdue edits.
+pub(crate) fn undelivered(what: &str, problem: &Problem) -> Failure {
+    Failure::new(Exit::Unconfirmed, "unconfirmed", what)
+        .because(&problem.detail)
+        .next(problem.hint.as_deref().unwrap_or(UNCONFIRMED_HINT))
 }
 
 /// Fails if too few nodes confirmed, and otherwise names those that were not waited for.
@@ -165,6 +194,9 @@ pub(super) fn judge(confirmed: &Confirmed) -> Result<(), Failure> {
     };
     let what = format!("written locally, but confirmed by {} of {asked} other nodes", confirmed.count);
     if let Some(problem) = &confirmed.problem {
+        if problem.code == Code::OnlyCopy {
+            return Err(undelivered("written locally, but not delivered", problem));
+        }
         let failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
         return Err(failure
             .because(format!("cannot request confirmation: {problem}"))
@@ -242,7 +274,7 @@ mod tests {
         };
         let session = Session::open(&global).unwrap();
         let args = ConfirmArgs { confirm: Some(Nodes::All), ..ConfirmArgs::default() };
-        let failure = confirm_all(&session, "s", &args).await.unwrap_err();
+        let failure = confirm_all(&session, "s", &args, &WaitQuery::default()).await.unwrap_err();
         assert_eq!(failure.exit(), Exit::Unconfirmed, "{}", failure.summary());
         assert!(failure.summary().starts_with("written locally"), "{}", failure.summary());
     }

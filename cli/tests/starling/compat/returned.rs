@@ -7,10 +7,10 @@ mod record;
 use std::path::{Path, PathBuf};
 
 use rusqlite::Connection;
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub use self::record::record;
-use super::nodes::{TIMEOUT, address, all, ask, column, text};
+use super::nodes::{TIMEOUT, address, all, ask, text};
 use super::sync_record::mark_as_original;
 use super::{contents, file, json, releases_since};
 use crate::support::{Node, until};
@@ -60,7 +60,11 @@ fn assert_saved_edits_are_written(hub: &Node, till: &Node) {
     let merged = json!({"a": 2, "hub": 1, "l": [1, 2], "n": {"$counter": 105}, "t": {"$text": "abc"}});
     until("the edits are written", TIMEOUT, || ask(hub, "get saved/every-kind") == merged);
     assert_eq!(ask(hub, "get saved/clash /hub"), 1);
-    assert!(column(&ask(till, "quarantine"), "doc").contains(&Value::from("saved/clash")));
+    let refusal = till.run(&["wait", "--timeout", "50s"]).expect(6).stderr;
+    assert!(refusal.contains("starling quarantine"), "{refusal}");
+    assert_eq!(ask(till, "quarantine")["doc"], "saved/clash");
+    assert_eq!(ask(hub, "get saved/undone /n"), json!({"$counter": 100}));
+    assert_eq!(ask(hub, "get saved/first-undone /sold"), json!({"$counter": 7}));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use starling_api::{
     fleet::Fleet,
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
-    member::{FullMemberList, Wait, Waited},
+    member::{FullMemberList, FullWaited, Wait, WaitQuery},
     past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
@@ -205,12 +205,13 @@ fn spaces(to: &mut Writer) {
         .answers(201, "The ticket, which is a secret.", invite)
         .refuses(&[SPACE, BODY, INBOX, &[Code::NotAllowed, Code::WithoutEffect, Code::LimitReached]]);
     to.operation(route::INVITES, "post", operation);
-    let (body, waited) = (to.schema::<Wait>(), to.schema::<Waited>());
+    let (body, waited) = (to.schema::<Wait>(), to.schema::<FullWaited>());
     let operation =
         Operation::new("wait", "Wait until enough nodes, including this one, have this node's current data.")
+            .parameters(to.query::<WaitQuery>())
             .body(body)
             .answers(200, "Enough nodes have it.", waited.clone())
-            .answers(202, "The timeout passed first.", waited)
+            .answers(202, "The timeout passed first, or overdue edits are held.", waited)
             .refuses(&[SPACE, BODY, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
     to.operation(route::WAIT, "post", operation);
     let (body, compared) = (to.schema::<Compare>(), to.schema::<ComparedList>());

@@ -188,6 +188,7 @@ mod tests {
     use starling_crdt::{
         document::{Annotation, Edit},
         id::SpaceId,
+        internal::WaitRequest,
         replica::{Condition, Nodes, Write},
     };
     use tokio::task::unconstrained;
@@ -248,7 +249,14 @@ mod tests {
     #[tokio::test]
     async fn waits_above_the_allowance_stay_out_of_the_replica_and_all_end_on_revocation() {
         let node = with_token(&local(), "till");
-        let wait = |_| unconstrained(node.wait(SPACE, None, Nodes::All, Duration::from_secs(600)));
+        let timeout = Duration::from_secs(600);
+        let wait =
+            |_| {
+                unconstrained(node.wait(
+                    SPACE,
+                    WaitRequest { document: None, own_writes: None, nodes: Nodes::All, timeout },
+                ))
+            };
         let mut waits: Vec<_> = (0..WAITERS_MAX).map(wait).map(Box::pin).collect();
         assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
         assert_eq!(node.inbox_depth(), Resource::Waits.limits().one_token);
