@@ -538,6 +538,15 @@ enum StopCause {
     Network,
 }
 
+/// Logs the edits that stay behind on a stopping node.
+fn log_overdue(reader: &starling_crdt::view::Reader) {
+    for space in crate::service::read::space_names(reader).unwrap_or_default().into_keys() {
+        if let Ok(edits @ 1..) = starling_crdt::internal::count_overdue(reader, space) {
+            tracing::warn!(event = "overdue_at_stop", %space, edits, "overdue edits are not delivered; keep this node's data");
+        }
+    }
+}
+
 /// Waits for a shutdown request or for a component to stop. A requested stop is not a failure.
 async fn wait_for_stop<A, R>(
     shutdown: &mut Shutdown,
@@ -614,12 +623,3 @@ fn start_network(
 
 #[cfg(test)]
 mod tests;
-
-/// Logs the edits that stay behind on a stopping node.
-fn log_overdue(reader: &starling_crdt::view::Reader) {
-    for space in crate::service::read::space_names(reader).unwrap_or_default().into_keys() {
-        if let Ok(edits @ 1..) = starling_crdt::internal::count_overdue(reader, space) {
-            tracing::warn!(event = "overdue_at_stop", %space, edits, "overdue edits are not delivered; keep this node's data");
-        }
-    }
-}

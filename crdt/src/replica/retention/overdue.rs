@@ -238,8 +238,7 @@ impl OverdueIndex {
         Ok(())
     }
 
-    /// Discards all edits, if an operator has dismissed the warning about exactly these. Those that are about to be
-    /// written again come first.
+    /// Discards all edits, if an operator has dismissed the warning about exactly these.
     pub(super) fn discard_dismissed(
         &mut self,
         step: &mut Step<'_>,
@@ -247,9 +246,7 @@ impl OverdueIndex {
         charter: &Charter,
         own: AuthorKey,
     ) -> Result<(), StoreError> {
-        if self.readmission.wakeup().is_some()
-            || self.summary().is_none_or(|summary| !charter.dismissed(own).contains(&summary.id))
-        {
+        if self.summary().is_none_or(|summary| !charter.dismissed(own).contains(&summary.id)) {
             return Ok(());
         }
         let keys = charter.lineage(own);

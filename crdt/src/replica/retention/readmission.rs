@@ -87,6 +87,22 @@ impl Space {
         }
     }
 
+    /// Returns true if this node or a connected author is about to write edits again, which a dismissal must let happen.
+    pub(super) fn is_rewriting(&self) -> bool {
+        let retention = &self.retention;
+        let mark = retention.installed.as_ref().map(|header| header.mark);
+        let is_at_work = |author| {
+            retention.links.contains_key(&author)
+                && retention
+                    .receipts
+                    .of(author)
+                    .is_none_or(|receipt| receipt.overdue.is_some() || receipt.installed != mark)
+        };
+        retention.overdue.readmission.wakeup().is_some()
+            || (retention.overdue.of(None).any(|edit| edit.is_automatic && is_at_work(edit.author))
+                && self.counts_repeats_once())
+    }
+
     /// Gives up an overdue edit, together with its undos.
     pub(crate) fn discard_overdue(
         &mut self,

@@ -353,7 +353,7 @@ fn tend(
     let retention = &mut writer.space_mut().retention;
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
     let is_dirty = is_dirty | retention.schedule.retry.take_due(now);
-    if is_dirty {
+    if is_dirty && !writer.space().is_rewriting() {
         let Space { retention, index, charter, .. } = writer.space_mut();
         retention.overdue.discard_dismissed(step, *index, charter, own)?;
     }
