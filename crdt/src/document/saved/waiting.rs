@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Action, Body, Operation, SavedEdit};
-use crate::document::Pointer;
+use crate::document::{Json, Pointer};
 
 /// The places of the edits that were not written. A list counts as one place.
 #[derive(Default)]
@@ -18,12 +18,19 @@ impl Waiting {
         self.removed.extend(matches!(edit.body, Body::Delete(_)).then(Vec::new));
         for operation in edit.operations() {
             let path = Vec::from_iter(operation.fields().cloned());
-            self.removed.extend(matches!(operation.action, Action::Remove(_)).then(|| path.clone()));
+            let removes = match &operation.action {
+                // A forced set keeps a counter's later increments, but nothing that was added inside a list or a map.
+                Action::Set(set) => {
+                    path.len() > operation.parents.len() && !matches!(set.value.0, Json::Counter(_))
+                }
+                action => matches!(action, Action::Remove(_)),
+            };
+            self.removed.extend(removes.then(|| path.clone()));
             self.changed.insert(path);
         }
     }
 
-    /// Increments and explicit insertions into a list count whatever was set before them, so they wait only for a removal.
+    /// Increments and explicit insertions into a list wait only for an edit that would remove them if it were forced.
     pub(crate) fn blocks(&self, edit: &SavedEdit) -> bool {
         self.meets(
             edit,

@@ -285,3 +285,22 @@ fn a_resolution_is_written_again_unless_the_conflict_has_changed() {
         assert_eq!(found, [open; 2], "{on_keeper}");
     }
 }
+
+#[test]
+fn a_forced_edit_removes_no_later_addition_of_its_host() {
+    let rows = rows(
+        r#"
+        set /k [1] | set /k [2]; insert /k/- 3 | [2,3]
+        set /k [1] | set /k [2]; insert /k/- 3; set /k [4]; set /k [5]; set /k [4] | [4]
+        set /k {"l":[1]} | set /k {"l":[2]}; insert /k/l/- 3 | {"l":[2,3]}
+        set /k #1 | set /k #20; inc /k 3 | #23"#,
+    );
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    write_apart(&mut fleet, &rows);
+    fleet.heal();
+    for (name, cells) in &rows {
+        fleet.mesh.readmit_forced(1, fleet.space, name);
+        fleet.wait(1);
+        assert_eq!(field(&fleet, name, "/k"), counters(cells[2]), "{cells:?}");
+    }
+}
