@@ -209,13 +209,15 @@ check_proxies() {
 # An operator's procedures in random combinations, also during an upgrade from the last release.
 check_drill() {
     [[ $package_binary ]] || cargo build --locked
-    local last=${releases[-1]} name
-    local drill=("${package_binary:-$target/debug/starling}" sim processes --jobs "${STARLING_DRILL_JOBS:-4}")
+    local last=${releases[-1]} drills=$cache/drills name
+    rm -rf "$drills"
+    local drill=("${package_binary:-$target/debug/starling}" sim processes --out "$drills" --jobs "${STARLING_DRILL_JOBS:-4}")
     [[ -x $cache/$last.starling ]] || build_release "$last"
-    for name in random-drill retention-drill fleet-drill sites-drill; do
+    for name in random-drill retention-drill fleet-drill sites-drill busy-drill; do
         "${drill[@]}" "$name" --seeds 1..50
         "${drill[@]}" "$name" --seeds 51..60 --old-binary "$cache/$last.starling"
     done
+    python3 tools/release/effects.py "$drills"
 }
 
 # The long forms of the randomised tests, with the libraries' own debug assertions.

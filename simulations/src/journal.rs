@@ -304,7 +304,7 @@ impl Journal {
         } else if !record.undecided.is_empty() {
             record.verdict = Verdict::Undecided;
         }
-        FullRecord { record, data: Some(self.data) }
+        FullRecord { data: Some(self.data), ..record.into() }
     }
 
     fn failure(

@@ -140,11 +140,11 @@ impl<'a> Stage<'a> {
     }
 
     pub(crate) fn run_full(&self, seed: u64, turns: Turns) -> Result<FullRecord, RunError> {
-        let FullRecord { mut record, data } = self.run_and_blame(seed, None)?;
+        let FullRecord { mut record, data, effects } = self.run_and_blame(seed, None)?;
         if turns == Turns::Twice {
             record = compared(record, &self.run_once(seed)?);
         }
-        Ok(FullRecord { record, data })
+        Ok(FullRecord { record, data, effects })
     }
 
     /// Runs one seed without the extra runs that establish which fault caused a violation.

@@ -1,6 +1,7 @@
 //! `processes`: a scenario on real `starling` processes.
 
 use starling_api::command::quote;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, mpsc};
@@ -92,9 +93,26 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
     for record in &mut records {
         record.replay = replay(args, &loaded, record.seed, program);
     }
+    print_effects(&records, console)?;
     let files = Files { out: args.out.as_deref(), report: args.report, junit: args.junit.as_deref() };
     let code = finish(&files, &records, console)?;
     Ok(if errors > 0 { code.max(FAILED) } else { code })
+}
+
+/// Prints how often the actions and outcomes of drills took effect, in all seeds together.
+fn print_effects(records: &[FullRecord], console: &mut Console<'_>) -> io::Result<()> {
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for (name, count) in records.iter().flat_map(|record| &record.effects) {
+        *counts.entry(name).or_default() += count;
+    }
+    let taken = counts.iter().filter(|(_, count)| **count > 0).map(|(name, count)| format!("{name} {count}"));
+    let missed = counts.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name.to_string());
+    for (title, words) in [("took effect", Vec::from_iter(taken)), ("never took effect", missed.collect())] {
+        if !words.is_empty() {
+            writeln!(console.err, "{title}: {}", words.join(", "))?;
+        }
+    }
+    Ok(())
 }
 
 /// The result of one seed.
@@ -107,7 +125,7 @@ impl Run {
     fn into_record(self) -> FullRecord {
         match self {
             Self::Scenario(record) => record,
-            Self::Drill(drilled) => drilled.record.into(),
+            Self::Drill(drilled) => drilled.record,
         }
     }
 }
@@ -215,7 +233,7 @@ fn run_seed(
     if loaded.is_drill() {
         let drilled =
             drill(args, loaded, binary, seed).run(logs.as_deref()).map_err(|error| error.to_string())?;
-        let RunRecord { verdict, timings, violations, .. } = &drilled.record;
+        let RunRecord { verdict, timings, violations, .. } = &*drilled.record;
         let first = violations.first().map(|first| format!(": {}, {}", first.name, first.words));
         let words =
             format!("{} after {}{}", verdict.word(), time(timings.real_us), first.unwrap_or_default());

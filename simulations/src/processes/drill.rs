@@ -6,7 +6,10 @@
 
 mod admin;
 mod agreement;
+mod arrival;
+mod decisions;
 mod documents;
+mod effects;
 mod errands;
 mod followers;
 mod forgetting;
@@ -41,6 +44,7 @@ use super::sandbox::Sandbox;
 use super::{Binaries, ProcessError, timeline};
 use crate::properties::Finding;
 use crate::record::RunRecord;
+use crate::record::data::FullRecord;
 use crate::runner::Stage;
 use crate::scenario::drill::Step;
 use crate::scenario::extensions::Extensions;
@@ -83,7 +87,7 @@ impl From<ClientError> for Halt {
 
 /// A finished drill.
 pub(crate) struct Drilled {
-    pub(crate) record: RunRecord,
+    pub(crate) record: FullRecord,
     /// A shell script with the commands up to the first violation.
     pub(crate) script: String,
     /// The steps up to the first violation.
@@ -136,9 +140,9 @@ impl Drill<'_> {
             let Drilled { record, script, steps } =
                 self.rehearse(&sandbox, &extensions, &simulated, steps).await?;
             found = (script, steps);
-            Ok(record.into())
+            Ok(record)
         })?;
-        Ok(Drilled { record: record.record, script: found.0, steps: found.1 })
+        Ok(Drilled { record, script: found.0, steps: found.1 })
     }
 
     async fn rehearse(
@@ -176,6 +180,7 @@ impl Drill<'_> {
         }
         let (taken, observed) = operator.finish_script(steps.len());
         let record = record::record(scenario, simulated, observed, &actions, &mut ledger.borrow_mut());
+        let record = FullRecord { effects: ledger.borrow().effects.0.clone(), ..record.into() };
         Ok(Drilled { record, script: script.borrow().render(), steps: steps[..taken].to_vec() })
     }
 }

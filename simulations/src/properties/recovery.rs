@@ -47,8 +47,10 @@ pub(crate) struct Write {
     pub(crate) is_confirmed: bool,
     /// True if its author was revoked by a node that may not have had it.
     pub(crate) is_late: bool,
-    /// True if it lost a conflict that the operator has resolved.
+    /// True if the operator has given it up, by resolving a conflict or dismissing it.
     pub(crate) is_resolved: bool,
+    /// True while a member lists it as an overdue edit.
+    pub(crate) is_listed: bool,
 }
 
 impl Write {
@@ -64,6 +66,7 @@ impl Write {
                 && other.acknowledged.is_none_or(|at| at >= self.sent)
         };
         self.is_resolved
+            || self.is_listed
             || view.contains(&self.number)
             || self.field.is_some() && view.iter().filter_map(|number| writes.get(number)).any(replaces)
     }

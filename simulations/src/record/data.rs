@@ -24,6 +24,9 @@ pub(crate) struct FullRecord {
     /// Absent for a drill, and in runs that were saved before 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<Data>,
+    /// For a drill, how often each action and outcome took effect.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) effects: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -192,7 +195,7 @@ fn plain(value: &Value) -> Value {
 
 impl From<RunRecord> for FullRecord {
     fn from(record: RunRecord) -> Self {
-        Self { record, data: None }
+        Self { record, data: None, effects: BTreeMap::new() }
     }
 }
 

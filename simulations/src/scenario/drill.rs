@@ -43,6 +43,23 @@ pub(crate) struct Action {
     spare: bool,
     #[serde(default)]
     state: State,
+    #[serde(default)]
+    then: Arrival,
+}
+
+/// The first thing that an isolated host does when its partition ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Arrival {
+    #[default]
+    Nothing,
+    Write,
+    /// It finishes a write with `--confirm`.
+    Confirm,
+    /// It runs `wait`, and is destroyed if that succeeds.
+    Wait,
+    /// The same with `space leave`.
+    Leave,
 }
 
 /// The state of an isolated host.
@@ -77,6 +94,7 @@ pub(crate) enum Kind {
     Outlast,
     Heal,
     Expire,
+    RetentionOff,
     RotateAdmin,
     Grant,
     WriteOff,
@@ -88,6 +106,7 @@ pub(crate) enum Kind {
     UndoAuthor,
     Put,
     Set,
+    SetAlways,
     Patch,
     Edit,
     Inc,
@@ -99,6 +118,7 @@ pub(crate) enum Kind {
     Resolve,
     Undo,
     Revert,
+    RevertPrefix,
 }
 
 /// An action with its nodes resolved.
@@ -114,7 +134,8 @@ pub(crate) struct Step {
     pub(crate) is_spare: bool,
     pub(crate) is_drawn: bool,
     pub(crate) state: State,
-    /// A hub that is isolated together with the host.
+    pub(crate) then: Arrival,
+    /// A hub that is isolated together with the host. For a policy, a hub that is no keeper.
     pub(crate) with: Option<usize>,
     pub(crate) space: usize,
     pub(crate) document: usize,
@@ -134,6 +155,7 @@ impl Step {
             is_spare: false,
             is_drawn: false,
             state: State::Apart,
+            then: Arrival::Nothing,
             with: None,
             space: 0,
             document: 0,
@@ -169,9 +191,9 @@ impl Kind {
             && !self.forgets()
     }
 
-    /// Returns true if the action makes the fleet drop history, which needs the current release on every host.
+    /// Returns true if the action decides which history the fleet drops, which needs the current release on every host.
     pub(crate) fn forgets(self) -> bool {
-        matches!(self, Self::Retain | Self::Expire | Self::Erase)
+        matches!(self, Self::Retain | Self::Expire | Self::RetentionOff | Self::Erase)
     }
 
     /// Returns true if the action is one command on one of the operator's documents.
@@ -197,6 +219,11 @@ impl Kind {
     }
 }
 
+/// The name of every kind of action.
+pub(crate) fn kinds() -> impl Iterator<Item = &'static str> {
+    super::format::actions::KINDS.iter().map(|kind| kind.name)
+}
+
 /// The scripted steps in time order, each with its position in the file.
 pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usize, Step)> {
     let mut actions: Vec<(usize, &Action)> = extensions.actions.iter().enumerate().collect();
@@ -215,7 +242,18 @@ pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usi
         }
         let (rotates, is_spare) = (action.rotate, action.spare);
         let (state, choice) = (action.state, index as u64);
-        steps.push((index, Step { by, rotates, is_spare, state, choice, ..Step::new(kind, action.at, on) }));
+        steps.push((
+            index,
+            Step {
+                by,
+                rotates,
+                is_spare,
+                state,
+                choice,
+                then: action.then,
+                ..Step::new(kind, action.at, on)
+            },
+        ));
     }
     steps
 }
@@ -274,10 +312,8 @@ fn unsupported(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec
     expectations.retain(|key, _| !EXPECTATIONS.contains(&key));
     let kinds = || extensions.actions.iter().map(|action| action.kind);
     let procedures = kinds().filter(|kind| !kind.needs_documents() || *kind == Kind::Invite);
-    // The checks of the workload's writes do not allow for overdue edits.
-    let is_overdue = extensions.rounds > 0 || kinds().any(|kind| kind == Kind::Expire);
     let hubs = extensions.behind_nat(scenario).into_iter().filter(|is_behind| !is_behind).count();
-    let rows: [(&[&str], bool, &str); 14] = [
+    let rows: [(&[&str], bool, &str); 13] = [
         (&["group"], scenario.nodes().len() < 2, "needs two or more nodes"),
         (&["group"], scenario.groups.iter().any(|group| group.role == Role::Reader), "has no readers"),
         (&["topology"], scenario.topology != Topology::Full, "needs the full topology"),
@@ -291,11 +327,6 @@ fn unsupported(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec
             &format!("has at most {ACTIONS_MAX} actions that can start a process"),
         ),
         (&["action"], extensions.actions.len() > STEPS_MAX, &format!("has at most {STEPS_MAX} actions")),
-        (
-            &["workload", "rate"],
-            is_overdue && workload.rate > 0.0,
-            "needs a rate of 0 for rounds, or an action of kind \"expire\"",
-        ),
         (
             &["sites"],
             extensions.sites && (hubs < 2 || hubs == scenario.nodes().len()),
@@ -332,7 +363,6 @@ mod tests {
             ("fault = [{ kind = 'pause', at = '1s', for = '1s' }]", "has only these faults"),
             ("random = { faults = 1, kinds = [] }", "needs \"kinds\""),
             ("workload.mix.text = 1", "only map and list edits"),
-            ("rounds = 1", "needs a rate of 0"),
             ("sites = true", "needs two hubs"),
             ("action = [{ kind = 'heal', at = '1s' }]", "needs an earlier \"isolate\""),
             ("action = [{ kind = 'isolate', on = 'hub', at = '1s' }]", "each side needs a hub"),

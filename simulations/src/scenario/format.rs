@@ -1,6 +1,6 @@
 //! The description of the scenario format: every key, with its type, range and meaning.
 
-mod actions;
+pub(super) mod actions;
 mod application;
 mod faults;
 mod network;

@@ -59,6 +59,7 @@ const DRILLS: &[Shipped] = &[
     Shipped { name: "random-drill", text: include_str!("../../drills/random-drill.toml") },
     Shipped { name: "retention-drill", text: include_str!("../../drills/retention-drill.toml") },
     Shipped { name: "fleet-drill", text: include_str!("../../drills/fleet-drill.toml") },
+    Shipped { name: "busy-drill", text: include_str!("../../drills/busy-drill.toml") },
     Shipped { name: "sites-drill", text: include_str!("../../drills/sites-drill.toml") },
 ];
 

@@ -2,18 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_api::ExitCode as Exit;
+use starling_api::evidence::QuarantineItem;
 use starling_api::space::Role;
 use tokio::time::sleep;
 
-use super::ledger::{Ledger, Shared, Standing};
-use super::reading::POLL;
+use super::effects::Outcome;
+use super::ledger::{Host, Ledger, Shared, Standing};
+use super::reading::{OVERDUE, POLL};
 use super::secrets::SHARED;
 use super::site::{Output, Site};
-use super::traffic::INTERVAL;
+use super::traffic::{self, INTERVAL};
 use super::{Halt, PROGRESS};
 use crate::properties::Finding;
 use crate::properties::recovery::{self, CURRENT, KEPT, REPORTED, View, Write};
-use crate::scenario::drill::State;
+use crate::scenario::drill::{Kind, State};
 use crate::scenario::word;
 use crate::world::queue::{SECOND, Time};
 
@@ -62,6 +65,11 @@ pub(super) enum Needs {
 }
 
 impl Roster {
+    /// The member that has a key.
+    pub(super) fn host_of(&self, key: &str) -> Option<usize> {
+        self.keys.iter().find(|(_, known)| *known == key).map(|(host, _)| *host)
+    }
+
     /// Records a host's new key, or that it has none.
     pub(super) fn replace(&mut self, node: usize, key: Option<String>) {
         self.removed.extend(self.keys.remove(&node).map(|old| (old, node)));
@@ -149,12 +157,34 @@ impl Agreement {
         }
     }
 
-    /// Records that the operator has seen the warning about the writes that are hidden now, and has dismissed it.
-    pub(super) fn accept_hidden(&self) {
-        let mut ledger = self.ledger.borrow_mut();
-        for node in ledger.members() {
-            ledger.hosts[node].shown = ledger.hosts[node].view.clone();
+    /// Records that the operator dismisses these hidden changes. Only their writes may stay hidden without a warning.
+    pub(super) fn accept_hidden(&self, dismissed: &[QuarantineItem]) {
+        let Ledger { writes, hosts, .. } = &mut *self.ledger.borrow_mut();
+        for item in dismissed {
+            let listed = traffic::listed(item);
+            let author = self.roster.host_of(&item.writer.author).or(self
+                .roster
+                .removed
+                .get(&item.writer.author)
+                .copied());
+            for write in writes.values_mut().filter(|write| write.document == item.doc) {
+                let is_shown =
+                    |host: &Host| host.standing != Standing::Member || host.view.contains(&write.number);
+                if item.code == OVERDUE {
+                    write.is_resolved |= listed.contains(&write.number) && !hosts.iter().all(is_shown);
+                } else if author.map_or(write.is_late, |author| author == write.author) {
+                    hosts.iter_mut().for_each(|host| _ = host.shown.remove(&write.number));
+                }
+            }
         }
+    }
+
+    pub(super) fn count(&self, outcome: Outcome) {
+        self.ledger.borrow_mut().effects.outcome(outcome);
+    }
+
+    pub(super) fn count_action(&self, kind: Kind) {
+        self.ledger.borrow_mut().effects.action(kind);
     }
 
     /// Adds a process that is neither a member for long nor an intruder.
@@ -170,6 +200,9 @@ impl Agreement {
             Needs::FreshSync => *state != State::Apart,
         });
         if let Some(state) = lacking {
+            if output.is_refused_as_stale() {
+                self.count(Outcome::RefusedAsStale);
+            }
             let words = format!("accepts `{}` although it is {} and cut off", output.verb(), word(state));
             self.check(CURRENT, output.is_success().then(|| Finding::at(CURRENT, node, words)));
         }
@@ -226,6 +259,12 @@ impl Agreement {
             let output = site.attempt_in(node, space, arguments).await?;
             if self.partition.is_some() {
                 self.check_guard(node, needs, &output);
+                // A host with an old copy may not know the member, the document or the admin key.
+                let allowed: &[Exit] = match self.is_unaware(node) {
+                    true => &[Exit::Usage, Exit::NotFound, Exit::NotAllowed, Exit::Precondition],
+                    false => &[Exit::Precondition],
+                };
+                let output = output.succeeded_or(allowed)?;
                 return Ok(output.is_success().then_some(output));
             }
             if !(output.is_refused_as_stale() || output.awaits_heartbeat()) || self.is_overdue(since) {

@@ -1,28 +1,31 @@
 //! The operator's documents: runs the commands that change them, and compares each result with the model.
 
+mod partition;
+mod taking_back;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use tokio::time::sleep;
 
+pub(super) use self::partition::Stage;
 use super::Halt;
-use super::agreement::{Agreement, Needs};
+use super::agreement::Agreement;
+use super::effects::Outcome;
 use super::followers::Followers;
-use super::model::{Atom, Content, Delivery, Edit, Log, Place, Version};
+use super::model::{Atom, Content, Edit, Log, Place, Version};
 use super::reading::{self, DATA, Listing, POLL};
 use super::secrets::SHARED;
 use super::site::Site;
 use super::writes::{Handle, Writer};
 use crate::properties::Finding;
 use crate::properties::recovery::{EXCLUDED, KEPT};
-use crate::properties::retention::{ERASURE, EXACT_COUNTERS, NO_RESURRECTION};
+use crate::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
 use crate::scenario::drill::{DOCUMENTS, Kind, Step};
 use crate::scenario::word;
 
-/// An undo or a revert chooses among this many of the latest writes.
-const RECENT: usize = 3;
-
 /// A space and a document's name.
-type Key = (usize, String);
+pub(super) type Key = (usize, String);
 
 /// The version of each document in a host's copy, for a backup.
 pub(super) type Versions = BTreeMap<Key, Version>;
@@ -36,6 +39,24 @@ struct Record {
     writes: Vec<(usize, Handle, Option<Content>)>,
     /// The values that an erasure has dropped.
     erased: BTreeSet<Atom>,
+    /// The operations of the command that made each change.
+    changes: BTreeMap<String, Range<usize>>,
+    /// The host of each operation, unless it was forced.
+    authors: BTreeMap<usize, usize>,
+    /// The state of the judgement after a partition.
+    heal: partition::Heal,
+}
+
+impl Record {
+    /// Attributes the operations from `first` on, and the changes that were not there `before`, to a host's command.
+    /// Returns false if it made no change.
+    fn attribute(&mut self, host: usize, first: usize, [before, after]: [Vec<String>; 2]) -> bool {
+        let operations = first..self.log.len();
+        self.authors.extend(operations.clone().map(|number| (number, host)));
+        let new = Vec::from_iter(after.into_iter().filter(|change| !before.contains(change)));
+        self.changes.extend(new.iter().map(|change| (change.clone(), operations.clone())));
+        !new.is_empty()
+    }
 }
 
 #[derive(Default)]
@@ -85,13 +106,6 @@ impl Documents {
         self.records.iter().map(|(key, record)| (key.clone(), record.versions[side].clone())).collect()
     }
 
-    /// Starts a partition, in which the isolated side has `versions`.
-    pub(super) fn isolate(&mut self, versions: &Versions) {
-        for (key, record) in &mut self.records {
-            record.versions[1] = versions.get(key).cloned().unwrap_or_default();
-        }
-    }
-
     /// Takes a step that writes one document.
     pub(super) async fn write(
         &mut self,
@@ -99,65 +113,58 @@ impl Documents {
         agreement: &Agreement,
         step: Step,
     ) -> Result<(), Halt> {
-        let (key, side) = ((step.space, name(step.document)), agreement.side(step.on));
+        let key = (step.space, name(step.document));
+        let side = agreement.side(step.on);
         let listing = self.check(site, agreement, (step.space, side), "a sync").await?;
-        if matches!(step.kind, Kind::Rm | Kind::Undo | Kind::Revert) && step.space == SHARED {
-            self.followers.iter().for_each(|followers| followers.release(&key.1));
+        let mut earlier = None;
+        if step.kind == Kind::RevertPrefix {
+            earlier = Some((site.mark_time().await?, listing.value(&key.1).map(Content::of)));
+            Box::pin(self.write(site, agreement, Step { kind: Kind::Put, ..step })).await?;
         }
-        if matches!(step.kind, Kind::Undo | Kind::Revert) {
-            return self.take_back(site, agreement, step).await;
+        if matches!(step.kind, Kind::Rm | Kind::Undo | Kind::Revert | Kind::RevertPrefix) {
+            self.release(step.space, &key.1);
         }
+        let before = reading::changes(site, (step.on, step.space), &key.1).await?;
+        let first = self.records.entry(key.clone()).or_default().log.len();
+        let kind = match step.kind {
+            Kind::Undo => self.undo(site, agreement, step).await.map(|()| step.kind),
+            Kind::Revert | Kind::RevertPrefix => {
+                self.revert(site, agreement, step, earlier).await.map(|()| step.kind)
+            }
+            _ => self.edit(site, agreement, step, &listing).await,
+        }?;
+        let after = reading::changes(site, (step.on, step.space), &key.1).await?;
+        if self.records.entry(key).or_default().attribute(step.on, first, [before, after]) {
+            agreement.count_action(kind);
+        }
+        self.check(site, agreement, (step.space, side), &format!("`{}`", word(kind))).await.map(drop)
+    }
+
+    /// Runs a command whose meaning the drill knows beforehand, and returns its kind.
+    async fn edit(
+        &mut self,
+        site: &mut Site<'_>,
+        agreement: &Agreement,
+        step: Step,
+        listing: &Listing,
+    ) -> Result<Kind, Halt> {
+        let name = name(step.document);
         let first = self.number + 1;
-        let writer = Writer::new(step, &key.1, listing.value(&key.1), &mut self.number);
+        let writer = Writer::new(step, &name, listing.value(&name), &mut self.number);
+        let kind = writer.kind();
         let writes = writer.run(site).await?;
         if agreement.is_unaware(step.on) {
             self.unguarded.extend(first..=self.number);
         }
-        let record = self.records.entry(key).or_default();
+        let record = self.records.entry((step.space, name)).or_default();
+        let version = &mut record.versions[agreement.side(step.on)];
         for (edit, handle) in writes {
-            let number = record.log.write(&mut record.versions[side], edit);
-            let content = record.versions[side].content();
-            record.writes.extend(number.zip(handle).map(|(number, handle)| (number, handle, content)));
+            let number = record.log.write(version, edit);
+            record
+                .writes
+                .extend(number.zip(handle).map(|(number, handle)| (number, handle, version.content())));
         }
-        self.check(site, agreement, (step.space, side), &format!("`{}`", word(step.kind))).await.map(drop)
-    }
-
-    /// Undoes a recent write, or reverts to its version.
-    async fn take_back(&mut self, site: &Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
-        let (document, side) = (name(step.document), agreement.side(step.on));
-        let record = self.records.entry((step.space, document.clone())).or_default();
-        let fits = |(number, handle, _): &&(usize, Handle, _)| {
-            record.versions[side].has_seen(*number)
-                && (step.kind == Kind::Undo || matches!(handle, Handle::Change(_)))
-        };
-        let recent = Vec::from_iter(record.writes.iter().rev().filter(fits).take(RECENT));
-        let Some((target, handle, then)) = step.draws().pick(&recent).map(|write| (*write).clone()) else {
-            return Ok(());
-        };
-        let command = match (step.kind, &handle) {
-            (Kind::Undo, Handle::Unit(unit)) => vec!["undo", unit],
-            (Kind::Undo, Handle::Change(change)) => vec!["undo", change, "--doc", &document],
-            (_, Handle::Change(change) | Handle::Unit(change)) => vec!["revert", &document, "--to", change],
-        };
-        let output = site.attempt_in(step.on, step.space, &command).await?;
-        if step.kind == Kind::Undo {
-            agreement.check_guard(step.on, Needs::Sync, &output);
-        }
-        let hosts = agreement.hosts(site, step.space, side);
-        let listing = reading::agreed(site, agreement, (&hosts, step.space), DATA).await?;
-        let (shown, version) = (listing.value(&document).map(Content::of), &mut record.versions[side]);
-        let may_refuse = self.incomplete.contains(&step.space) || output.is_refused_as_stale();
-        if shown != version.content() || !may_refuse || output.stdout.contains("\tchanged") {
-            let is_known = step.kind == Kind::Undo && record.log.undo(version, target);
-            if !is_known {
-                record
-                    .log
-                    .observe(version, if step.kind == Kind::Undo { shown.as_ref() } else { then.as_ref() });
-            }
-            // An erased value that a host writes again is a new value.
-            record.erased.retain(|atom| shown.iter().all(|shown| shown.atoms().all(|other| other != atom)));
-        }
-        self.check(site, agreement, (step.space, side), &format!("`{}`", word(step.kind))).await.map(drop)
+        Ok(kind)
     }
 
     /// Records that a host has erased a document's past.
@@ -211,6 +218,14 @@ impl Documents {
         for ((_, name), record) in self.records.iter_mut().filter(|(key, _)| key.0 == space) {
             let (shown, expected) = (listing.value(name).map(Content::of), record.versions[side].content());
             agreement.check(EXACT_COUNTERS, None);
+            match listing
+                .value(name)
+                .map(|value| record.log.check_order(value, |number| record.authors.get(&number).copied()))
+            {
+                Some(Ok(1..)) => agreement.count(Outcome::OrderChecked),
+                Some(Err(words)) => agreement.report(Finding::at(KEPT, hosts[0], words).in_document(name)),
+                Some(Ok(0)) | None => {}
+            }
             if shown != expected {
                 let [is, not] = [&shown, &expected]
                     .map(|content| content.as_ref().map_or("nothing".into(), ToString::to_string));
@@ -246,65 +261,9 @@ impl Documents {
         Ok(())
     }
 
-    /// Judges a space after a partition. `doubts` gives the fate of each side's writes to a document.
-    pub(super) async fn merge(
-        &mut self,
-        site: &Site<'_>,
-        agreement: &Agreement,
-        space: usize,
-        doubts: impl Fn(&str) -> [Delivery; 2],
-    ) -> Result<(), Halt> {
-        let hosts = agreement.hosts(site, space, 0);
-        let listing = reading::agreed(site, agreement, (&hosts, space), DATA).await?;
-        for ((_, name), record) in self.records.iter_mut().filter(|(key, _)| key.0 == space) {
-            let evidence = reading::evidence(site, (hosts[0], space), &listing, name).await?;
-            let ([main, isolated], doubts) = (&record.versions, doubts(name));
-            let (merged, faults) = record.log.merge([(main, doubts[0]), (isolated, doubts[1])], &evidence);
-            record.versions[0] = merged;
-            record
-                .erased
-                .retain(|atom| evidence.shown.iter().all(|shown| shown.atoms().all(|other| other != atom)));
-            agreement.check(NO_RESURRECTION, None);
-            for (property, words) in faults {
-                let words = format!("after a partition, {name} {words}");
-                agreement.report(Finding::at(property, hosts[0], words).in_document(name));
-            }
-        }
-        Ok(())
-    }
-
-    /// Notes that a forced readmission may delete a document.
+    /// Notes that the next command may delete a document.
     pub(super) fn release(&self, space: usize, name: &str) {
         self.followers.iter().filter(|_| space == SHARED).for_each(|followers| followers.release(name));
-    }
-
-    /// Accepts the result of `readmit --force` in these documents, if somebody has written each of its values.
-    pub(super) async fn accept(
-        &mut self,
-        site: &Site<'_>,
-        agreement: &Agreement,
-        space: usize,
-        names: &BTreeSet<String>,
-    ) -> Result<(), Halt> {
-        let hosts = agreement.hosts(site, space, 0);
-        let listing = reading::agreed(site, agreement, (&hosts, space), DATA).await?;
-        for ((_, name), record) in
-            self.records.iter_mut().filter(|(key, _)| key.0 == space && names.contains(&key.1))
-        {
-            let shown = listing.value(name).map(Content::of);
-            let words = shown.iter().flat_map(Content::atoms).filter(|atom| matches!(atom, Atom::Word(_)));
-            for atom in words.filter(|atom| !record.log.has_written(atom) || record.erased.contains(atom)) {
-                let (property, why) = if record.erased.contains(atom) {
-                    (ERASURE, "was erased")
-                } else {
-                    (KEPT, "nobody wrote")
-                };
-                let words = format!("shows {atom}, which {why}, after `readmit --force`");
-                agreement.report(Finding::at(property, hosts[0], words).in_document(name));
-            }
-            record.log.observe(&mut record.versions[0], shown.as_ref());
-        }
-        Ok(())
     }
 
     /// Records a `resolve`, which keeps the value but rewrites it.

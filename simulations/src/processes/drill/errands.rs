@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use rustix::process::{Pid, Signal, kill_process};
+use starling_api::ExitCode as Exit;
 use starling_api::member::MemberState;
 
 use super::agreement::{Agreement, Needs};
@@ -13,7 +14,7 @@ use crate::processes::fleet::Outage;
 use crate::properties::Finding;
 use crate::properties::recovery::{KEPT, REPORTED};
 use crate::properties::retention::NO_RESURRECTION;
-use crate::scenario::drill::Step;
+use crate::scenario::drill::{Kind, Step};
 
 /// Waits until `hosts` all show a document or entry, or all lack it.
 async fn until_shown(
@@ -105,6 +106,7 @@ pub(super) async fn undo_author(site: &Site<'_>, agreement: &Agreement, step: St
     }
     if agreement.amend(site, (by, space), &undo(key), Needs::Sync).await?.is_some() {
         until_shown(site, agreement, (&hosts, space), (&name, false)).await?;
+        agreement.count_action(Kind::UndoAuthor);
     }
     Ok(())
 }
@@ -113,12 +115,26 @@ pub(super) async fn undo_author(site: &Site<'_>, agreement: &Agreement, step: St
 pub(super) async fn write_off(site: &Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
     if site.offers(step.by, &["dismiss"], "--member").await? {
         let key = &agreement.roster.keys[&step.on];
-        site.attempt_in(
-            step.by,
-            SHARED,
-            &["dismiss", "members-away", "--member", key, "--admin-key", &site.secrets.admin_key],
-        )
-        .await?;
+        if agreement.side(step.on) != agreement.side(step.by) {
+            let is_missed = async || {
+                let members = site.fleet.client(step.by).members(crate::processes::SPACE).await;
+                members.is_ok_and(|all| {
+                    all.items.iter().all(|it| it.key != *key || it.state != MemberState::Alive)
+                })
+            };
+            agreement.until(step.by, "shows a member that is cut off as alive", is_missed).await?;
+        }
+        let output = site
+            .attempt_in(
+                step.by,
+                SHARED,
+                &["dismiss", "members-away", "--member", key, "--admin-key", &site.secrets.admin_key],
+            )
+            .await?;
+        // A member that is alive is refused, and an old copy may know neither it nor the admin key.
+        if output.succeeded_or(&[Exit::Precondition, Exit::NotFound, Exit::NotAllowed])?.is_success() {
+            agreement.count_action(Kind::WriteOff);
+        }
     }
     Ok(())
 }

@@ -59,13 +59,36 @@ impl Forgetting {
         if step.kind == Kind::Expire {
             command.extend(["--grace", "5s", "--expire", &rule]);
         }
-        let hubs = site.fleet.hubs().iter().filter(|hub| **hub != step.by).take(2);
+        let hubs =
+            site.fleet.hubs().iter().filter(|hub| **hub != step.by && Some(**hub) != step.with).take(2);
         for key in [&step.by].into_iter().chain(hubs).filter_map(|node| agreement.roster.keys.get(node)) {
             command.extend(["--keeper", key]);
         }
         let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Sync).await?.is_some();
         if is_done && self.policies.get(&step.space) != Some(&Kind::Expire) {
             self.policies.insert(step.space, step.kind);
+        }
+        Ok(is_done)
+    }
+
+    /// Turns a retention off, if there is one. Returns false if that is refused.
+    pub(super) async fn turn_off(
+        &mut self,
+        site: &Site<'_>,
+        agreement: &Agreement,
+        step: Step,
+    ) -> Result<bool, Halt> {
+        if !self.policies.contains_key(&step.space) {
+            return Ok(true);
+        } else if agreement.is_unaware(step.by) {
+            // The host may not know of the policy, and so have nothing to turn off.
+            return Ok(false);
+        }
+        let command = ["space", "retention", "off", "--yes", "--admin-key", &site.secrets.admin_key];
+        let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Nothing).await?.is_some();
+        if is_done {
+            self.policies.remove(&step.space);
+            agreement.count_action(Kind::RetentionOff);
         }
         Ok(is_done)
     }
@@ -109,27 +132,29 @@ impl Forgetting {
     }
 
     /// Waits until the main side has pruned a document without the isolated one. Meanwhile it renews a lease, which must
-    /// not expire.
+    /// not expire. Returns false if there was no such prune.
     pub(super) async fn outlast(
         &mut self,
         site: &Site<'_>,
         agreement: &Agreement,
         step: Step,
-    ) -> Result<(), Halt> {
-        let (since, space) = (agreement.now(), &site.secrets.spaces[step.space].name);
-        let Some(&host) = agreement.hosts(site, step.space, 0).first() else { return Ok(()) };
-        let (client, name) = (site.fleet.client(host), documents::name(step.document));
+    ) -> Result<bool, Halt> {
+        let since = agreement.now();
+        let Some(&host) = agreement.hosts(site, step.space, 0).first() else { return Ok(false) };
+        let name = documents::name(step.document);
         while self.policies.get(&step.space) == Some(&Kind::Expire) && agreement.now() < since + PRUNE_TIMEOUT
         {
             self.check_lease(site, agreement, step.space).await?;
             self.renew(site, agreement, Step { on: host, ..step }).await?;
-            let history = client.history(space, Some(&name), &Default::default()).await;
-            if agreement.now() > since + EXPIRY_AGE && history.map_or(true, |page| page.items.is_empty()) {
-                break;
+            if agreement.now() > since + EXPIRY_AGE
+                && reading::changes(site, (host, step.space), &name).await?.is_empty()
+            {
+                agreement.count_action(Kind::Outlast);
+                return Ok(true);
             }
             sleep(RENEWAL_INTERVAL).await;
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Writes the document that expires.

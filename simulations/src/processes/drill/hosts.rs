@@ -162,6 +162,18 @@ impl<'a> Hosts<'a> {
     }
 
     pub(super) async fn save(&mut self, on: usize, kind: Kind, versions: Versions) -> Result<(), Halt> {
+        let saved = self.make_copy(on, kind, versions).await?;
+        self.saved.insert((on, kind), saved);
+        Ok(())
+    }
+
+    /// Makes a backup or a copy that no later action restores.
+    pub(super) async fn make_copy(
+        &mut self,
+        on: usize,
+        kind: Kind,
+        versions: Versions,
+    ) -> Result<Saved, Halt> {
         let path = self.site.unused_path("saved");
         if kind == Kind::Backup {
             self.site.run(on, &["backup", "--with-identity", &path]).await?;
@@ -170,11 +182,11 @@ impl<'a> Hosts<'a> {
             self.site.copy(&self.site.directory(on), Path::new(&path))?;
         }
         let key = self.agreement.roster.keys.get(&on).cloned();
-        self.saved.insert((on, kind), Saved { path, key, at: self.agreement.now(), versions });
+        let saved = Saved { path, key, at: self.agreement.now(), versions };
         if kind == Kind::Copy {
             self.site.start(on).await?;
         }
-        Ok(())
+        Ok(saved)
     }
 
     /// The latest backup of a host, if it has the host's present key.
@@ -209,6 +221,7 @@ impl<'a> Hosts<'a> {
         let Some(saved) = step.kind.source().and_then(|source| self.saved.get(&(on, source))).cloned() else {
             return Ok(());
         };
+        self.agreement.count_action(step.kind);
         if step.kind == Kind::Restore {
             self.restore(on, &saved).await?;
         } else {

@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::effects::Effects;
+use super::traffic::SALES;
 use crate::processes::Clock;
 use crate::processes::timeline::Action;
 use crate::properties::Finding;
@@ -22,6 +24,11 @@ pub(super) struct Ledger {
     /// The scenario's nodes, followed by intruders and clones.
     pub(super) hosts: Vec<Host>,
     pub(super) findings: Findings,
+    pub(super) effects: Effects,
+    /// True while the operator decides about conflicts and overdue edits. No application writes then.
+    pub(super) is_paused: bool,
+    /// True once edits can become overdue. Readings can then miss one that moves between a document and a quarantine.
+    pub(super) has_short_grace: bool,
     /// The running state of each of the scenario's nodes at each sample time.
     pub(super) samples: Vec<(Time, Vec<bool>)>,
     /// The index, among the record's faults, of the latest action.
@@ -60,6 +67,8 @@ pub(super) struct Host {
     /// The number of times that its directory was replaced.
     pub(super) generation: u64,
     pub(super) view: View,
+    /// The writes among its overdue edits.
+    listed: View,
     /// The time at which the reading of `view` began.
     pub(super) viewed: Time,
     /// Every write that its current directory has shown.
@@ -81,6 +90,9 @@ impl Ledger {
             writes: Writes::new(),
             hosts: simulated.nodes.iter().map(|_| Host::default()).collect(),
             findings: Findings::default(),
+            effects: Effects::default(),
+            is_paused: false,
+            has_short_grace: false,
             samples: Vec::new(),
             action: None,
             healed: spans.map(|span| span.to_us).max().unwrap_or(0),
@@ -135,6 +147,15 @@ impl Ledger {
         (host.view, host.shown) = (View::new(), View::new());
     }
 
+    /// Records the writes among the overdue edits of a process.
+    pub(super) fn list(&mut self, node: usize, listed: View) {
+        self.hosts[node].listed = listed;
+        let members = self.members();
+        for write in self.writes.values_mut() {
+            write.is_listed = members.iter().any(|member| self.hosts[*member].listed.contains(&write.number));
+        }
+    }
+
     /// Records what a process shows, and checks the properties that must hold at every moment.
     pub(super) fn observe(&mut self, node: usize, view: View, viewed: Time) {
         let (now, host) = (self.clock.now(), &mut self.hosts[node]);
@@ -146,7 +167,12 @@ impl Ledger {
         match host.standing {
             Standing::Member => {
                 let finding = recovery::check_kept(node, &self.writes, &host.shown, &host.view);
-                self.check(KEPT, finding);
+                // The next wait for agreement judges the documents that several hosts write.
+                let is_certain = |finding: &Finding| {
+                    !self.has_short_grace
+                        || finding.document.as_ref().is_some_and(|name| name.starts_with(SALES))
+                };
+                self.check(KEPT, finding.filter(is_certain));
             }
             Standing::Intruder { of, since, words } => {
                 let finding = recovery::check_excluded((of, words), &self.writes, since, &host.view);

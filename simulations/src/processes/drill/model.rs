@@ -5,6 +5,8 @@
 
 mod content;
 mod merge;
+mod order;
+mod overdue;
 #[cfg(test)]
 mod tests;
 mod undo;
@@ -12,7 +14,7 @@ mod undo;
 use std::collections::BTreeSet;
 
 pub(super) use self::content::{Atom, Content, Place};
-pub(super) use self::merge::{Delivery, Evidence};
+pub(super) use self::merge::Evidence;
 
 /// A value that one operation wrote.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +60,8 @@ pub(super) enum Edit {
     Add(Place, Atom),
     /// Replaces each field with one atom, or removes it. A field that has this value already is left alone.
     Set(Vec<(Place, Option<Atom>)>),
+    /// Writes a field even if it has this value.
+    Always(Place, Atom),
     /// Removes a unique list element.
     Remove(Atom),
     Delete,
@@ -81,6 +85,11 @@ impl Version {
         self.seen.contains(&operation)
     }
 
+    /// The operations that `other` lacks.
+    pub(super) fn beyond(&self, other: &Self) -> BTreeSet<usize> {
+        &self.seen - &other.seen
+    }
+
     fn at(&self, place: Place) -> impl Iterator<Item = &Item> {
         self.items.iter().filter(move |item| item.place == place)
     }
@@ -98,6 +107,7 @@ impl Log {
             Edit::Remove(atom) => {
                 (Effect::Replace, version.items.iter().filter(|item| item.atom == atom).collect(), Vec::new())
             }
+            Edit::Always(place, atom) => (Effect::Replace, version.at(place).collect(), vec![(place, atom)]),
             Edit::Delete if !version.exists => return None,
             Edit::Delete => (Effect::Delete, version.items.iter().collect(), Vec::new()),
             Edit::Set(mut fields) => {
@@ -147,9 +157,9 @@ impl Log {
         removed.filter(is_replaced).cloned().collect()
     }
 
-    /// Returns true if an operation wrote this value.
-    pub(super) fn has_written(&self, atom: &Atom) -> bool {
-        self.0.iter().flat_map(|operation| &operation.added).any(|item| item.atom == *atom)
+    /// The number of the next operation.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
     }
 
     fn record(

@@ -3,28 +3,31 @@
 use std::rc::Rc;
 
 use super::agreement::{Agreement, Partition, Roster};
+use super::arrival::Returning;
 use super::documents::{self, Documents, Versions};
 use super::followers::Followers;
 use super::forgetting::Forgetting;
-use super::hosts::Hosts;
+use super::hosts::{Hosts, Saved};
 use super::ledger::Shared;
-use super::model::Delivery;
 use super::record::{self, Taken};
-use super::repairs::{self, Clashes};
 use super::secrets::SHARED;
 use super::site::Site;
-use super::{Halt, admin, errands};
+use super::{Halt, admin, decisions, errands, repairs};
 use crate::processes::ProcessError;
 use crate::processes::fleet::Outage;
 use crate::processes::judge::Observed;
 use crate::properties::Finding;
 use crate::properties::recovery::CURRENT;
 use crate::record::Violation;
-use crate::scenario::drill::{Kind, Rules, State, Step};
+use crate::scenario::drill::{Arrival, Kind, Rules, State, Step};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario, Span};
 use crate::world::cut::Hearing;
 use crate::world::queue::Time;
+
+/// The procedures that can end without an effect, and so count themselves.
+const MAY_DO_NOTHING: [Kind; 6] =
+    [Kind::Restore, Kind::RollBack, Kind::Outlast, Kind::RetentionOff, Kind::WriteOff, Kind::UndoAuthor];
 
 /// The part of a step that needs all hosts, so that it waits for the heal during a partition.
 enum Rest {
@@ -51,6 +54,8 @@ pub(super) struct Operator<'a> {
     /// The network's handle for the operator's partition.
     cut: u64,
     unfinished: Vec<(Step, Rest)>,
+    /// True if the partition has had an action on members, keys or policies, other than an erasure on the main side.
+    has_amended_apart: bool,
     duration: Time,
     version: String,
     /// The number of steps that had begun at the first violation.
@@ -78,6 +83,7 @@ impl<'a> Operator<'a> {
             forgetting: Forgetting::default(),
             rules: Rules::new(scenario, extensions),
             cut: 0,
+            has_amended_apart: false,
             unfinished: Vec::new(),
             duration: scenario.duration.0,
             violated_after: None,
@@ -161,15 +167,22 @@ impl<'a> Operator<'a> {
         if kind <= Kind::Erase && self.hosts.agreement.roster.keys.contains_key(&on) {
             self.hosts.write(on).await;
         }
+        self.has_amended_apart |=
+            kind.amends() && (kind != Kind::Erase || self.hosts.agreement.side(on) == 1);
         let is_down = kind.needs_all() || kind == Kind::Rotate;
         self.ledger.borrow_mut().hosts[on].is_in_maintenance |= is_down;
-        if let Some(rest) = self.begin(step).await? {
+        let rest = self.begin(step).await?;
+        if !matches!(rest, Some(Rest::Repeat)) && !MAY_DO_NOTHING.contains(&kind) {
+            self.hosts.agreement.count_action(kind);
+        }
+        if let Some(rest) = rest {
             match self.hosts.agreement.partition {
                 Some(_) => self.unfinished.push((step, rest)),
                 None => self.complete(step, rest).await?,
             }
         }
-        self.ledger.borrow_mut().hosts[on].is_in_maintenance &= !is_down;
+        self.ledger.borrow_mut().hosts[on].is_in_maintenance &=
+            !is_down || self.hosts.agreement.is_unaware(on);
         self.hosts.intruders.allow(self.documents.number());
         self.hosts.site.fleet.network().check_bypass();
         Ok(())
@@ -198,10 +211,17 @@ impl<'a> Operator<'a> {
                 return hosts.settle().await.map(|()| unless(is_done));
             }
             Kind::Rotate => return hosts.rotate(on).await.map(unless),
-            Kind::Retain | Kind::Expire | Kind::Erase => return self.forget(step).await.map(unless),
+            Kind::Retain | Kind::Expire | Kind::RetentionOff | Kind::Erase => {
+                return self.forget(step).await.map(unless);
+            }
             Kind::Isolate => return self.isolate(step).await,
             Kind::Heal => Box::pin(self.heal(step)).await,
-            Kind::Outlast => self.forgetting.outlast(&hosts.site, &hosts.agreement, step).await,
+            Kind::Outlast => {
+                if self.forgetting.outlast(&hosts.site, &hosts.agreement, step).await? {
+                    self.documents.outlasted((step.space, documents::name(step.document)));
+                }
+                Ok(())
+            }
             Kind::Renew => self.forgetting.renew(&hosts.site, &hosts.agreement, step).await,
             Kind::Backup | Kind::Copy => {
                 self.documents.check_all(&hosts.site, &hosts.agreement, "a sync").await?;
@@ -253,7 +273,9 @@ impl<'a> Operator<'a> {
         let (Hosts { site, agreement, .. }, side) = (&self.hosts, self.hosts.agreement.side(step.by));
         self.documents.check(site, agreement, (step.space, side), "a sync").await?;
         self.documents.lose_history(step.space);
+        self.ledger.borrow_mut().has_short_grace |= step.kind == Kind::Expire;
         let is_done = match step.kind {
+            Kind::RetentionOff => self.forgetting.turn_off(site, agreement, step).await?,
             Kind::Erase => self.forgetting.erase(site, agreement, step).await?,
             _ => self.forgetting.retain(site, agreement, step).await?,
         };
@@ -292,6 +314,7 @@ impl<'a> Operator<'a> {
         self.cut = hosts.site.disconnect(Hearing::Apart, &[isolated.clone(), main]);
         hosts.agreement.partition = Some(Partition { isolated, state });
         self.documents.isolate(&versions);
+        self.has_amended_apart = false;
         if state != State::Apart {
             hosts.site.start(on).await?;
         }
@@ -314,13 +337,12 @@ impl<'a> Operator<'a> {
         let Hosts { site, agreement, .. } = &mut self.hosts;
         self.documents.check_all(site, agreement, "a sync").await?;
         repairs::paste_all(site, agreement).await?;
-        let is_lost = |space| [0, 1].map(|side| agreement.hosts(site, space, side).is_empty());
-        let lost = Vec::from_iter((0..site.secrets.spaces.len()).map(is_lost));
-        let isolated = agreement.partition.take().map(|partition| partition.isolated).unwrap_or_default();
-        site.reconnect(self.cut);
-        if isolated.len() > 1 {
-            self.forgetting.excuse_leases();
+        for (space, side) in (0..site.secrets.spaces.len()).flat_map(|space| [(space, 0), (space, 1)]) {
+            if agreement.hosts(site, space, side).is_empty() {
+                self.documents.lose_side(agreement, space, side);
+            }
         }
+        let returned = self.reconnect(step).await?;
         // Membership comes first, because it decides which changes count.
         let (mut now, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.unfinished)
             .into_iter()
@@ -330,24 +352,71 @@ impl<'a> Operator<'a> {
             self.complete(step, rest).await?;
         }
         self.hosts.settle().await?;
-        let (Hosts { site, agreement, .. }, mut draws) = (&self.hosts, step.draws());
-        self.forgetting.wait(site, agreement).await?;
-        repairs::paste_all(site, agreement).await?;
-        for (space, lost) in lost.into_iter().enumerate() {
-            let clashes = Clashes::after_readmit(site, agreement, &mut self.documents, space).await?;
-            let doubts = |name: &str| {
-                let doubts = clashes.doubts(name, &isolated);
-                [0, 1].map(|side| if lost[side] { Delivery::Doubtful } else { doubts[side] })
-            };
-            self.documents.merge(site, agreement, space, doubts).await?;
-            self.forgetting.check_lease(site, agreement, space).await?;
-            clashes.decide(site, agreement, &mut self.documents, (space, &mut draws)).await?;
-            repairs::resolve_all(site, agreement, &mut self.documents, space).await?;
-        }
+        self.ledger.borrow_mut().is_paused = true;
+        self.decide(step, returned).await?;
         self.hosts.intruders.allow(self.documents.number());
         repairs::clear(&mut self.hosts.site, &self.hosts.agreement, &mut self.documents).await?;
+        self.ledger.borrow_mut().is_paused = false;
         for (step, rest) in later {
             self.complete(step, rest).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the partition. If the isolated host is still a member afterwards, returns it with a backup from just before.
+    async fn reconnect(&mut self, mut step: Step) -> Result<Option<(usize, Saved)>, Halt> {
+        let hosts = &mut self.hosts;
+        let main = hosts.agreement.hosts(&hosts.site, step.space, 0);
+        let peer = main.into_iter().find(|host| hosts.site.fleet.hubs().contains(host));
+        let Some(Partition { isolated, state }) = hosts.agreement.partition.take() else { return Ok(None) };
+        if isolated.len() > 1 {
+            self.forgetting.excuse_leases();
+        }
+        let host = isolated[0];
+        let is_member = hosts.agreement.roster.keys.contains_key(&host);
+        self.ledger.borrow_mut().hosts[host].is_in_maintenance &= !is_member;
+        // A new host may need another secret before it can sync.
+        let Some(peer) = peer.filter(|_| is_member && state != State::Empty) else {
+            hosts.site.reconnect(self.cut);
+            return Ok(None);
+        };
+        // The operator needs the host to finish a change of members, keys or policies.
+        if self.has_amended_apart && matches!(step.then, Arrival::Wait | Arrival::Leave) {
+            step.then = Arrival::Nothing;
+        }
+        let backup = hosts.make_copy(host, Kind::Backup, Versions::new()).await?;
+        let returning =
+            Returning { site: &hosts.site, agreement: &hosts.agreement, step, host, peer, cut: self.cut };
+        if !returning.arrive(&mut self.documents).await? {
+            return Ok(Some((host, backup)));
+        }
+        self.ledger.borrow_mut().hosts[host].is_in_maintenance = true;
+        hosts.replace(Step { on: host, by: peer, ..step }).await?;
+        self.ledger.borrow_mut().hosts[host].is_in_maintenance = false;
+        Ok(None)
+    }
+
+    /// Judges each space, and decides about its hidden edits and conflicts.
+    async fn decide(&mut self, step: Step, mut returned: Option<(usize, Saved)>) -> Result<(), Halt> {
+        let mut draws = step.draws();
+        self.hosts.settle().await?;
+        self.forgetting.wait(&self.hosts.site, &self.hosts.agreement).await?;
+        for space in 0..self.hosts.site.secrets.spaces.len() {
+            let Hosts { site, agreement, .. } = &self.hosts;
+            let decided = decisions::decide(site, agreement, &mut self.documents, space, &mut draws).await?;
+            self.forgetting.check_lease(site, agreement, space).await?;
+            repairs::resolve_all(site, agreement, &mut self.documents, space).await?;
+            if let Some((host, backup)) = returned.take_if(|_| space == step.space && !decided.is_empty()) {
+                let backup = Some(backup).filter(|_| draws.below(4) > 0);
+                decisions::check_lasting(
+                    &mut self.hosts,
+                    &mut self.documents,
+                    (host, space),
+                    backup,
+                    &decided,
+                )
+                .await?;
+            }
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use starling_api::evidence::{QuarantineItem, QuarantineQuery};
 use starling_api::listing::ListingQuery;
-use starling_api::{ClientError, Heads};
+use starling_api::{Client, ClientError, Code, Heads};
 use tokio::time::sleep;
 
 use super::agreement::Agreement;
@@ -17,6 +17,8 @@ use crate::properties::Finding;
 
 /// The prefix of the documents that the model describes.
 pub(super) const DATA: &str = "data/";
+/// The code of an overdue edit in `quarantine`.
+pub(super) const OVERDUE: &str = "overdue";
 /// The pause between two readings while the operator waits.
 pub(super) const POLL: Duration = Duration::from_millis(50);
 
@@ -27,6 +29,10 @@ pub(super) struct Listing(BTreeMap<String, (Heads, Option<Value>)>);
 impl Listing {
     pub(super) fn value(&self, name: &str) -> Option<&Value> {
         self.0.get(name)?.1.as_ref()
+    }
+
+    pub(super) fn heads(&self, name: &str) -> Option<&Heads> {
+        self.0.get(name).map(|(heads, _)| heads)
     }
 
     pub(super) fn contents(&self) -> BTreeMap<String, Content> {
@@ -103,6 +109,42 @@ pub(super) async fn quarantine(
     host: usize,
     space: usize,
 ) -> Result<Vec<QuarantineItem>, ClientError> {
-    let name = &site.secrets.spaces[space].name;
-    Ok(site.fleet.client(host).quarantine(name, &QuarantineQuery::default()).await?.items)
+    quarantined(&site.fleet.client(host), &site.secrets.spaces[space].name).await
+}
+
+pub(super) async fn quarantined(client: &Client, space: &str) -> Result<Vec<QuarantineItem>, ClientError> {
+    let mut query = QuarantineQuery::default();
+    let mut items = Vec::new();
+    loop {
+        let page = client.quarantine(space, &query).await?;
+        items.extend(page.items);
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(items);
+        }
+    }
+}
+
+/// The hashes of a document's latest changes.
+pub(super) async fn changes(
+    site: &Site<'_>,
+    (host, space): (usize, usize),
+    name: &str,
+) -> Result<Vec<String>, ClientError> {
+    let page = site
+        .fleet
+        .client(host)
+        .history(&site.secrets.spaces[space].name, Some(name), &Default::default())
+        .await;
+    Ok(unless_absent(page)?.into_iter().flat_map(|page| page.items).map(|item| item.writer.change).collect())
+}
+
+/// Turns the answer that a document does not exist into `None`.
+pub(super) fn unless_absent<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match answer {
+        Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => {
+            Ok(None)
+        }
+        answer => answer.map(Some),
+    }
 }

@@ -4,7 +4,7 @@ use super::ledger::{Ledger, Standing};
 use crate::processes::judge::{self, Acknowledged, Delivery, Observed};
 use crate::properties::recovery::Write;
 use crate::record::{FaultRecord, FaultSpan, RunRecord, SAMPLES_MAX};
-use crate::scenario::drill::{Kind, Step};
+use crate::scenario::drill::{Arrival, Kind, Step};
 use crate::scenario::{Scenario, word};
 use crate::world::queue::Time;
 
@@ -88,6 +88,7 @@ pub(super) fn describe(step: Step, names: &[String]) -> String {
     match step.kind {
         Kind::Revoke => format!("{what} {on} at {by}"),
         Kind::Isolate => format!("isolate {on}, {}", word(step.state)),
+        Kind::Heal if step.then != Arrival::Nothing => format!("heal, then {}", word(step.then)),
         Kind::Heal | Kind::Outlast => what,
         Kind::Reissue => format!("{what} the secret at {by}"),
         _ if step.rotates => format!("{what} {on}, then rotate its key"),

@@ -1,20 +1,19 @@
 //! The operator's response to warnings: paste each one's command, and then take the step that the manual names.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use starling_api::ExitCode as Exit;
 use starling_api::status::Warning;
 use tokio::time::sleep;
 
 use super::Halt;
 use super::agreement::{Agreement, Needs};
 use super::documents::Documents;
-use super::model::Delivery;
-use super::reading::{self, DATA};
+use super::effects::Outcome;
+use super::reading;
+use super::secrets::SHARED;
 use super::site::Site;
 use super::traffic::{self, INTERVAL};
 use crate::properties::Finding;
 use crate::properties::recovery::REPAIRED;
-use crate::world::chance::Draws;
 
 /// Warnings about the machine that runs the drill, or about an upgrade that is not finished.
 const EXPECTED: [&str; 6] = ["no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];
@@ -23,6 +22,7 @@ const UNTIL_RESTART: [&str; 7] =
     ["erase-pending", "same-identity", "turned-away", "cannot-sync", "slow-peer", "slow-watch", "busy"];
 /// Warnings that the operator dismisses after a review.
 const REVIEWED: [&str; 4] = ["hidden-changes", "late-changes", "struck", "prune-withdrawn"];
+const EXIT_INTERNAL: i32 = 1;
 const EXIT_USAGE: i32 = 2;
 const EXIT_DENIED: i32 = 4;
 
@@ -61,7 +61,9 @@ async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Wa
     }
     agreement.check(
         REPAIRED,
-        (output.code == Some(EXIT_USAGE))
+        output
+            .code
+            .is_none_or(|code| [EXIT_INTERNAL, EXIT_USAGE].contains(&code))
             .then(|| fault(&format!("cannot be pasted: {}", output.stderr.trim()))),
     );
     Ok(())
@@ -83,91 +85,20 @@ fn split(command: &str) -> Vec<String> {
     words
 }
 
-/// The overdue edits of one space that `readmit` has left for a person, by document.
-pub(super) struct Clashes(BTreeMap<String, Vec<Clash>>);
-
-struct Clash {
-    holder: usize,
-    /// `None` if its key is no longer a member's.
-    author: Option<usize>,
-}
-
-impl Clashes {
-    /// Readmits every hidden change that does not clash.
-    pub(super) async fn after_readmit(
-        site: &Site<'_>,
-        agreement: &Agreement,
-        documents: &mut Documents,
-        space: usize,
-    ) -> Result<Self, Halt> {
-        let (hosts, mut clashes) = (agreement.hosts(site, space, 0), BTreeMap::<_, Vec<_>>::new());
-        for &host in &hosts {
-            reading::agreed(site, agreement, (&hosts, space), DATA).await?;
-            if !reading::quarantine(site, host, space).await?.is_empty() {
-                documents.lose_history(space);
-                agreement.until(host, "does not become ready", async || site.is_ready(host).await).await?;
-                site.attempt_in(host, space, &["readmit", "--all"]).await?;
-            }
+pub(super) async fn dismiss(
+    site: &Site<'_>,
+    agreement: &Agreement,
+    (node, space): (usize, usize),
+    code: &str,
+) -> Result<(), Halt> {
+    if code == "hidden-changes" && space == SHARED {
+        // An admin's dismissal covers every member.
+        for host in agreement.hosts(site, space, 0) {
+            agreement.accept_hidden(&reading::quarantine(site, host, space).await?);
         }
-        reading::agreed(site, agreement, (&hosts, space), DATA).await?;
-        for &host in &hosts {
-            for item in reading::quarantine(site, host, space).await? {
-                let author = agreement.roster.keys.iter().find(|(_, key)| **key == item.writer.author);
-                let clash = Clash { holder: host, author: author.map(|(author, _)| *author) };
-                clashes.entry(item.doc).or_default().push(clash);
-            }
-        }
-        Ok(Self(clashes))
     }
-
-    /// The fate of each side's edits of a document. After rival prunes, hosts of either side list the loser.
-    pub(super) fn doubts(&self, name: &str, isolated: &[usize]) -> [Delivery; 2] {
-        let clashes = self.0.get(name).map_or(&[][..], Vec::as_slice);
-        let mut hosts = clashes.iter().flat_map(|clash| [Some(clash.holder), clash.author]);
-        [hosts.any(|host| host.is_none_or(|host| !isolated.contains(&host))), !clashes.is_empty()]
-            .map(|is_listed| if is_listed { Delivery::Doubtful } else { Delivery::Certain })
-    }
-
-    /// Forces the edits, discards them one by one, or dismisses them all.
-    pub(super) async fn decide(
-        self,
-        site: &Site<'_>,
-        agreement: &Agreement,
-        documents: &mut Documents,
-        (space, draws): (usize, &mut Draws),
-    ) -> Result<(), Halt> {
-        let (holders, choice) =
-            (BTreeSet::from_iter(self.0.values().flatten().map(|clash| clash.holder)), draws.below(3));
-        for host in holders {
-            if choice == 0 {
-                self.0.keys().for_each(|name| documents.release(space, name));
-                site.attempt_in(host, space, &["readmit", "--all", "--force"]).await?;
-                documents.accept(site, agreement, space, &self.0.keys().cloned().collect()).await?;
-            } else if choice == 1 {
-                let listed = site.run_in(host, space, &["quarantine", "--output", "json"]).await?;
-                if let Ok((name, change)) = site
-                    .capture(&listed, "items[0].doc")
-                    .and_then(|name| Ok((name, site.capture(&listed, "items[0].change")?)))
-                {
-                    site.attempt_in(host, space, &["readmit", &name, &change, "--discard"]).await?;
-                    // The later edits of the document may apply now.
-                    documents.release(space, &name);
-                    site.attempt_in(host, space, &["readmit", "--prefix", &name]).await?;
-                    documents.accept(site, agreement, space, &[name].into()).await?;
-                }
-            }
-            dismiss(site, agreement, (host, space), "hidden-changes").await?;
-        }
-        documents.check(site, agreement, (space, 0), "`dismiss hidden-changes`").await.map(drop)
-    }
-}
-
-async fn dismiss(site: &Site<'_>, agreement: &Agreement, at: (usize, usize), code: &str) -> Result<(), Halt> {
     let command = ["dismiss", code, "--admin-key", &site.secrets.admin_key];
-    if code == "hidden-changes" {
-        agreement.accept_hidden();
-    }
-    agreement.amend(site, at, &command, Needs::Nothing).await.map(drop)
+    agreement.amend(site, (node, space), &command, Needs::Nothing).await.map(drop)
 }
 
 /// Resolves every conflict of a space in favour of the value that is shown, which must not change it.
@@ -183,12 +114,17 @@ pub(super) async fn resolve_all(
     let listing = reading::list(site, host, space, "").await?;
     for document in listing.contents().into_keys() {
         let shown = listing.value(&document).map(traffic::numbers).unwrap_or_default();
-        let conflicts = client.conflicts(name, &document).await.map(|list| list.items).unwrap_or_default();
+        let conflicts = reading::unless_absent(client.conflicts(name, &document).await)?
+            .map(|list| list.items)
+            .unwrap_or_default();
         for conflict in conflicts.iter().rev() {
             let values = conflict.values.iter().filter_map(|value| value.value.as_ref());
             agreement.give_up(values.flat_map(traffic::numbers).filter(|number| !shown.contains(number)));
             // An expiring document can be gone by now.
-            site.attempt_in(host, space, &["resolve", &document, &conflict.pointer]).await?;
+            let output = site.attempt_in(host, space, &["resolve", &document, &conflict.pointer]).await?;
+            if output.succeeded_or(&[Exit::NotFound])?.is_success() {
+                agreement.count(Outcome::ConflictResolved);
+            }
             documents.resolved(&(space, document.clone()));
         }
     }

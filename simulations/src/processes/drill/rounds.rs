@@ -5,9 +5,10 @@
 
 use super::plan::Upgrade;
 use crate::scenario::drill::Kind::{
-    Batch, Edit, Import, Inc, Insert, Patch, Put, Resolve, Revert, Rm, Set, Splice, Undo,
+    Batch, Edit, Import, Inc, Insert, Patch, Put, Resolve, Revert, RevertPrefix, Rm, Set, SetAlways, Splice,
+    Undo,
 };
-use crate::scenario::drill::{DOCUMENTS, Kind, Rules, State, Step};
+use crate::scenario::drill::{Arrival, DOCUMENTS, Kind, Rules, State, Step};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::{Scenario, Span};
 use crate::world::chance::{Chance, Draws, Purpose};
@@ -16,13 +17,14 @@ use crate::world::chance::{Chance, Draws, Purpose};
 const STREAM: u64 = 1 << 42;
 
 /// The sets of writes from which a round draws.
-const MIXES: [&[Kind]; 7] = [
+const MIXES: [&[Kind]; 8] = [
     &[Inc, Inc, Rm],
+    &[Inc, Inc, Patch, Undo],
     &[Inc, Batch, Undo, Undo],
     &[Inc, Set, Patch, Undo],
-    &[Set, Set, Set, Undo],
+    &[Set, Set, Set, SetAlways, Undo],
     &[Insert, Insert, Patch, Splice, Undo],
-    &[Put, Import, Rm, Insert, Undo, Revert],
+    &[Put, Import, Rm, Insert, Undo, Revert, RevertPrefix],
     &[Put, Set, Patch, Edit, Edit, Inc, Insert, Splice, Rm, Batch, Import, Resolve, Undo, Revert],
 ];
 
@@ -30,7 +32,7 @@ const MIXES: [&[Kind]; 7] = [
 const OLD_MIX: &[Kind] = &[Put, Set, Patch, Edit, Insert, Splice, Batch];
 
 /// Other actions, which a round takes before or during its partition.
-const OTHERS: [Kind; 16] = [
+const OTHERS: [Kind; 17] = [
     Kind::Revoke,
     Kind::Revoke,
     Kind::Reissue,
@@ -40,6 +42,7 @@ const OTHERS: [Kind; 16] = [
     Kind::WriteOff,
     Kind::Invite,
     Kind::Expire,
+    Kind::RetentionOff,
     Kind::Erase,
     Kind::Erase,
     Kind::Leave,
@@ -48,6 +51,9 @@ const OTHERS: [Kind; 16] = [
     Kind::Renew,
     Kind::UndoAuthor,
 ];
+
+const ARRIVALS: [Arrival; 6] =
+    [Arrival::Nothing, Arrival::Write, Arrival::Write, Arrival::Confirm, Arrival::Wait, Arrival::Leave];
 
 /// Draws of an action's hosts before it is left out.
 const ATTEMPTS_MAX: usize = 20;
@@ -81,7 +87,13 @@ pub(super) fn add(
     let (hosts, hubs) =
         (behind_nat.len(), Vec::from_iter((0..behind_nat.len()).filter(|host| !behind_nat[*host])));
     let spaces = 1 + if extensions.sites { hosts - hubs.len() } else { 0 };
-    let (draws, at) = (Chance::new(seed).stream(Purpose::Fault, STREAM, 0), scenario.duration);
+    let draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
+    // Rounds run beside the workload, if there is one.
+    let at = if scenario.workload.rate > 0.0 {
+        steps.last().map_or(Span(0), |last| last.at)
+    } else {
+        scenario.duration
+    };
     let mut rounds = Rounds {
         steps,
         rules,
@@ -121,12 +133,15 @@ impl Rounds<'_> {
             State::Empty,
         ]);
         let (state, on) = (if is_mixed { State::Apart } else { state }, self.pick(&all));
-        let is_long = !is_mixed && self.draws.below(3) == 0;
+        let is_long = !is_mixed && self.draws.below(2) == 0;
         if state == State::Restored {
             self.push(Kind::Backup, &[on]);
         }
         if is_long {
-            self.push(Kind::Expire, &self.hubs.clone());
+            // An isolated keeper prunes by itself, so that few of its edits return one by one.
+            let spared = Some(on).filter(|_| self.draws.below(4) > 0);
+            let keepers = Vec::from_iter(self.hubs.iter().copied().filter(|hub| Some(*hub) != spared));
+            self.push_with(Kind::Expire, &keepers, |step| Step { with: spared, ..step });
             self.push(Kind::Renew, &all);
         }
         self.write(mix, &all, 5);
@@ -143,7 +158,10 @@ impl Rounds<'_> {
         let (isolated, main): (Vec<usize>, Vec<usize>) =
             all.iter().partition(|host| **host == on || Some(**host) == with);
         self.write(mix, &main, 2);
-        self.write(mix, &isolated, 3);
+        self.write(mix, &isolated, 4);
+        if mix.contains(&Undo) {
+            self.push(Undo, &isolated);
+        }
         if !is_mixed && self.draws.below(3) > 0 {
             let (kind, side) = (self.pick(&OTHERS), self.pick(&[&isolated, &isolated, &main]));
             let by = self.pick(side);
@@ -160,7 +178,13 @@ impl Rounds<'_> {
         if is_long {
             self.push(Kind::Outlast, &all);
         }
-        self.push(Kind::Heal, &all);
+        let then = match is_mixed {
+            true => Arrival::Nothing,
+            false => self.pick(&ARRIVALS),
+        };
+        self.push_with(Kind::Heal, &all, |step| Step { then, ..step });
+        // The edits that have just returned must be as good as any others.
+        self.write(mix, &all, 1);
         self.replace_stolen();
     }
 

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
+use starling_api::ExitCode as Exit;
 use starling_api::command::quote;
 use starling_api::status::Warning;
 use tokio::process::{Child, Command};
@@ -259,6 +260,15 @@ impl<'a> Site<'a> {
         Ok(help.is_success() && help.stdout.contains(word))
     }
 
+    /// Returns a time that is later than every change so far, and earlier than the next.
+    pub(super) async fn mark_time(&self) -> Result<String, Halt> {
+        const COMMAND: &str = "date -u +%Y-%m-%dT%H:%M:%SZ && sleep 1";
+        let output = Command::new("sh").args(["-c", COMMAND]).output().await?;
+        let time = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        self.script.borrow_mut().capture(&time, COMMAND);
+        Ok(time)
+    }
+
     /// The key of a running host.
     pub(super) async fn key(&self, node: usize) -> Result<String, ProcessError> {
         let key = self.fleet.client(node).status().await?.key;
@@ -434,6 +444,11 @@ impl Output {
     pub(super) fn failure(&self) -> String {
         let error: Vec<&str> = self.stderr.lines().map(str::trim).collect();
         format!("`starling {}` failed: {}", self.line, error.join("; "))
+    }
+
+    /// Ends the drill unless the command succeeded, or failed in one of these ways.
+    pub(super) fn succeeded_or(self, allowed: &[Exit]) -> Result<Self, Halt> {
+        if allowed.iter().any(|exit| self.code == Some(*exit as i32)) { Ok(self) } else { self.succeeded() }
     }
 
     pub(super) fn succeeded(self) -> Result<Self, Halt> {

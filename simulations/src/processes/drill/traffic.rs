@@ -8,11 +8,13 @@ use std::time::Duration;
 use serde_json::Value;
 use starling_api::client::WriteOptions;
 use starling_api::document::ListQuery;
+use starling_api::evidence::QuarantineItem;
 use starling_api::member::{Nodes, Wait};
 use starling_api::{Client, Heads};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
+use super::effects::Outcome;
 use super::ledger::Shared;
 use super::script::Script;
 use super::site::Site;
@@ -26,6 +28,8 @@ use crate::world::queue::Time;
 
 /// The pause between two readings of a process. It is also the resolution of the charts.
 pub(super) const INTERVAL: Duration = Duration::from_millis(400);
+/// The prefix of the documents that are written once.
+pub(super) const SALES: &str = "sales/";
 /// A write that no other node confirms in this time counts as unconfirmed.
 const CONFIRM_TIMEOUT_MS: u64 = 3_000;
 
@@ -41,7 +45,8 @@ pub(super) async fn play(
     for (at, action) in schedule {
         clock.sleep_until(at).await;
         match action {
-            Action::Write(write) if ledger.borrow().hosts[write.node].is_in_maintenance => {}
+            Action::Write(write)
+                if ledger.borrow().is_paused || ledger.borrow().hosts[write.node].is_in_maintenance => {}
             Action::Write(write) => {
                 let (bytes, names) = (ledger.borrow().value_bytes, &ledger.borrow().names.clone());
                 let pointer = if let PlannedEdit::Map(field) = write.what {
@@ -82,7 +87,7 @@ async fn edit(ledger: Shared, client: Rc<Client>, write: PlannedWrite) {
 pub(super) async fn create(ledger: &Shared, node: usize, site: &Site<'_>) {
     let client = &site.fleet.client(node);
     let number = ledger.borrow_mut().next_number();
-    let (document, value) = (format!("sales/{number}"), format!(r#"{{"sale":"w{number}-"}}"#));
+    let (document, value) = (format!("{SALES}{number}"), format!(r#"{{"sale":"w{number}-"}}"#));
     ledger.borrow_mut().begin(number, node, document.clone(), None);
     site.log(&["on", site.fleet.name(node), "put", &document, &value, "--space", SPACE]);
     if client.put(SPACE, &document, value, &WriteOptions::default()).await.is_ok() {
@@ -97,6 +102,9 @@ async fn confirm(ledger: &Shared, client: &Client, number: u64, document: String
     let wait = Wait { doc: Some(document), nodes: Nodes::AtLeast(2), timeout_ms: CONFIRM_TIMEOUT_MS };
     let is_confirmed = client.wait(SPACE, &wait).await.is_ok_and(|waited| waited.holders.len() >= 2);
     ledger.borrow_mut().writes.entry(number).and_modify(|write| write.is_confirmed = is_confirmed);
+    if is_confirmed {
+        ledger.borrow_mut().effects.outcome(Outcome::WriteConfirmed);
+    }
 }
 
 /// Records which of the scenario's nodes answer, until the run ends.
@@ -118,7 +126,12 @@ pub(super) async fn observe(ledger: Shared, node: usize, client: Rc<Client>) {
     loop {
         let (began, generation) = (clock.now(), ledger.borrow().hosts[node].generation);
         let view = read(&client, &mut documents).await;
+        let has_overdue = ledger.borrow().has_short_grace;
+        let hidden = if has_overdue { super::reading::quarantined(&client, SPACE).await.ok() } else { None };
         if ledger.borrow().hosts[node].generation == generation {
+            if let Some(hidden) = hidden {
+                ledger.borrow_mut().list(node, hidden.iter().flat_map(listed).collect());
+            }
             match view {
                 Ok(Some(view)) => ledger.borrow_mut().observe(node, view, began),
                 Ok(None) => {}
@@ -164,4 +177,10 @@ pub(super) fn numbers(value: &Value) -> Vec<u64> {
         Value::Object(members) => members.values().flat_map(numbers).collect(),
         _ => Vec::new(),
     }
+}
+
+/// The writes whose values an overdue edit holds. Its description goes on to the present values that it clashes with.
+pub(super) fn listed(item: &QuarantineItem) -> Vec<u64> {
+    let own = item.reason.split(", but ").next().unwrap_or_default();
+    own.split('"').flat_map(|text| numbers(&text.into())).collect()
 }

@@ -33,12 +33,22 @@ impl<'a> Writer<'a> {
         Self { step, name, present, number, draws: step.draws() }
     }
 
+    /// The step's kind, or the one that runs instead because the document lacks what it needs.
+    pub(super) fn kind(&self) -> Kind {
+        match self.step.kind {
+            Kind::Insert if !self.has(Place::List) => Kind::Set,
+            Kind::Splice if !self.has(Place::Text) => Kind::Set,
+            Kind::Resolve | Kind::Patch | Kind::Edit if self.present.is_none() => Kind::Put,
+            kind => kind,
+        }
+    }
+
     pub(super) async fn run(mut self, site: &mut Site<'_>) -> Result<Written, Halt> {
         let name = self.name;
         match self.step.kind {
             Kind::Inc => self.increment(site).await,
             Kind::Insert if self.has(Place::List) => {
-                let atom = if self.draws.below(3) == 0 { self.token() } else { Atom::Word("tea".into()) };
+                let atom = if self.draws.below(2) == 0 { self.token() } else { Atom::Word("tea".into()) };
                 let command = ["insert", name, "/list/-", &json!(atom.to_string()).to_string()];
                 self.single(site, &command, Edit::Add(Place::List, atom)).await
             }
@@ -53,6 +63,11 @@ impl<'a> Writer<'a> {
                 let place =
                     [Place::Counter, Place::Flag, Place::Flag, Place::Name][self.draws.below(4) as usize];
                 self.set(site, "set", place).await
+            }
+            Kind::SetAlways => {
+                let word = self.present.and_then(|value| value["flag"].as_str()).unwrap_or("on");
+                let command = ["set", name, "/flag", &json!(word).to_string(), "--always"];
+                self.single(site, &command, Edit::Always(Place::Flag, Atom::Word(word.into()))).await
             }
             Kind::Resolve if self.present.is_some() => self.set(site, "resolve", Place::Name).await,
             Kind::Patch if self.present.is_some() => self.patch(site).await,

@@ -1,6 +1,6 @@
 //! The documents that a drill writes, reduced to what its checks compare.
 //!
-//! Order does not count, and neither does the difference between an empty value and an absent one.
+//! An empty value equals an absent one. `order` checks the order of elements.
 
 use std::fmt;
 
@@ -136,7 +136,8 @@ impl fmt::Display for Content {
     }
 }
 
-fn atoms(value: &Value) -> Vec<Atom> {
+/// The atoms of a value, in its order.
+pub(super) fn atoms(value: &Value) -> Vec<Atom> {
     match value {
         // Concurrent rewrites of a text can remove the space between two words.
         Value::String(text) => {

@@ -8,14 +8,6 @@ use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
 use crate::properties::recovery::KEPT;
 use crate::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
 
-/// The fate of one side's operations that the other side lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Delivery {
-    Certain,
-    /// They are in quarantine, or their only host is gone. Any of them may have been applied.
-    Doubtful,
-}
-
 /// The state that every member shows after the heal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Evidence {
@@ -33,13 +25,14 @@ struct Bounds {
 }
 
 impl Log {
-    /// Returns the merged version, and each violated property with a description.
+    /// Returns the merged version, and each violated property with a description. The `excused` operations need not
+    /// have been applied: they are in quarantine, or a person has overruled them.
     pub(crate) fn merge(
         &mut self,
-        sides: [(&Version, Delivery); 2],
+        [one, other]: [&Version; 2],
+        excused: &BTreeSet<usize>,
         evidence: &Evidence,
     ) -> (Version, Vec<(u32, String)>) {
-        let [(one, _), (other, _)] = sides;
         let own = [(one, other), (other, one)].map(|(this, that)| {
             Vec::from_iter(this.seen.difference(&that.seen).map(|number| &self.0[*number]))
         });
@@ -49,11 +42,10 @@ impl Log {
             if own[0].is_empty() { other.exists } else { one.exists || !own[1].is_empty() && other.exists };
         let mut merged = Version { seen: &one.seen | &other.seen, items: Vec::from_iter(items), exists };
 
-        let doubted = [0, 1].map(|side| sides[side].1 == Delivery::Doubtful && !own[side].is_empty());
-        let bounds = bounds(&merged, &own, doubted);
+        let bounds = bounds(&merged, &own, excused.iter().map(|number| &self.0[*number]));
         let mut faults =
             [counter_fault(&bounds, evidence), lost(&bounds, evidence), surplus(&bounds, evidence)];
-        let is_open = doubted.contains(&true) || exists && !bounds.contested.is_empty();
+        let is_open = !excused.is_empty() || exists && !bounds.contested.is_empty();
         if !is_open && exists != evidence.shown.is_some() && faults.iter().all(Option::is_none) {
             faults[0] = Some(match exists {
                 true => (KEPT, "is gone, although nobody deleted it".to_owned()),
@@ -68,7 +60,11 @@ impl Log {
     }
 }
 
-fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> Bounds {
+fn bounds<'a>(
+    merged: &Version,
+    own: &[Vec<&'a Operation>; 2],
+    excused: impl Iterator<Item = &'a Operation>,
+) -> Bounds {
     let all = || own.iter().flatten();
     let is_concurrent = own.iter().all(|operations| !operations.is_empty());
     let has = |effect: Effect| is_concurrent && all().any(|operation| operation.effect == effect);
@@ -84,18 +80,17 @@ fn bounds(merged: &Version, own: &[Vec<&Operation>; 2], doubted: [bool; 2]) -> B
     };
     let contested = BTreeSet::from_iter(Place::ALL.into_iter().filter(is_contested));
 
-    let mut optional = BTreeSet::new();
-    for (operations, is_doubted) in own.iter().zip(doubted) {
-        for operation in operations {
-            if is_doubted || has(Effect::Observed) && operation.effect == Effect::Observed {
-                optional.extend(operation.added.iter().chain(&operation.removed));
-            } else if is_concurrent && operation.effect == Effect::Delete {
-                // A document that was deleted and edited survives, with values that the deletion had seen.
-                optional.extend(&operation.removed);
-            } else if has(Effect::Observed) || is_concurrent && all().any(resets_counter) {
-                // A revert, or the undo of a write, sets a counter, although the drill records only the difference.
-                optional.extend(operation.removed.iter().filter(|item| item.place == Place::Counter));
-            }
+    let mut optional =
+        BTreeSet::from_iter(excused.flat_map(|operation| operation.added.iter().chain(&operation.removed)));
+    for operation in all() {
+        if has(Effect::Observed) && operation.effect == Effect::Observed {
+            optional.extend(operation.added.iter().chain(&operation.removed));
+        } else if is_concurrent && operation.effect == Effect::Delete {
+            // A document that was deleted and edited survives, with values that the deletion had seen.
+            optional.extend(&operation.removed);
+        } else if has(Effect::Observed) || is_concurrent && all().any(resets_counter) {
+            // A revert, or the undo of a write, sets a counter, although the drill records only the difference.
+            optional.extend(operation.removed.iter().filter(|item| item.place == Place::Counter));
         }
     }
     // A value that one side has put back is still the value that the other side knowingly replaced. It was put back

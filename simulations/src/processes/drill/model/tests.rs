@@ -26,13 +26,13 @@ fn after(log: &mut Log, mut version: Version, edits: &[Edit]) -> Version {
 }
 
 /// The properties that a merge violates if it shows `shown` (null if absent) and lists `conflicts`.
-fn judge(edits: [&[Edit]; 3], first: Delivery, shown: &Value, conflicts: &[(&str, Value)]) -> Vec<u32> {
+fn judge(edits: [&[Edit]; 3], excused: &[usize], shown: &Value, conflicts: &[(&str, Value)]) -> Vec<u32> {
     let mut log = Log::default();
     let start = after(&mut log, Version::default(), edits[0]);
     let [one, other] = [edits[1], edits[2]].map(|edits| after(&mut log, start.clone(), edits));
     let conflicts = conflicts.iter().map(|(at, value)| ((*at).to_owned(), Content::at(at, value))).collect();
     let evidence = Evidence { shown: shown.is_object().then(|| Content::of(shown)), conflicts };
-    let (merged, faults) = log.merge([(&one, first), (&other, Delivery::Certain)], &evidence);
+    let (merged, faults) = log.merge([&one, &other], &excused.iter().copied().collect(), &evidence);
     assert_eq!(merged.content(), evidence.shown, "the drill goes on from what it was shown");
     faults.into_iter().map(|(property, _)| property).collect()
 }
@@ -40,10 +40,10 @@ fn judge(edits: [&[Edit]; 3], first: Delivery, shown: &Value, conflicts: &[(&str
 #[test]
 fn counters_add_up_also_after_a_deletion() {
     let edits: [&[Edit]; 3] = [&[inc(40), Edit::Delete], &[inc(5)], &[inc(2)]];
-    let count = |count: i64| judge(edits, Delivery::Certain, &json!({ "count": count }), &[]);
+    let count = |count: i64| judge(edits, &[], &json!({ "count": count }), &[]);
     assert_eq!([count(7), count(5), count(47)], [vec![], vec![31], vec![31]]);
     let excuse = [("/count", json!(2))];
-    assert_eq!(judge(edits, Delivery::Certain, &json!({ "count": 5 }), &excuse), [31]);
+    assert_eq!(judge(edits, &[], &json!({ "count": 5 }), &excuse), [31]);
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn equal_elements_each_count_once() {
     let list = |length: usize| {
         judge(
             [&[name(1)], &[tea()], &[tea()]],
-            Delivery::Certain,
+            &[],
             &json!({ "name": "value-00001", "list": vec!["tea"; length] }),
             &[],
         )
@@ -69,9 +69,8 @@ fn an_element_that_an_undo_put_back_may_be_replaced_by_the_other_side() {
     let replaced = after(&mut log, start, &[set(Place::List, Atom::token(2))]);
     let shown = Some(Content::of(&json!({ "list": ["value-00002"] })));
     let evidence = Evidence { shown, conflicts: Vec::new() };
-    let faults = [undone, written_again].map(|side| {
-        log.merge([(&side, Delivery::Certain), (&replaced, Delivery::Certain)], &evidence).1.len()
-    });
+    let faults = [undone, written_again]
+        .map(|side| log.merge([&side, &replaced], &BTreeSet::new(), &evidence).1.len());
     assert_eq!(faults, [0, 1]);
 }
 
@@ -79,20 +78,20 @@ fn an_element_that_an_undo_put_back_may_be_replaced_by_the_other_side() {
 fn the_loser_of_a_conflict_is_listed_or_in_quarantine() {
     let (edits, shown): ([&[Edit]; 3], _) =
         ([&[name(1)], &[name(2)], &[name(3)]], json!({ "name": "value-00003" }));
-    assert_eq!(judge(edits, Delivery::Certain, &shown, &[("/name", json!("value-00002"))]), [0; 0]);
-    assert_eq!(judge(edits, Delivery::Doubtful, &shown, &[]), [0; 0]);
-    assert_eq!(judge(edits, Delivery::Certain, &shown, &[]), [25]);
-    assert_eq!(judge(edits, Delivery::Doubtful, &json!({ "name": "value-00002" }), &[]), [25]);
+    assert_eq!(judge(edits, &[], &shown, &[("/name", json!("value-00002"))]), [0; 0]);
+    assert_eq!(judge(edits, &[1], &shown, &[]), [0; 0]);
+    assert_eq!(judge(edits, &[], &shown, &[]), [25]);
+    assert_eq!(judge(edits, &[1], &json!({ "name": "value-00002" }), &[]), [25]);
 }
 
 #[test]
 fn a_deleted_document_returns_only_with_a_concurrent_edit() {
     let old = json!({ "name": "value-00001" });
-    assert_eq!(judge([&[name(1)], &[], &[Edit::Delete]], Delivery::Certain, &old, &[]), [29]);
-    assert_eq!(judge([&[name(1)], &[], &[Edit::Delete]], Delivery::Certain, &json!({}), &[]), [29]);
+    assert_eq!(judge([&[name(1)], &[], &[Edit::Delete]], &[], &old, &[]), [29]);
+    assert_eq!(judge([&[name(1)], &[], &[Edit::Delete]], &[], &json!({}), &[]), [29]);
     let edits: [&[Edit]; 3] = [&[name(1)], &[inc(1)], &[Edit::Delete]];
-    assert_eq!(judge(edits, Delivery::Certain, &json!({ "name": "value-00001", "count": 1 }), &[]), [0; 0]);
-    assert_eq!(judge(edits, Delivery::Certain, &Value::Null, &[]), [31]);
+    assert_eq!(judge(edits, &[], &json!({ "name": "value-00001", "count": 1 }), &[]), [0; 0]);
+    assert_eq!(judge(edits, &[], &Value::Null, &[]), [31]);
 }
 
 #[test]
@@ -127,6 +126,45 @@ fn different_undos_add_up_and_the_same_undo_counts_once() {
         });
         let evidence =
             Evidence { shown: Some(Content::of(&json!({ "count": count }))), conflicts: Vec::new() };
-        assert_eq!(log.merge(sides.each_ref().map(|side| (side, Delivery::Certain)), &evidence).1, []);
+        assert_eq!(log.merge(sides.each_ref(), &BTreeSet::new(), &evidence).1, []);
     }
+}
+
+#[test]
+fn a_listed_edit_excuses_no_other() {
+    let edits: [&[Edit]; 3] = [&[name(1)], &[name(2), inc(5)], &[name(3)]];
+    let count = |count: i64| judge(edits, &[1], &json!({ "name": "value-00003", "count": count }), &[]);
+    assert_eq!([count(5), count(0)], [vec![], vec![31]]);
+}
+
+#[test]
+fn only_an_edit_that_meets_a_replacement_needs_a_person_or_is_overwritten() {
+    let mut log = Log::default();
+    let start = after(&mut log, Version::default(), &[name(1)]);
+    after(&mut log, start.clone(), &[inc(7), name(2)]);
+    let mut away = after(&mut log, start, &[name(3), inc(2)]);
+    assert_eq!([3, 4].map(|number| log.is_harmless(number, &(1..=4).collect())), [false, true]);
+    log.undo(&mut away, 4);
+    assert_eq!(log.overwritten(&(3..=5).collect(), &(1..=5).collect()), [2].into());
+}
+
+#[test]
+fn only_the_appends_of_one_host_have_an_order() {
+    let mut log = Log::default();
+    after(&mut log, Version::default(), &[1, 2].map(|number| Edit::Add(Place::List, Atom::token(number))));
+    assert_eq!(log.check_order(&json!({ "list": ["value-00001", "value-00002"] }), |_| Some(0)), Ok(1));
+    let reversed = json!({ "list": ["value-00002", "value-00001"] });
+    assert!(log.check_order(&reversed, |_| Some(0)).is_err());
+    assert_eq!(log.check_order(&reversed, Some), Ok(0));
+}
+
+#[test]
+fn an_undo_with_an_open_result_still_has_limits() {
+    let mut log = Log::default();
+    let version = after(&mut log, Version::default(), &[name(1), inc(9), inc(5)]);
+    let is_wrong = |name: &str, count: i64| {
+        log.undo_fault(&version, 2, Some(&Content::of(&json!({ "name": name, "count": count })))).is_some()
+    };
+    assert_eq!([14, 9, 4].map(|count| is_wrong("value-00001", count)), [false, false, true]);
+    assert!(is_wrong("", 9));
 }

@@ -1,10 +1,68 @@
 //! The result of an undo, by `docs/operate/inspecting.md` and `docs/reference/limits.md`.
 
-use super::{Atom, Effect, Item, Log, Operation, Place, Version};
+use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
 
 impl Log {
+    /// Returns true if an undo has reversed all of `target`, so that another changes nothing.
+    pub(crate) fn is_undone(&self, version: &Version, target: usize) -> bool {
+        version.seen.iter().any(|number| self.0[*number].undoes == Some(target))
+    }
+
+    /// Judges an undo whose result is open. It may change only the fields of `target`, remove only what that added, and
+    /// bring back only what that replaced or hid.
+    pub(crate) fn undo_fault(
+        &self,
+        version: &Version,
+        target: usize,
+        shown: Option<&Content>,
+    ) -> Option<String> {
+        let undone = &self.0[target];
+        let [before, after] = [version.content(), shown.cloned()].map(Option::unwrap_or_default);
+        let unaware = |number: &&usize| {
+            **number != target && !undone.past.contains(number) && !self.0[**number].past.contains(&target)
+        };
+        let concurrent = Vec::from_iter(version.seen.iter().filter(unaware).map(|number| &self.0[*number]));
+        // Without the edit, a concurrent deletion takes effect.
+        let is_whole = undone.has_created
+            || concurrent
+                .iter()
+                .chain([&undone])
+                .any(|one| matches!(one.effect, Effect::Delete | Effect::Observed));
+        let is_contested = |place| {
+            concurrent
+                .iter()
+                .any(|other| other.effect != Effect::Add && (is_whole || other.places.contains(&place)))
+        };
+        let has = |items: &[Item], atom: &Atom| items.iter().any(|item| item.atom == *atom);
+        let is_allowed = |(place, atom): &&(Place, Atom)| {
+            if !is_whole && !undone.places.contains(place) {
+                false
+            } else if is_contested(*place) {
+                true
+            } else if *place == Place::Counter {
+                let sum = |items: &[Item]| items.iter().map(|item| item.atom.amount()).sum::<i64>();
+                after.counter() - before.counter() == sum(&undone.removed) - sum(&undone.added)
+            } else if after.count(*place, atom) < before.count(*place, atom) {
+                has(&undone.added, atom)
+            } else {
+                has(&undone.removed, atom) || concurrent.iter().any(|other| has(&other.added, atom))
+            }
+        };
+        let differs =
+            |(place, atom): &&(Place, Atom)| before.count(*place, atom) != after.count(*place, atom);
+        let (place, _) =
+            before.0.iter().chain(&after.0).filter(differs).find(|changed| !is_allowed(changed))?;
+        Some(format!(
+            "shows {after} after `undo`, which cannot have made that {} of {before}",
+            place.pointer()
+        ))
+    }
+
     /// Records an undo of `target`. Returns false, and records nothing, if the manual leaves its result open.
     pub(crate) fn undo(&mut self, version: &mut Version, target: usize) -> bool {
+        if self.is_undone(version, target) {
+            return true;
+        }
         let undone = self.0[target].clone();
         let others = version.seen.iter().filter(|number| **number != target && !undone.past.contains(number));
         let later = Vec::from_iter(others.map(|number| &self.0[*number]));
@@ -17,9 +75,6 @@ impl Log {
         };
         if undone.effect == Effect::Observed || later.iter().any(hides_history) {
             return false;
-        }
-        if later.iter().any(|other| other.undoes == Some(target)) {
-            return true;
         }
         let inverse = match undone.effect {
             Effect::Delete if later.is_empty() => Some((Effect::Replace, Vec::new(), atoms(&undone.removed))),

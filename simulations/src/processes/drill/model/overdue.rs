@@ -1,0 +1,68 @@
+//! The rules for overdue edits, by `docs/operate/retention.md`.
+//!
+//! `apart` is the set of operations that the two sides of a partition made.
+
+use std::collections::BTreeSet;
+
+use super::{Effect, Log, Operation, Place};
+
+impl Operation {
+    /// Returns true if it may have changed every field.
+    fn is_whole(&self) -> bool {
+        matches!(self.effect, Effect::Delete | Effect::Observed) || self.has_created
+    }
+
+    fn meets(&self, other: &Self) -> bool {
+        self.is_whole() || other.is_whole() || !self.places.is_disjoint(&other.places)
+    }
+}
+
+impl Log {
+    /// Each undo with the operation that it reverses, if both are among `apart`.
+    pub(crate) fn undos(&self, apart: &BTreeSet<usize>) -> Vec<[usize; 2]> {
+        let pair =
+            |undo: &usize| Some([self.0[*undo].undoes.filter(|target| apart.contains(target))?, *undo]);
+        apart.iter().filter_map(pair).collect()
+    }
+
+    /// The replacements that were undone, with their undos. Where they clash, both return as empty changes.
+    pub(crate) fn cancelled(&self, apart: &BTreeSet<usize>) -> BTreeSet<usize> {
+        self.undos(apart)
+            .into_iter()
+            .filter(|[target, _]| self.0[*target].effect != Effect::Add)
+            .flatten()
+            .collect()
+    }
+
+    /// Returns true if nothing among `apart` can clash with an operation, so that it needs no person.
+    pub(crate) fn is_harmless(&self, number: usize, apart: &BTreeSet<usize>) -> bool {
+        let operation = &self.0[number];
+        let only_adds =
+            |one: &Operation| one.effect == Effect::Add && !one.is_whole() && one.undoes.is_none();
+        let others = apart.iter().filter(|other| **other != number).map(|other| &self.0[*other]);
+        let mut met = others.filter(|other| other.meets(operation));
+        // Another node may have made the same undo.
+        operation.undoes.is_none()
+            && !operation.is_whole()
+            && met.all(|other| only_adds(operation) && only_adds(other))
+    }
+
+    /// The operations whose values `--force` may replace. An addition and its undo replace nothing.
+    pub(crate) fn overwritten(&self, forced: &BTreeSet<usize>, apart: &BTreeSet<usize>) -> BTreeSet<usize> {
+        let replaces =
+            |number: &&usize| self.0[self.0[**number].undoes.unwrap_or(**number)].effect != Effect::Add;
+        let replacing = Vec::from_iter(forced.iter().filter(replaces).map(|number| &self.0[*number]));
+        apart
+            .difference(forced)
+            .copied()
+            .filter(|other| replacing.iter().any(|one| one.meets(&self.0[*other])))
+            .collect()
+    }
+
+    /// Returns true if one of the operations has replaced or removed something in a field.
+    pub(crate) fn replaces(&self, operations: &BTreeSet<usize>, place: Place) -> bool {
+        let replaces =
+            |one: &Operation| one.is_whole() || one.effect != Effect::Add && one.places.contains(&place);
+        operations.iter().any(|number| replaces(&self.0[*number]))
+    }
+}
