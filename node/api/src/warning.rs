@@ -247,7 +247,7 @@ warnings! {
          file, which needs free space for a copy of the remaining data.",
         "systemctl restart starling";
     NO_KEEPER "no-keeper"
-        "A space has a retention policy, but none of its keepers may still prune.",
+        "A space has a retention policy, but every keeper is removed or written off.",
         "Nothing is pruned and no document expires, so the store grows. No data is lost. An admin can name a \
          writer of the whole space with `starling space retention PERIOD --keeper MEMBER`.",
         "starling space retention";
