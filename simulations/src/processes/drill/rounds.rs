@@ -165,8 +165,10 @@ impl Rounds<'_> {
         if !is_mixed && self.draws.below(3) > 0 {
             let (kind, side) = (self.pick(&OTHERS), self.pick(&[&isolated, &isolated, &main]));
             let by = self.pick(side);
+            // Operators mostly act on the host that has gone missing.
+            let targets = if *side == main && self.draws.below(4) > 0 { &isolated } else { &all };
             match kind.uses_member() {
-                true => self.push_with(kind, &all, |step| Step {
+                true => self.push_with(kind, targets, |step| Step {
                     by,
                     on: if kind.has_host() { step.on } else { by },
                     ..step
