@@ -82,7 +82,7 @@ pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;
 pub use json::{Json, JsonError, JsonErrorKind};
 pub(crate) use linear::linear_value;
-pub(crate) use origin::{EditId, Origin};
+pub(crate) use origin::{EditId, Origin, repeated_by};
 pub use patch::{Patch, PatchError, PatchStep};
 pub use plain::PlainDocument;
 pub use pointer::{Pointer, PointerError};

@@ -8,9 +8,10 @@ use crate::charter::{
     AcceptBaseline, Accepted, Amendment, Drafts, Erasure, RetentionPolicy, Role, StatementKind,
     VerifiedStatement, covers,
 };
+use crate::document::repeated_by;
 use crate::exchange::Signed;
+use crate::history::Stream;
 use crate::history::{Frontier, ItemKey, Source};
-use crate::history::{Stream, originals};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::retention::Header;
 use crate::retention::{check_rewrite, original_entry};
@@ -160,15 +161,13 @@ impl Planner<'_> {
         Ok(Plan { drafts: drafts.finish(), erased: names, ..plan })
     }
 
-    /// The changes that a document's shown changes wrote again.
+    /// The changes that a document's shown changes wrote again, and their undos.
     fn repeated(&self, name: &DocumentName) -> Result<Vec<ChangeHash>, StoreError> {
         let source = Source { store: self.store, space: self.index, name };
         let (mut stream, mut found) =
             (Stream::new(source, &source.pruned()?, &source.shown_frontier()?)?, Vec::new());
         while let Some(group) = stream.next_group()? {
-            found.extend(
-                group.iter().filter_map(|change| originals(change.chunk.message.as_deref()?)).flatten(),
-            );
+            found.extend(group.iter().flat_map(|change| repeated_by(&change.chunk)));
         }
         Ok(found)
     }

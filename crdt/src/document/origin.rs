@@ -8,8 +8,9 @@ use std::fmt;
 
 use minicbor::{Decode, Encode};
 
-use super::digest;
+use super::{Annotation, digest};
 use crate::chunk::ChangeChunk;
+use crate::codec::Signable;
 use crate::history::originals;
 use crate::id::ChangeHash;
 
@@ -47,6 +48,22 @@ impl EditId {
     pub(super) fn undo(self, earlier: u64) -> Self {
         Self(digest::fold(self.0, earlier))
     }
+
+    /// The hash that all complete undos of the same changes share. `None` for any other edit.
+    pub(crate) fn undo_hash(self, annotation: &Annotation) -> Option<ChangeHash> {
+        if annotation.undone.is_empty() || annotation.skipped.is_some() {
+            return None;
+        }
+        let numbers = annotation.undone.iter().flat_map(|range| [range.actor, range.first, range.last]);
+        Some(ChangeHash(numbers.fold(Signable::new("starling/undo").number(self.0), Signable::number).hash()))
+    }
+}
+
+/// The hashes that must outlast a change, so that its edit counts once: those of its originals, and that of its undo.
+pub(crate) fn repeated_by(change: &ChangeChunk) -> impl Iterator<Item = ChangeHash> + use<> {
+    let message = change.message.as_deref();
+    let undo = Origin::parse(message).and_then(|origin| origin.id.undo_hash(&Annotation::parse(message)));
+    message.and_then(originals).into_iter().flatten().chain(undo)
 }
 
 /// Formats the ID as a word of the merge tag.

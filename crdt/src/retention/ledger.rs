@@ -8,7 +8,8 @@ use minicbor::{Decode, Encode};
 
 use crate::chunk::{ChangeChunk, Serial};
 use crate::codec;
-use crate::history::{ItemKey, originals};
+use crate::document::repeated_by;
+use crate::history::ItemKey;
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::retention::{BlobId, ChangeId};
 
@@ -21,7 +22,7 @@ pub(crate) struct Ledger {
     serials: BTreeMap<(Actor, u64), u64>,
     /// For changes without a serial number, the last pruned sequence number of each item.
     items: BTreeMap<ItemKey, u64>,
-    /// The [`digest`] of each change that a pruned change wrote again.
+    /// The [`digest`] of each change that a pruned change wrote again, and of each pruned undo.
     repeated: BTreeSet<[u8; 16]>,
 }
 
@@ -81,8 +82,7 @@ impl Ledger {
             Some(serial) => Entry::Serials(chunk.actor, serial, 0),
             None => Entry::Item(ItemKey::of(name, chunk.actor), chunk.seq),
         });
-        let repeated = chunk.message.as_deref().and_then(originals).into_iter().flatten();
-        self.repeated.extend(repeated.map(|change| digest(name, change)));
+        self.repeated.extend(repeated_by(chunk).map(|change| digest(name, change)));
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {

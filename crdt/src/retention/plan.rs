@@ -238,9 +238,11 @@ impl Rules {
             || (!edit.is_replaced_base && self.baseline.ledger.contains(name, edit.id))
     }
 
-    /// Returns true if the edit of a change that no longer applies was written again elsewhere.
+    /// Returns true if the edit of a change that no longer applies was written again elsewhere, or is an undo that another
+    /// node has made too.
     fn is_repeated(&self, name: &DocumentName, edit: &OverdueRecord) -> bool {
-        [edit.change, edit.original()].into_iter().any(|change| {
+        let undo = edit.saved_edit().and_then(|edit| edit.id.undo_hash(&edit.annotation()));
+        [edit.change, edit.original()].into_iter().chain(undo).any(|change| {
             self.baseline.ledger.has_repeated(name, change) || self.erasures.has_repeated(name, change)
         })
     }

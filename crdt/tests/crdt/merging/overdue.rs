@@ -216,7 +216,7 @@ fn an_overdue_undo_is_not_added_to_the_same_undo_that_was_pruned() {
     fleet.run(0, "doc", "inc /n 5");
     fleet.wait_for_prune();
     fleet.heal();
-    assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc").len()), (counters("#15"), 1));
+    assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc").len()), (counters("#15"), 0));
 }
 
 #[test]

@@ -304,3 +304,32 @@ fn a_forced_edit_removes_no_later_addition_of_its_host() {
         assert_eq!(field(&fleet, name, "/k"), counters(cells[2]), "{cells:?}");
     }
 }
+
+#[test]
+fn an_undo_that_the_keeper_has_made_too_counts_once() {
+    // The shared edits, the keeper's, those of node 1, a field, its value, and the number of held edits.
+    let rows = rows(
+        r#"
+        inc /n 2 | undo 0; inc /n 7 | undo 0; inc /n 1 | /n | #18 | 0
+        rm /l/0 | undo 0 | undo 0 | /l | [{"id":1}] | 0
+        inc /new 2 | undo 0; inc /new 7 | undo 0 | /new | #7 | 0
+        inc /n 2; inc /n 2 | undo 0 | undo 1 | /n | #12 | 1"#,
+    );
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    for (name, cells) in &rows {
+        play(&mut fleet, 0, name, 100, START);
+        play(&mut fleet, 0, name, 0, cells[0]);
+    }
+    fleet.split();
+    for (name, cells) in &rows {
+        play(&mut fleet, 0, name, 200, cells[1]);
+        play(&mut fleet, 1, name, 300, cells[2]);
+    }
+    fleet.wait_for_prune();
+    fleet.stop_pruning();
+    fleet.heal();
+    for (name, cells) in &rows {
+        let found = [field(&fleet, name, cells[3]), fleet.quarantined(1, name).len().to_string()];
+        assert_eq!(found, [cells[4], cells[5]].map(counters), "{cells:?}");
+    }
+}
