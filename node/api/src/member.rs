@@ -290,7 +290,7 @@ pub struct FullWaited {
     /// Present if overdue edits on the node made the wait fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<crate::Problem>,
-    /// The node's position, for `since` in a later wait.
+    /// The position of the node's next commit, for `since` in a later wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
 }

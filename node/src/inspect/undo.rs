@@ -10,6 +10,7 @@ use starling_crdt::{
     document::{Annotation, Document, Edit, EditError, Json},
     id::{AuthorKey, ChangeHash, DocumentName},
     replica::{Condition, Write},
+    view::ChangeFilter,
 };
 
 use super::{
@@ -82,6 +83,9 @@ impl Inspector<'_> {
             filter.hashes =
                 self.heads(&document_name(name)?, &hashes)?.iter().map(ToString::to_string).collect();
         }
+        if after.is_none() {
+            self.check_none_overdue(request, &filter, own)?;
+        }
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         let documents = Documents {
             doc: doc.as_deref(),
@@ -121,6 +125,20 @@ impl Inspector<'_> {
             let (wanted, annotation, is_partial) = (undo.value, undo.annotation, undo.is_partial);
             Ok(Some(Target { heads, current, wanted, annotation, is_partial, ..target }))
         })
+    }
+
+    /// An undo cannot reverse an overdue edit, which would take effect later.
+    fn check_none_overdue(&self, request: &Undo, filter: &ChangeFilter, own: AuthorKey) -> Inspected<()> {
+        let names =
+            self.reader.matching_overdue(self.space, filter, own).map_err(|fault| load_problem(&fault))?;
+        let is_selected = |name: &&str| {
+            request.doc.as_deref().is_none_or(|doc| doc == *name)
+                && name.starts_with(request.prefix.as_deref().unwrap_or_default())
+        };
+        let Some(name) = names.iter().map(DocumentName::as_str).find(is_selected) else { return Ok(()) };
+        let detail = format!("a selected edit of {name:?} is overdue, so nothing was undone");
+        let hint = "`starling quarantine` lists such edits; readmit or discard them, and undo again";
+        Err(Box::new(Problem::new(Code::PreconditionFailed, detail).with_hint(hint)))
     }
 
     /// Plans a revert. `own` is this node's key.

@@ -81,7 +81,8 @@ impl Service {
             timeout: Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX),
         };
         let mut answer = wait_for(node, space, wait).await?;
-        answer.position = Some(read::position(node.reader())?.to_string());
+        let last = read::position(node.reader())?;
+        answer.position = Some(Position { commit: last.commit + 1, ..last }.to_string());
         Ok(answer)
     }
 }

@@ -96,6 +96,8 @@ impl Core {
         if let Some(id) = &request
             && let Some(first_reply) = self.request_ids.lookup(step, id)?
         {
+            let space = self.spaces.require_mut(write.space)?;
+            space.on_repeated_request(step, self.identity.key(), &write.document, &first_reply.written)?;
             return Ok(first_reply);
         }
         // A deletion adds one small change, and lets a prune free the rest.

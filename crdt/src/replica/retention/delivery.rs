@@ -4,10 +4,14 @@
 
 use super::decisions::{Decision, Decisions};
 use super::overdue::Overdue;
+use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::cause::RefusalCause;
+use crate::replica::effect::{Refusal, Written};
 use crate::replica::space::Space;
+use crate::replica::step::Step;
 use crate::store::{StoreError, StoreRead};
+use crate::view::ShownEdits;
 
 impl Space {
     /// The overdue edits of one document, or of all.
@@ -32,6 +36,42 @@ impl Space {
         } else {
             RefusalCause::OverdueBesideOlderMember
         })
+    }
+
+    /// Handles a request ID whose write was made earlier. If that is overdue, the caller's wait must cover it. Fails if
+    /// it was given up.
+    pub(crate) fn on_repeated_request(
+        &mut self,
+        step: &mut Step<'_>,
+        own: AuthorKey,
+        name: &DocumentName,
+        written: &Written,
+    ) -> Result<(), Refusal> {
+        let mut change =
+            written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
+        if let Some(change) = change.take_if(|change| !self.retention.overdue.contains(name, change)) {
+            if self.is_discarded(&step.transaction, own, name, change)? {
+                return Err(RefusalCause::OverdueGivenUp.into());
+            } else if self.is_rewritten(&step.transaction, name, change)? {
+                return Ok(());
+            }
+        }
+        self.retention.overdue.renew(step, self.index, name, |edit| {
+            change.map_or(edit.commit >= written.position.commit, |change| edit.change == change)
+        })?;
+        Ok(())
+    }
+
+    /// Returns true if the document has overdue edits, but has this change as a re-issue.
+    pub(crate) fn is_rewritten(
+        &self,
+        store: &dyn StoreRead,
+        name: &DocumentName,
+        change: ChangeHash,
+    ) -> Result<bool, StoreError> {
+        Ok(self.retention.overdue.has(name)
+            && (self.retention.ledger.as_ref().is_some_and(|ledger| ledger.has_repeated(name, change))
+                || ShownEdits::read(Source { store, space: self.index, name })?.repeats(change)))
     }
 
     pub(crate) fn is_discarded(

@@ -183,6 +183,7 @@ pub(super) fn erase_page(
     released: &BTreeSet<StatementId>,
     page: &Page,
 ) -> Result<Page, StoreError> {
+    let own = writer.own_key();
     let (space, mut names) = (writer.space_mut(), Vec::new());
     let erasures = space.retention.terms.erasures.clone();
     let mut next = page.next((&step.transaction, space.index), Names::All(&Manifest::new()), |source| {
@@ -191,7 +192,7 @@ pub(super) fn erase_page(
         Ok(u64::from(is_erased) * ERASE_WRITES)
     })?;
     if next.is_last {
-        space.retention.overdue.erase(step, space.index, &erasures, released)?;
+        space.retention.overdue.erase(step, space.index, &erasures, released, &space.charter.lineage(own))?;
     }
     next.has_skipped |= run_page(step, "erase", names, |step, name| {
         // The new value may be a base of a rival baseline, which can be merged only after the erasure.

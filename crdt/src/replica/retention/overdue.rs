@@ -30,7 +30,7 @@ pub(super) struct OverdueIndex {
 #[derive(Clone, Copy)]
 pub(crate) struct Overdue {
     pub(crate) change: ChangeHash,
-    /// The commit that saved it.
+    /// The commit that saved it, or in which its request was last repeated.
     pub(crate) commit: u64,
     pub(super) author: AuthorKey,
     pub(super) is_automatic: bool,
@@ -86,6 +86,27 @@ impl OverdueIndex {
             None => self.edits.range::<DocumentName, _>(..),
         };
         documents.flat_map(|(_, edits)| edits.values())
+    }
+
+    /// Makes the edits that `is_selected` accepts count as saved in this commit.
+    pub(super) fn renew(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        name: &DocumentName,
+        is_selected: impl Fn(&Overdue) -> bool,
+    ) -> Result<(), StoreError> {
+        let selected = self.of(Some(name)).filter(|edit| edit.commit < step.commit && is_selected(edit));
+        for key in Vec::from_iter(selected.map(|edit| OverdueRecord::key(index, name, edit.change))) {
+            let row = step.transaction.value(Table::Meta, &key)?.unwrap_or_default();
+            self.update(
+                step,
+                index,
+                name,
+                &OverdueRecord { commit: Some(step.commit), ..record(&row, "overdue edit")? },
+            );
+        }
+        Ok(())
     }
 
     /// Schedules every document, because a decision may have arrived.
@@ -250,13 +271,23 @@ impl OverdueIndex {
             return Ok(());
         }
         let keys = charter.lineage(own);
-        // Another member may still write its automatic edits, so only this node's copies of them go.
-        let is_final = |edit: &OverdueRecord| edit.is_automatic.is_none() || keys.contains(&edit.author);
-        for name in self.names() {
-            self.decide(step, index, &name, |edit| is_final(edit).then_some(Decision::Discarded))?;
-            self.apply(step, index, &name, |_| Some(Decision::Discarded))?;
-        }
-        Ok(())
+        self.names().iter().try_for_each(|name| self.discard(step, index, name, &keys, |_| true))
+    }
+
+    /// Discards the selected edits. Another member may still write its automatic ones, so only this node's copies of those go.
+    fn discard(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        name: &DocumentName,
+        own_keys: &BTreeSet<AuthorKey>,
+        is_selected: impl Fn(&OverdueRecord) -> bool,
+    ) -> Result<(), StoreError> {
+        let is_final = |edit: &OverdueRecord| edit.is_automatic.is_none() || own_keys.contains(&edit.author);
+        self.decide(step, index, name, |edit| {
+            (is_selected(edit) && is_final(edit)).then_some(Decision::Discarded)
+        })?;
+        self.apply(step, index, name, |edit| is_selected(edit).then_some(Decision::Discarded)).map(drop)
     }
 
     /// Removes the edits that were saved before their document's erasure.
@@ -266,12 +297,11 @@ impl OverdueIndex {
         index: SpaceIndex,
         erasures: &Erasures,
         released: &BTreeSet<StatementId>,
+        own_keys: &BTreeSet<AuthorKey>,
     ) -> Result<(), StoreError> {
         for name in self.names() {
             if let Some(erasure) = erasures.last(&name).filter(|erasure| released.contains(erasure)) {
-                self.apply(step, index, &name, |edit| {
-                    (edit.erasure != Some(erasure)).then_some(Decision::Discarded)
-                })?;
+                self.discard(step, index, &name, own_keys, |edit| edit.erasure != Some(erasure))?;
             }
         }
         Ok(())

@@ -196,6 +196,15 @@ fn readmit_document(
     let index = writer.space().index;
     let overdue = &mut writer.space_mut().retention.overdue;
     overdue.apply(step, index, name, |record| decisions.about(name, record.original()))?;
+    // Another member's re-issue can arrive before this node saves the original.
+    let mut repeated = Vec::from_iter(
+        overdue.of(Some(name)).filter(|edit| !keys.contains(&edit.author)).map(|edit| edit.change),
+    );
+    if !repeated.is_empty() {
+        let shown = ShownEdits::read(Source { store: &step.transaction, space: index, name })?;
+        repeated.retain(|change| shown.repeats(*change));
+        overdue.remove(step, index, name, repeated, Fate::Written);
+    }
     if !overdue.of(Some(name)).any(|edit| edit.is_automatic && keys.contains(&edit.author)) {
         overdue.readmission.forget(name);
         return Ok(0);

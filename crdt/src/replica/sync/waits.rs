@@ -30,7 +30,7 @@ use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::limits::WAITERS_MAX;
 use crate::replica::cause::RefusalCause;
-use crate::replica::command::WaitRequest;
+use crate::replica::command::{OwnWrites, WaitRequest};
 use crate::replica::documents::cache::Documents;
 use crate::replica::effect::{Refusal, Reply, Waited};
 use crate::replica::input::{Nodes, RequestTicket};
@@ -103,9 +103,12 @@ impl Waits {
             if let Some(change) = own_writes.and_then(|writes| writes.change)
                 && !heads.contains(&change)
                 && history.is_none_or(|history| !history.shows(&change))
-                && space.is_discarded(&step.transaction, own, &document, change)?
             {
-                return Err(RefusalCause::OverdueGivenUp.into());
+                if space.is_discarded(&step.transaction, own, &document, change)? {
+                    return Err(RefusalCause::OverdueGivenUp.into());
+                } else if space.is_rewritten(&step.transaction, &document, change)? {
+                    waiter.scope = Scope::Own(OwnWrites { since: step.commit, change: None });
+                }
             }
             if heads.is_empty() && space.overdue_edits(Some(&document)).next().is_none() {
                 return Err(Refusal::UnknownDocument(document));

@@ -65,6 +65,8 @@ struct Entry<'a> {
     is_cancelled: bool,
     /// True for the second half of the undo of a counter's first increment, which removes the counter if it is unused.
     is_conditional: bool,
+    /// True for the first half, which has nothing to subtract from if the counter is gone.
+    empties_counter: bool,
 }
 
 impl Entry<'_> {
@@ -94,6 +96,7 @@ impl<'a> OverdueEdits<'a> {
             also_reverses: BTreeSet::new(),
             is_cancelled: false,
             is_conditional: false,
+            empties_counter: false,
         }));
         groups::link(&mut entries, shown);
         Self(entries)

@@ -8,6 +8,8 @@ use crate::document::{Annotation, Annotations, EditId, Origin, SeqRange, Undoabl
 use crate::history::{Frontier, Source, Stream};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
+use crate::store::retention::{Kind, OverdueRecord, name_in};
+use crate::store::tables::record;
 use crate::view::Witness;
 
 /// Conditions on changes, all of which must hold.
@@ -60,6 +62,31 @@ impl ChangeFilter {
 }
 
 impl Reader {
+    /// The documents with an overdue edit that matches a filter by unit, or by this node's key `own`.
+    /// The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    pub fn matching_overdue(
+        &self,
+        space: SpaceId,
+        filter: &ChangeFilter,
+        own: AuthorKey,
+    ) -> Result<BTreeSet<DocumentName>, ReadFault> {
+        let mut names = BTreeSet::new();
+        let matches = |edit: OverdueRecord| {
+            let is_in_unit =
+                |unit| edit.saved_edit().is_some_and(|edit| edit.annotation().unit() == Some(unit));
+            filter.unit.as_deref().map_or(filter.is_author(own), is_in_unit)
+                && filter.hashes.is_empty()
+                && filter.since.is_none_or(|since| edit.time_seconds >= since)
+                && (filter.authors.is_none() || filter.is_author(edit.author))
+        };
+        Kind::Overdue.each(self.store(), self.space(space)?.index, |key, row| {
+            names.extend(name_in(key).filter(|_| record(row, "overdue edit").is_ok_and(matches)));
+            Ok(())
+        })?;
+        Ok(names)
+    }
+
     /// The hashes of a document's shown changes that match a filter.
     ///
     /// # Errors

@@ -333,3 +333,33 @@ fn an_undo_that_the_keeper_has_made_too_counts_once() {
         assert_eq!(found, [cells[4], cells[5]].map(counters), "{cells:?}");
     }
 }
+
+#[test]
+fn a_held_edit_that_was_erased_does_not_return_from_a_backup() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    write_apart(&mut fleet, &rows("\nset /a 3 | set /a 2"));
+    let backup = fleet.mesh.nodes[1].backup();
+    fleet.heal();
+    assert_eq!(fleet.quarantined(1, "d0").len(), 1);
+    fleet.mesh.erase(0, fleet.space, "d0");
+    fleet.heal();
+    fleet.mesh.restore(1, fleet.space, &backup);
+    fleet.heal();
+    assert_eq!(fleet.quarantined(1, "d0"), [""; 0]);
+}
+
+#[test]
+fn a_forced_undo_of_a_first_increment_subtracts_nothing_from_a_removed_counter() {
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    play(&mut fleet, 0, "doc", 0, "set /a 1; inc /n 2");
+    fleet.split();
+    play(&mut fleet, 0, "doc", 2, "rm /n");
+    play(&mut fleet, 1, "doc", 3, "undo 1");
+    fleet.wait_for_prune();
+    fleet.stop_pruning();
+    fleet.heal();
+    fleet.mesh.readmit_forced(1, fleet.space, "doc");
+    fleet.wait(1);
+    assert_eq!(fleet.value(0, "doc").unwrap().to_text(), r#"{"a":1}"#);
+    assert_eq!(fleet.quarantined(1, "doc"), [""; 0]);
+}

@@ -56,6 +56,7 @@ fn link_by_ranges(entries: &mut [Entry<'_>], at: usize, earlier: &BTreeMap<(u64,
         && entries[previous].edit.annotation().undone == undone
     {
         entries[at].is_conditional = true;
+        entries[previous].empties_counter = true;
         join(entries, previous, at);
     }
 }

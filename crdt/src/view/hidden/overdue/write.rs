@@ -192,7 +192,8 @@ impl<'a> Pass<'a> {
         }
         let is_omitted = entry.is_cancelled && mode == Mode::OmitCancelled;
         let outcome = if is_forced {
-            self.document.write_saved(&edit, OnClash::Overwrite, self.how)
+            let on_clash = if entry.empties_counter { OnClash::Refuse } else { OnClash::Overwrite };
+            self.document.write_saved(&edit, on_clash, self.how)
         } else if is_omitted
             || entry.doubt().is_some()
             || self.held.blocks(&edit)
@@ -203,7 +204,9 @@ impl<'a> Pass<'a> {
             self.document.write_saved(&edit, OnClash::Refuse, self.how)
         };
         match outcome {
-            Err(NotWritten::Clashes) if is_omitted || entry.is_conditional => {
+            Err(NotWritten::Clashes)
+                if is_omitted || entry.is_conditional || (is_forced && entry.empties_counter) =>
+            {
                 self.document.write_saved(&edit.emptied(), OnClash::Refuse, self.how).ok()
             }
             outcome => outcome.ok(),
