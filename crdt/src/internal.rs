@@ -3,7 +3,8 @@
 pub use crate::backoff::Backoff;
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::replica::command::{OwnWrites, WaitRequest};
-pub use crate::replica::freshness::{Confirmation, FreshnessReport, Source};
+pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
+pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost, WaitReason};
 pub use crate::replica::selection::{Selected, Selection};
 pub use crate::retention::replaced_base_hash;
 pub use crate::store::retention::DECISIONS_SUFFIX;
@@ -42,6 +43,14 @@ pub fn admitted_through(
 /// Makes a replica report a change of one member as `Action::Member`, in place of the lists of all members.
 pub fn report_single_members<S: crate::store::Store>(replica: &mut crate::replica::Replica<S>) {
     replica.report_single_members();
+}
+
+/// Groups the configured seeds by host. Without this call, each is a host of its own.
+pub fn set_seed_hosts<S: crate::store::Store>(
+    replica: &mut crate::replica::Replica<S>,
+    hosts: Vec<SeedHost>,
+) {
+    replica.set_seed_hosts(hosts);
 }
 
 /// Returns the name of each space by its ID, and of each current member by its key.

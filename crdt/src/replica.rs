@@ -400,7 +400,11 @@ impl<S: Store> Replica<S> {
 
     /// Like [`Command::AwaitSync`], for a stored space. Call it after opening, so that it precedes every peer's request.
     pub fn await_sync(&mut self, space: SpaceId, awaited: AwaitedSync) {
-        self.core.spaces.entry(space).and_modify(|space| space.freshness.begin_wait(awaited));
+        self.core.spaces.entry(space).and_modify(|space| space.freshness.begin(self.core.now, awaited));
+    }
+
+    pub(crate) fn set_seed_hosts(&mut self, hosts: Vec<freshness::SeedHost>) {
+        self.core.peers.set_seed_hosts(hosts);
     }
 
     /// Takes the slow document loads, to run on other threads. After the first call, the shell must call this after

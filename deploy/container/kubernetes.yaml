@@ -43,7 +43,9 @@ spec:
           args: [up, --log-format, json]
           env:
             - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}
-            - {name: STARLING_JOIN, value: starling-peers}
+            # A new fleet is ready once all of these have answered. Any pod would answer for the service's name.
+            - name: STARLING_JOIN
+              value: starling-0.starling-peers,starling-1.starling-peers,starling-2.starling-peers
           ports:
             - {name: peers-tcp, containerPort: 4710, protocol: TCP}
             - {name: peers-quic, containerPort: 4710, protocol: UDP}
@@ -57,7 +59,7 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: {path: "/readyz?synced", port: metrics}
+            httpGet: {path: "/readyz?synced&confirmed", port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

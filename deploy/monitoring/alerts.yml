@@ -99,7 +99,7 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.code }} after a removal, a fork or a prune"
           runbook: docs/operate/monitoring.md#starlingrecoveryneeded
       - alert: StarlingNotForgetting
-        expr: starling_warnings{code=~"no-keeper|erase-pending"} > 0
+        expr: starling_warnings{code=~"no-keeper|erase-pending|expiry-waits"} > 0
         for: 1h
         labels: {severity: warning}
         annotations:

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
-use starling_crdt::internal::{Selected, Selection};
+use starling_crdt::internal::{CheckRequest, Selected, Selection, Shortfall};
 use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
@@ -132,6 +132,22 @@ impl NodeHandle {
         )?;
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)?;
         charter.await.map_err(|_| AskError::Stopped)
+    }
+
+    pub(crate) async fn check(
+        &self,
+        space: SpaceId,
+        request: CheckRequest,
+    ) -> Result<Result<(), Shortfall>, AskError> {
+        let (reply, replied) = oneshot::channel();
+        let (sender, checked) = oneshot::channel();
+        self.inbox.command(
+            space,
+            Command::Check(request),
+            Caller { checked: Some(sender), ..reply.into() },
+        )?;
+        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)?;
+        checked.await.map_err(|_| AskError::Stopped)
     }
 
     /// Queues a request and returns a receiver for the reply. The receiver fails if the node stops first.

@@ -10,7 +10,7 @@ use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Ticket, TicketError};
 use starling_crdt::id::{AuthorKey, StoreId};
 use starling_crdt::identity::Identity;
-use starling_crdt::replica::{LocalRequest, Options, Replica};
+use starling_crdt::replica::{Command, Options, Replica};
 use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
 use starling_store::{OpenError, StoreOptions};
@@ -31,7 +31,7 @@ use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
 use crate::store_lock::{self, DirectoryLock};
-use crate::sync_record::{Seeds, SyncRecord};
+use crate::sync_record::SyncRecord;
 use crate::systemd::Watchdog;
 use crate::telemetry::LogLevel;
 
@@ -139,11 +139,11 @@ fn make_data_dir(path: &Path) -> Result<(), StartError> {
 fn open_sync_record(
     config: &Config,
     reader: &Reader,
-    secrets: &Secrets,
+    secrets: &mut Secrets,
     own: AuthorKey,
 ) -> Result<SyncRecord, StoreError> {
-    let record = SyncRecord::open(&config.data_dir, reader, Seeds::of(config))
-        .map_err(|error| StoreError::Io(error.to_string()))?;
+    let record =
+        SyncRecord::open(&config.data_dir, reader).map_err(|error| StoreError::Io(error.to_string()))?;
     if let spaces @ 1.. = record.lost() {
         tracing::warn!(
             event = "store_lost",
@@ -151,7 +151,8 @@ fn open_sync_record(
             "this directory's earlier store was lost, so its spaces count as restored"
         );
     }
-    secrets.found.iter().for_each(|(_, secret)| record.add_secret(secret, reader, own));
+    record.skip_left(&mut secrets.found);
+    secrets.found.iter().for_each(|(_, secret)| _ = record.add_secret(secret, reader, own));
     Ok(record)
 }
 
@@ -238,7 +239,7 @@ impl NodeBuilder {
         // Listen first, so that no file is missed that arrives during the start.
         let hangups = (!directories.is_empty()).then(|| signal(SignalKind::hangup())).transpose();
         let hangups = hangups.map_err(|source| StartError::System { what: "signal handler", source })?;
-        let secrets = Secrets::read(&paths).map_err(unusable)?;
+        let mut secrets = Secrets::read(&paths).map_err(unusable)?;
         // Skip the probe if the store exists, so that a second node on the directory reports the lock, not a port
         // conflict.
         if !config.data_dir.join(STORE_FILE).exists() {
@@ -285,6 +286,10 @@ impl NodeBuilder {
             nonce
         });
         let mut replica = Replica::open(store, author, options, random()?, nonces, clock.now())?;
+        starling_crdt::internal::set_seed_hosts(
+            &mut replica,
+            network::address::seed_hosts(&config.join, &config.advertise),
+        );
         replica.begin_run(u32::from_le_bytes(random()?));
         if self.extras.is_metered {
             replica.set_metered();
@@ -298,12 +303,10 @@ impl NodeBuilder {
         metrics.memory_limit(memory.limit);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
-        let sync_record = open_sync_record(config, &reader, &secrets, replica.key())?;
+        let sync_record = open_sync_record(config, &reader, &mut secrets, replica.key())?;
         // The replica must know which spaces await a sync before any peer can ask.
         for space in sync_record.spaces(|_| true) {
-            if let Some(awaited) = sync_record.entry(space).awaited() {
-                replica.await_sync(space, awaited);
-            }
+            replica.await_sync(space, sync_record.entry(space).awaited());
         }
         let shared = Shared::default();
         let handle =
@@ -344,9 +347,8 @@ impl NodeBuilder {
         );
         for ticket in tickets {
             let space = ticket.genesis.space_id();
-            node.service.expect_first_sync(space).map_err(AskError::Refused)?;
-            node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
-            node.service.await_sync(space).await.map_err(|_| AskError::Stopped)?;
+            let awaited = node.service.expect_first_sync(space).map_err(AskError::Refused)?;
+            node.handle.command(space, Command::Join(Box::new(ticket), awaited)).await?;
         }
         if !paths.is_empty() {
             let failed = node

@@ -30,8 +30,9 @@ impl RecoveryReports {
     }
 
     pub(crate) fn set_freshness(&self, space: SpaceId, report: FreshnessReport) {
-        let state =
-            |report: FreshnessReport| (report.unconfirmed, report.has_synced, report.confirmed.is_some());
+        let state = |report: FreshnessReport| {
+            (FreshnessReport { confirmed: None, ..report }, report.confirmed.is_some())
+        };
         self.freshness.send_if_modified(|all| all.insert(space, report).map(state) != Some(state(report)));
     }
 

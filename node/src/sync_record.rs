@@ -19,25 +19,21 @@ use std::{
 use serde::{Deserialize, Serialize};
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
+    internal::{CONFIRMATION_AGE_MAX, CopyState, FreshnessReport, Ready, WaitReason},
     replica::AwaitedSync,
     time::WallTime,
-    view::Reader,
+    view::{ReadFault, Reader},
 };
 
 use crate::{bootstrap::Bootstrap, service::read};
-use crate::{config::Config, network::address};
-use starling_crdt::internal::{FreshnessReport, Source};
 
 /// The file's name in the data directory. An empty file marks a restored store.
 pub const SYNC_FILE: &str = "sync.json";
 
-/// Age at which a sync no longer counts as recent.
-pub(crate) const AGE_MAX: Duration = Duration::from_secs(60 * 60);
-
 /// Up to 0.3.0, a file with this prefix and the ID of a space took the place of [`SpaceEntry::joining`].
 const MARKER_PREFIX: &str = "joining-";
 
-/// The part of a [`Source`] that release 0.3.0 reads.
+/// The part of a [`CopyState`] that release 0.3.0 reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Reason {
@@ -57,75 +53,56 @@ pub(crate) struct SpaceEntry {
     /// The time of the last confirmation in any run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) confirmed_at: Option<i64>,
-    /// True from just before a join until the node has caught up with the members that it found.
     #[serde(default, skip_serializing_if = "Not::not")]
-    pub(crate) joining: bool,
+    joining: bool,
     #[serde(default, skip_serializing_if = "Not::not")]
     assumed: bool,
     #[serde(default, skip_serializing_if = "Not::not")]
     lost: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    behind: bool,
+    #[serde(skip)]
+    has_secret: bool,
 }
 
 impl SpaceEntry {
-    /// The source of the copy, unless it is current.
-    pub(crate) fn source(&self) -> Option<Source> {
-        Some(match self.awaits? {
-            Reason::Bootstrapped if self.assumed => Source::Assumed,
-            Reason::Bootstrapped => Source::Founding,
-            Reason::Joined => Source::Joined,
-            Reason::Restored if self.lost => Source::Lost,
-            Reason::Restored => Source::Restored,
-        })
+    pub(crate) fn report(&self) -> FreshnessReport {
+        let state = match self.awaits {
+            None => CopyState::Current,
+            Some(Reason::Bootstrapped) if self.assumed => CopyState::Assumed,
+            Some(Reason::Bootstrapped) => CopyState::Waiting(WaitReason::Founding),
+            Some(Reason::Joined) if self.behind => CopyState::Waiting(WaitReason::Behind),
+            Some(Reason::Joined) => CopyState::Waiting(WaitReason::Joined),
+            Some(Reason::Restored) if self.lost => CopyState::Waiting(WaitReason::Lost),
+            Some(Reason::Restored) => CopyState::Waiting(WaitReason::Restored),
+        };
+        let replaced_key = self.replaced_key.as_deref().and_then(|key| key.parse().ok());
+        FreshnessReport { state, replaced_key, is_joining: self.joining, ..FreshnessReport::default() }
     }
 
-    fn set_source(&mut self, source: Option<Source>) {
-        self.awaits = source.map(|source| match source {
-            Source::Founding | Source::Assumed => Reason::Bootstrapped,
-            Source::Joined => Reason::Joined,
-            Source::Restored | Source::Lost => Reason::Restored,
-        });
-        self.assumed = source == Some(Source::Assumed);
-        self.lost = source == Some(Source::Lost);
-        self.replaced_key.take_if(|_| source.is_none());
+    fn set_state(&mut self, state: CopyState) {
+        self.awaits = match state {
+            CopyState::Current => None,
+            CopyState::Assumed | CopyState::Waiting(WaitReason::Founding) => Some(Reason::Bootstrapped),
+            CopyState::Waiting(WaitReason::Joined | WaitReason::Behind) => Some(Reason::Joined),
+            CopyState::Waiting(WaitReason::Restored | WaitReason::Lost) => Some(Reason::Restored),
+        };
+        self.assumed = state == CopyState::Assumed;
+        self.lost = state == CopyState::Waiting(WaitReason::Lost);
+        self.behind = state == CopyState::Waiting(WaitReason::Behind);
     }
 
-    pub(crate) fn awaited(&self) -> Option<AwaitedSync> {
-        Some(self.source()?.awaited(self.replaced_key.as_deref().and_then(|key| key.parse().ok())))
+    pub(crate) fn awaited(&self) -> AwaitedSync {
+        self.report().awaited(self.has_secret)
     }
 }
 
-/// A readiness check. Each includes the one before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+/// The part of [`Ready`] that release 0.4.0 reads.
+#[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Ready {
+enum Passed {
     Joined,
     Synced,
-}
-
-/// The configured seeds, compared with the addresses that this node advertises.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Seeds {
-    /// It has no seed, or is one of them.
-    may_be_first: bool,
-    /// It has seeds, and all are its own addresses.
-    pub(crate) are_only_own: bool,
-}
-
-impl Seeds {
-    pub(crate) fn of(config: &Config) -> Self {
-        let [seeds, own] = [&config.join, &config.advertise].map(|texts| {
-            BTreeSet::from_iter(
-                texts
-                    .iter()
-                    .flat_map(|text| address::parse(text).unwrap_or_default())
-                    .map(|seed| seed.address),
-            )
-        });
-        Self {
-            may_be_first: config.join.is_empty() || !seeds.is_disjoint(&own),
-            are_only_own: !seeds.is_empty() && seeds.is_subset(&own),
-        }
-    }
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -150,9 +127,13 @@ struct Contents {
     commit: u64,
     spaces: BTreeMap<String, SpaceEntry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    ready: Option<Ready>,
+    ready: Option<Passed>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     left: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    ready_confirmed: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    held: BTreeMap<String, bool>,
 }
 
 #[derive(Clone, Default)]
@@ -160,6 +141,8 @@ struct State {
     spaces: BTreeMap<SpaceId, SpaceEntry>,
     /// The spaces that this node has left while it still has a bootstrap secret for them.
     left: BTreeSet<String>,
+    /// The spaces that it has left and not synced again, each with false if it still took that fleet for new.
+    held: BTreeMap<String, bool>,
     /// The strictest check that the node has passed.
     ready: Option<Ready>,
 }
@@ -179,8 +162,13 @@ fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Contents::default(), true),
         opened => opened.ok().and_then(parse).unwrap_or_default(),
     };
-    let mut state =
-        State { ready: stored.ready.filter(|_| is_original), left: stored.left, ..State::default() };
+    let ready = stored.ready.filter(|_| is_original).map(|passed| match passed {
+        Passed::Joined => Ready::Joined,
+        Passed::Synced if stored.ready_confirmed => Ready::Confirmed,
+        Passed::Synced => Ready::Synced,
+    });
+    let held = stored.left.iter().map(|space| (space.clone(), true)).chain(stored.held).collect();
+    let mut state = State { ready, held, left: stored.left, ..State::default() };
     for space in read::space_names(reader).map_err(io::Error::other)?.into_keys() {
         let mut entry = stored.spaces.remove(&space.to_string()).unwrap_or_default();
         entry.joining |= marker(directory, space).exists();
@@ -193,7 +181,7 @@ fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
     let is_other_store = stored.store != reader.store().store_id().to_string();
     for (space, _) in stored.spaces.iter().filter(|(_, entry)| is_other_store || entry.lost) {
         if let Ok(space) = space.parse() {
-            state.spaces.entry(space).or_default().set_source(Some(Source::Lost));
+            state.spaces.entry(space).or_default().set_state(CopyState::Waiting(WaitReason::Lost));
         }
     }
     Ok(state)
@@ -212,7 +200,7 @@ pub fn why_stale(directory: &Path, reader: &Reader, space: SpaceId, now: WallTim
         (Some(Reason::Restored), _) => Some("it was restored or copied, and has not synced since"),
         (Some(_), _) => Some("it has never synced"),
         (None, None) => Some("no sync is recorded for its last run"),
-        (None, Some(at)) => (Duration::from_millis(now.0.abs_diff(at)) > AGE_MAX)
+        (None, Some(at)) => (Duration::from_millis(now.0.abs_diff(at)) > CONFIRMATION_AGE_MAX)
             .then_some("its last run ended more than an hour ago"),
     }
 }
@@ -222,7 +210,6 @@ pub fn why_stale(directory: &Path, reader: &Reader, space: SpaceId, now: WallTim
 pub(crate) struct SyncRecord {
     /// `None` for a second service of the same node, which keeps its record in memory.
     directory: Option<PathBuf>,
-    seeds: Seeds,
     state: Mutex<State>,
     /// Held during a write, so that readers of `state` never wait for the disk.
     writing: Mutex<()>,
@@ -230,15 +217,11 @@ pub(crate) struct SyncRecord {
 
 impl SyncRecord {
     /// Reads the record at the start of a run, which has not synced yet.
-    pub(crate) fn open(directory: &Path, reader: &Reader, seeds: Seeds) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Path, reader: &Reader) -> io::Result<Self> {
         let mut state = load(directory, reader)?;
-        for entry in state.spaces.values_mut() {
-            entry.synced_at = None;
-            entry.assumed |= seeds.may_be_first && entry.source() == Some(Source::Founding);
-        }
+        state.spaces.values_mut().for_each(|entry| entry.synced_at = None);
         Ok(Self {
             directory: Some(directory.to_owned()),
-            seeds,
             state: Mutex::new(state),
             writing: Mutex::default(),
         })
@@ -246,10 +229,6 @@ impl SyncRecord {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn seeds(&self) -> Seeds {
-        self.seeds
     }
 
     /// A space's entry as of the last save.
@@ -266,37 +245,40 @@ impl SyncRecord {
         self.spaces(|entry| entry.lost).len()
     }
 
-    /// Records that a space is about to be joined, unless it has an entry.
-    pub(crate) fn begin(&self, space: SpaceId, source: Source) {
-        let mut entry = SpaceEntry::default();
-        entry.set_source(Some(source));
-        let mut state = self.state();
-        state.left.remove(&space.to_string());
-        state.spaces.entry(space).or_insert(entry);
+    /// Records that a space is about to be joined, unless the store has it. Returns true if so.
+    pub(crate) fn begin_join(&self, space: SpaceId, reason: WaitReason, reader: &Reader) -> bool {
+        if !matches!(reader.space(space), Err(ReadFault::UnknownSpace(_))) {
+            return false;
+        }
+        let State { spaces, left, held, .. } = &mut *self.state();
+        left.remove(&space.to_string());
+        let entry = spaces.entry(space).or_default();
+        entry.joining = true;
+        entry.set_state(CopyState::Waiting(match held.get(&space.to_string()) {
+            _ if entry.lost => WaitReason::Lost,
+            Some(true) => WaitReason::Behind,
+            Some(false) => WaitReason::Joined,
+            None => reason,
+        }));
+        true
     }
 
-    /// Adds the space of a bootstrap secret. `own` is this node's key.
-    pub(crate) fn add_secret(&self, secret: &Bootstrap, reader: &Reader, own: AuthorKey) {
+    /// Adds the space of a bootstrap secret, and returns its state for the replica. `own` is this node's key.
+    pub(crate) fn add_secret(&self, secret: &Bootstrap, reader: &Reader, own: AuthorKey) -> AwaitedSync {
         let space = secret.ticket().genesis.space_id();
-        if self.state().left.contains(&space.to_string()) {
-            return;
-        }
-        let founding = if self.seeds.may_be_first { Source::Assumed } else { Source::Founding };
-        self.begin(space, if secret.is_reissued() { Source::Joined } else { founding });
-        if let Some(key) = secret.replaced_key()
-            && self.entry(space).source().is_some()
-            && !secret.has_admitted(reader, own)
-        {
-            self.state().spaces.entry(space).or_default().replaced_key = Some(key.to_string());
-        }
-    }
-
-    pub(crate) fn set_joining(&self, space: SpaceId, is_joining: bool) {
-        self.state().spaces.entry(space).and_modify(|entry| entry.joining = is_joining);
-        if let Some(directory) = &self.directory {
-            // A marker that stays behind only makes the next start wait for one more sync.
-            fs::remove_file(marker(directory, space)).ok();
-        }
+        self.begin_join(
+            space,
+            if secret.is_reissued() { WaitReason::Joined } else { WaitReason::Founding },
+            reader,
+        );
+        let replaced = secret
+            .replaced_key()
+            .filter(|_| self.entry(space).awaits.is_some() && !secret.has_admitted(reader, own));
+        let mut state = self.state();
+        let entry = state.spaces.entry(space).or_default();
+        entry.has_secret = true;
+        entry.replaced_key = replaced.map(|key| key.to_string()).or(entry.replaced_key.take());
+        entry.awaited()
     }
 
     pub(crate) fn ready(&self) -> Option<Ready> {
@@ -323,8 +305,13 @@ impl SyncRecord {
         *left = named;
     }
 
-    pub(crate) fn leave(&self, space: SpaceId) {
+    pub(crate) fn leave(&self, space: SpaceId, copy: CopyState) {
         let mut state = self.state();
+        let is_new = matches!(
+            copy,
+            CopyState::Assumed | CopyState::Waiting(WaitReason::Founding | WaitReason::Joined)
+        );
+        state.held.insert(space.to_string(), !is_new);
         state.left.insert(space.to_string());
         state.spaces.remove(&space);
         if state.spaces.is_empty() {
@@ -342,19 +329,36 @@ impl SyncRecord {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
         for (space, report) in reports() {
+            if report.state == CopyState::Current {
+                state.held.remove(&space.to_string());
+            }
             let entry = state.spaces.entry(space).or_default();
-            entry.set_source(report.unconfirmed);
+            if let Some(directory) = self.directory.as_ref().filter(|_| entry.joining && !report.is_joining) {
+                // A marker that stays behind only makes the next start wait for one more sync.
+                fs::remove_file(marker(directory, space)).ok();
+            }
+            entry.set_state(report.state);
+            entry.joining = report.is_joining;
+            entry.replaced_key = report.replaced_key.map(|key| key.to_string());
             entry.synced_at = report.has_synced.then_some(now.0);
-            entry.confirmed_at = report.confirmed.map(|last| last.time.0).or(entry.confirmed_at);
+            entry.confirmed_at = report.confirmed.map(|(_, time)| time.0).or(entry.confirmed_at);
         }
-        let spaces = state.spaces.iter().map(|(space, entry)| (space.to_string(), entry.clone())).collect();
-        let (ready, left) = (state.ready, state.left.clone());
+        let contents = Contents {
+            spaces: state.spaces.iter().map(|(space, entry)| (space.to_string(), entry.clone())).collect(),
+            ready: state
+                .ready
+                .map(|ready| if ready == Ready::Joined { Passed::Joined } else { Passed::Synced }),
+            ready_confirmed: state.ready == Some(Ready::Confirmed),
+            left: state.left.clone(),
+            held: state.held.clone(),
+            ..Contents::default()
+        };
         drop(state);
         let Some(directory) = &self.directory else { return Ok(()) };
         let commit = read::position(reader).map_err(io::Error::other)?.commit;
         let store = reader.store().store_id().to_string();
         crate::data_dir::replace_file(directory, SYNC_FILE, |file| {
-            let contents = Contents { file: FileId::of(file)?, store, commit, spaces, ready, left };
+            let contents = Contents { file: FileId::of(file)?, store, commit, ..contents };
             file.write_all(&serde_json::to_vec(&contents)?)
         })
     }
@@ -375,12 +379,13 @@ mod tests {
             why_stale(directory, reader, space, WallTime(minutes * 60_000)).unwrap_or("current")
         };
         let run = |synced: &[SpaceId]| {
-            let record = SyncRecord::open(directory, reader, Seeds::default()).expect("a readable store");
-            let report = FreshnessReport { has_synced: true, ..FreshnessReport::default() };
+            let record = SyncRecord::open(directory, reader).expect("a readable store");
+            let report =
+                FreshnessReport { state: CopyState::Current, has_synced: true, ..FreshnessReport::default() };
             record
                 .save(reader, || synced.iter().map(|space| (*space, report)).collect(), WallTime(0))
                 .expect("saved");
-            record.spaces(|entry| entry.source().is_some()).len()
+            record.spaces(|entry| entry.awaits.is_some()).len()
         };
         assert!(why(0).starts_with("no sync") && run(&[]) == 0, "an upgraded node awaits nothing");
         fs::write(marker(directory, space), "").expect("a marker of 0.3.0");
@@ -408,7 +413,10 @@ mod tests {
             "4}}}",
             r#"4,"confirmed_at":5,"joining":true,"assumed":true,"lost":true}},"ready":"synced","left":["b"]}"#,
         );
-        for text in [old, &new] {
+        let newer = new
+            .replace("true}}", r#"true,"behind":true}}"#)
+            .replace(r#""]}"#, r#""],"ready_confirmed":true,"held":{"b":true}}"#);
+        for text in [old, &new, &newer] {
             let contents: Contents = serde_json::from_str(text).expect("a record");
             assert_eq!(serde_json::to_string(&contents).expect("JSON"), text);
         }

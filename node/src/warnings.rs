@@ -466,7 +466,7 @@ fn short_key(key: AuthorKey) -> String {
 }
 
 /// Lists the first few names and the number of others. Returns `None` if there are none.
-fn join_names(names: impl Iterator<Item = String>) -> Option<String> {
+pub(crate) fn join_names(names: impl Iterator<Item = String>) -> Option<String> {
     let names: Vec<String> = names.collect();
     let shown = names.iter().take(NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len() {

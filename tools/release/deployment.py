@@ -51,7 +51,7 @@ def get(host: str, port: int, path: str) -> str:
 def is_formed(nodes: list[Container]) -> bool:
     alive = f'starling_members{{state="alive"}} {len(nodes) - 1}\n'
     return all(
-        get(node.address, 4712, "/readyz?synced")
+        get(node.address, 4712, "/readyz?synced&confirmed")
         and alive in get(node.address, 4712, "/metrics")
         for node in nodes
     )
@@ -99,7 +99,7 @@ def check_kubernetes(shared: Path) -> None:
     ]
     for node in nodes:
         node.writable_tmp = any(x["mountPath"] == "/tmp" for x in spec["volumeMounts"])
-        node.publish(service["metadata"]["name"])
+        node.publish(f"{node.name}.{service['metadata']['name']}")
         os.chown(node.volume, 0, pod["securityContext"]["fsGroup"])
     for what in ["new pods", "restarted pods"]:
         for node in nodes:

@@ -236,9 +236,23 @@ fn print_freshness(full: &FullStatus, all: bool, out: &mut Output) -> io::Result
     Ok(())
 }
 
+/// Names the seeds, or else the members, for which a copy stays assumed.
+fn missing_answers(freshness: &SpaceFreshness) -> Option<String> {
+    match (&freshness.missing_seeds[..], &freshness.missing_members[..]) {
+        ([], []) => None,
+        ([], [member]) => Some(format!("{member} or its seeds")),
+        ([], [member, rest @ ..]) => Some(format!("{member} and {} more, or their seeds", rest.len())),
+        ([seed], _) => Some(format!("the seed {seed}")),
+        (seeds, _) => Some(format!("the seeds {}", seeds.join(", "))),
+    }
+}
+
 fn describe_freshness(freshness: &SpaceFreshness) -> String {
     match (freshness.state, freshness.age_ms) {
-        (FreshnessState::Assumed, _) => "none; this node assumes that it is the first host".to_owned(),
+        (FreshnessState::Assumed, _) => {
+            let missing = missing_answers(freshness).map(|missing| format!(", and waits for {missing}"));
+            format!("none; this node assumes that it is the first host{}", missing.unwrap_or_default())
+        }
         (FreshnessState::Waiting, _) => "none; waiting for a current member".to_owned(),
         (_, None) => "none recorded".to_owned(),
         (_, Some(ms)) if freshness.this_run => format!("confirmed by a member {} ago", age(ms)),

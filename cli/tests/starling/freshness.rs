@@ -16,8 +16,12 @@ fn is_ready(fleet: &Fleet, name: &str) -> bool {
 }
 
 pub fn is_ready_at(socket: impl AsRef<std::path::Path>) -> bool {
+    passes(socket, "synced")
+}
+
+fn passes(socket: impl AsRef<Path>, check: &str) -> bool {
     let (mut socket, mut reply) = (UnixStream::connect(socket).unwrap(), String::new());
-    socket.write_all(b"GET /readyz?synced HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+    write!(socket, "GET /readyz?{check} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     socket.read_to_string(&mut reply).unwrap();
     reply.starts_with("HTTP/1.1 200")
 }
@@ -150,4 +154,38 @@ fn a_full_node_that_lacks_a_change_refuses_to_erase() {
     until("a confirmation", TIMEOUT, || json(&till, "status")["freshness"][0]["this_run"] == true);
     text(&hub, "rm a");
     assert!(fleet.admin(&till, "erase a --yes").expect(5).stderr.contains("quota"));
+}
+
+#[test]
+fn a_new_fleet_needs_its_seeds_and_a_host_that_has_left_it_waits() {
+    let home = tempfile::tempdir().unwrap();
+    let path = |name: &str| home.path().join(name).display().to_string();
+    crate::support::run(["space", "init", "s", "--out", &path("")]).expect(0);
+    let stranger = Node::start(path("stranger").as_ref(), &[]);
+    let lacking = json(&stranger, "status")["listen"][0].as_str().unwrap().to_owned();
+    let same_host = lacking.replace("tcp", "udp") + "/quic-v1";
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
+    let secret = ["--bootstrap", &path("bootstrap")];
+    let first = Node::start(path("first").as_ref(), &secret);
+    let seeds = ["--join", &lacking, "--join", &same_host, "--join", &silent];
+    let second = Node::start(path("second").as_ref(), &[&secret[..], &seeds].concat());
+    connect(&second, &first);
+    text(&first, "put a {}");
+    until("one seed is missing", TIMEOUT, || {
+        json(&second, "status")["freshness"][0]["missing_seeds"] == serde_json::json!([silent])
+            && is_ready_at(path("second/api.sock"))
+    });
+    assert!(text(&second, "status").contains(&format!("waits for the seed {silent}")));
+    assert!(!passes(path("second/api.sock"), "synced&confirmed"));
+    until_state(&first, "assumed");
+    text(&second, &format!("peers remove {silent}"));
+    until("the fleet is confirmed", TIMEOUT, || passes(path("second/api.sock"), "synced&confirmed"));
+
+    text(&second, "space leave s --yes");
+    stop(second);
+    stop(first);
+    stop(Node::start(path("second").as_ref(), &[]));
+    let second = Node::start(path("second").as_ref(), &secret);
+    assert!(warning(&second, "not-synced").unwrap().contains("the fleet is not new"));
 }

@@ -70,9 +70,10 @@ pub enum Command {
         /// The overdue change.
         change: ChangeHash,
     },
-    /// Syncs with every connected member now. The compatibility guarantees do not cover it.
+    /// Checks that the copy is fit for a step, and emits [`Action::Checked`](super::Action::Checked) before the reply.
+    /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    CheckFreshness,
+    Check(super::freshness::check::CheckRequest),
     /// Shares the charter and reports on some members, in [`Action::Charter`](super::Action::Charter).
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
@@ -81,6 +82,10 @@ pub enum Command {
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Wait(WaitRequest),
+    /// [`LocalRequest::Join`](super::LocalRequest::Join) and [`Command::AwaitSync`] in one step.
+    /// The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    Join(Box<Ticket>, AwaitedSync),
 }
 
 /// A request to wait for confirmation.

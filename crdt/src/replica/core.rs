@@ -149,7 +149,8 @@ impl Core {
                 space.presence.resume(old.presence);
                 (space.views, space.leaves, space.routes) = (old.views, old.leaves, old.routes);
                 space.views.reload();
-                (space.join_refused, space.freshness) = (old.join_refused, old.freshness.reloaded());
+                (space.join_refused, space.freshness) =
+                    (old.join_refused, old.freshness.reloaded(meta.commit));
                 space.all_spaces = old.all_spaces;
                 space.members_changed(now.monotonic);
             }

@@ -169,7 +169,10 @@ impl Core {
                 self.quarantine(step, space, &document, &poison).map(|()| Reply::Done)
             }
             LocalRequest::AddPeer { address } => self.peers.add_peer(step, address),
-            LocalRequest::RemovePeer { addresses } => self.peers.remove_peer(step, &addresses),
+            LocalRequest::RemovePeer { addresses } => {
+                self.spaces.wake_all();
+                self.peers.remove_peer(step, &addresses)
+            }
             LocalRequest::Block { peer, duration } => self.peers.block(step, peer, duration),
             LocalRequest::Unblock { peer } => {
                 self.peers.unblock(step, peer);
@@ -212,13 +215,20 @@ impl Core {
                 self.space(space)?.check_erasures(self.identity.key(), &statements)?;
                 self.submit(step, space, statements)?;
             }
+            Command::Join(ticket, _) | Command::Bootstrap { ticket, .. }
+                if ticket.genesis.space_id() != space =>
+            {
+                return Err(Refusal::UnknownSpace(space));
+            }
+            Command::Join(ticket, awaited) => {
+                let reply = self.join(step, ticket)?;
+                self.spaces.require_mut(space)?.freshness.begin(self.now, awaited);
+                return Ok(Some(reply));
+            }
             Command::Bootstrap { ticket, statements, awaited } => {
-                if ticket.genesis.space_id() != space {
-                    return Err(Refusal::UnknownSpace(space));
-                }
                 self.join(step, ticket)?;
                 if let Some(awaited) = awaited {
-                    self.spaces.require_mut(space)?.freshness.begin_wait(awaited);
+                    self.spaces.require_mut(space)?.freshness.begin(self.now, awaited);
                 }
                 self.submit(step, space, statements)?;
             }
@@ -245,11 +255,12 @@ impl Core {
             Command::DiscardOverdue { document, change } => {
                 self.spaces.require_mut(space)?.discard_overdue(step, &document, change)?
             }
-            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.freshness.begin_wait(awaited),
-            Command::CheckFreshness => {
-                self.spaces.require_mut(space)?.freshness.start_check(step.now.monotonic)
+            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.freshness.begin(self.now, awaited),
+            Command::Check(request) => {
+                self.spaces.require_mut(space)?.freshness.guard.request(self.now, ticket, request)?;
+                return Ok(None);
             }
-            Command::AssumeSynced => self.spaces.require_mut(space)?.freshness.finish(),
+            Command::AssumeSynced => self.spaces.require_mut(space)?.freshness.declare_current(),
             Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
             Command::Charter(selection) => step
                 .actions

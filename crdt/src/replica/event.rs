@@ -221,6 +221,9 @@ pub enum Action {
     /// The state of a space's copy has changed. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Freshness(SpaceId, super::freshness::FreshnessReport),
+    /// The result of a check. The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    Checked(RequestTicket, Result<(), super::freshness::check::Shortfall>),
 }
 
 impl Action {

@@ -16,7 +16,9 @@ pub struct AwaitedSync {
     pub is_restored: bool,
     /// The key of the bootstrap secret that this node's secret replaced, if that was issued without a node.
     pub replaced_key: Option<AuthorKey>,
-    pub(crate) source: super::freshness::Source,
+    pub(crate) state: super::freshness::CopyState,
+    pub(crate) is_joining: bool,
+    pub(crate) has_secret: bool,
 }
 
 /// The reply to [`Command::Recovery`](super::Command::Recovery).
@@ -33,6 +35,10 @@ pub struct Recovery {
     pub has_other_seed: bool,
     /// The members that the node has not synced with, while it awaits a sync.
     pub awaited_members: Vec<AuthorKey>,
+    /// The configured seeds that have not answered, until the node's copy is current.
+    pub missing_seeds: Vec<crate::address::Address>,
+    /// The members that hold up expiry, because they were connected and did not finish a sync.
+    pub silent_members: Vec<AuthorKey>,
     /// The space has no other node and no open invite.
     pub is_alone: bool,
     /// The keys that are revoked in the whole space, each with the time that its revocation claims.

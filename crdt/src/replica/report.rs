@@ -97,14 +97,16 @@ impl Reporter<'_> {
             let dismissed = space.charter.dismissed(self.own);
             incidents.retain(|incident| !dismissed.contains(&incident.id));
         }
+        let seeds = self.peers.seeds(self.own);
         Ok(Recovery {
             incidents,
             withholds: space.freshness.withholds(),
-            is_own_seed: self.peers.policy().seeds().any(|(_, peer)| peer == Some(self.own)),
-            has_other_seed: self.peers.policy().seeds().any(|(_, peer)| peer != Some(self.own)),
+            is_own_seed: seeds.has_own,
+            has_other_seed: seeds.has_other,
+            missing_seeds: space.freshness.missing_seeds().cloned().collect(),
+            silent_members: space.freshness.guard.silent.clone(),
             awaited_members: space.freshness.awaited_members(&space.charter, self.own).collect(),
-            is_alone: space.charter.nodes().all(|member| member.key == self.own)
-                && space.charter.invites().all(InviteState::is_closed),
+            is_alone: super::freshness::is_closed(&space.charter, self.own),
             refused: space.all_spaces.refused().clone(),
             closed_joins: space
                 .charter
@@ -179,7 +181,7 @@ impl Reporter<'_> {
             since: standing.map(|(.., since)| since),
             reason: standing.map(|(_, reason, _)| reason).filter(|_| !is_written_off),
             last_word: sighting.and_then(|sighting| {
-                let word = credited(last_word(space, now, sighting)?, sighting);
+                let word = progress_of(space, now, sighting)?;
                 Some(LastWord { in_sync: word.in_sync && !self.cannot_sync(member.key), ..word })
             }),
             connected: self.connected.contains_key(&member.key),
@@ -249,6 +251,11 @@ fn credited(word: LastWord, sighting: &Sighting) -> LastWord {
     let documents =
         word.documents.max(word.own_documents.saturating_sub(word.own_changes.saturating_sub(changes)));
     LastWord { changes, documents, ..word }
+}
+
+/// What a member has, as far as this node knows.
+pub(super) fn progress_of(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
+    Some(credited(last_word(space, now, sighting)?, sighting))
 }
 
 fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {

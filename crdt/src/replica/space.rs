@@ -12,6 +12,7 @@ use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
 use super::documents::stale_base::SpareActors;
 use super::freshness::Freshness;
+use super::freshness::kept_out::KeptOut;
 use super::members::earlier_charters::EarlierCharters;
 use super::members::leaves::LeafNeighbours;
 use super::members::views::schedule::ViewSchedule;
@@ -55,6 +56,7 @@ pub(super) struct Space {
     pub(super) forks: Forks,
     pub(super) all_spaces: AllSpaces,
     pub(super) freshness: Freshness,
+    pub(super) kept_out: KeptOut,
     pub(super) retention: Retention,
     pub(super) topic: Topic,
     /// Shared with the requests that plan statements. An insertion copies it only while one of those runs.
@@ -178,7 +180,8 @@ impl Space {
             review: Review::default(),
             forks: Forks::default(),
             all_spaces: AllSpaces::default(),
-            freshness: Freshness::default(),
+            freshness: Freshness::new(),
+            kept_out: KeptOut::default(),
             retention: Retention::default(),
             usage: Usage::default(),
             key: GossipKey::new(key),
@@ -217,6 +220,7 @@ impl Space {
         space.charter = Arc::new(Charter::load(store, stored)?);
         space.key.load(store, space.index, &space.charter)?;
         space.load_items(store)?;
+        space.kept_out = KeptOut::load(store, space.index)?;
 
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
             // A corrupt record is reported and does not affect other documents. It is derived from history, and the

@@ -27,8 +27,13 @@ impl Core {
         }
         self.peers.tick(step, &mut self.rng);
         self.server.tick(step, &self.spaces, &mut self.peers);
-        let changed =
-            freshness::tick(step, self.identity.key(), &mut self.spaces, &mut self.anti_entropy, &self.peers);
+        let changed = freshness::tick(
+            step,
+            self.identity.key(),
+            &mut self.spaces,
+            &mut self.anti_entropy,
+            &mut self.peers,
+        );
         self.sessions().sync_holders_soon(changed);
         self.retention_tick(step);
         self.sessions().reset_idle_backoff(now);

@@ -34,6 +34,8 @@ pub(crate) enum Kind {
     Overdue = 8,
     /// The last commit whose entry in the change feed was pruned.
     FeedStart = 9,
+    /// The first half of an item key: a change to that document that the quota kept out.
+    KeptOut = 10,
 }
 
 /// The end of the name of each document that records decisions about overdue edits.

@@ -149,6 +149,14 @@ impl Mesh {
         }
     }
 
+    /// Cuts `other` off, while node `index` still counts it as connected.
+    pub fn silence(&mut self, index: usize, other: usize) {
+        self.partition(&[other], &Vec::from_iter((0..self.nodes.len()).filter(|node| *node != other)));
+        self.run(Duration::from_millis(100));
+        let address = Address::new("silent").unwrap();
+        self.send_now(index, Input::PeerUp { peer: self.nodes[other].key, address, inbound: true });
+    }
+
     pub fn connect_all(&mut self) {
         for a in 0..self.nodes.len() {
             for b in a + 1..self.nodes.len() {
@@ -222,6 +230,10 @@ impl Mesh {
                 }
                 Action::Entry { name, .. } => _ = self.nodes[index].entries.remove(name.as_str()),
                 Action::Synced(space) => _ = self.nodes[index].synced.insert(*space),
+                Action::Freshness(_, report) => self.nodes[index].copy = Some(report.state),
+                Action::Checked(ticket, result) => {
+                    _ = self.nodes[index].checked.insert(ticket.0, result.clone())
+                }
                 Action::NextBase(_, base) => self.nodes[index].next_base = Some(base.clone()),
                 Action::Recovery(_, report) => self.nodes[index].recovery = report.clone(),
                 Action::Retention(_, status) => self.nodes[index].retention = (**status).clone(),

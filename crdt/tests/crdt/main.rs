@@ -19,6 +19,7 @@ mod document_patch;
 mod entries;
 mod fleets;
 mod fork_recovery;
+mod freshness;
 mod fuzz;
 mod heal;
 mod hostile;

@@ -327,32 +327,6 @@ fn restored_nodes_count_as_synced_only_after_a_current_member_or_all_members() {
 }
 
 #[test]
-fn only_a_new_node_accepts_the_word_of_an_assumed_first_host() {
-    use starling_crdt::internal::Source::{Assumed, Founding, Joined, Lost, Restored};
-    for (sources, is_ended) in [
-        ([Assumed, Founding], true),
-        ([Assumed, Joined], true),
-        ([Assumed, Restored], false),
-        ([Assumed, Lost], false),
-        ([Joined, Joined], false),
-        ([Lost, Founding], false),
-    ] {
-        let (mut mesh, space, _) = fleet(3, 3);
-        mesh.partition(&[0], &[1, 2]);
-        for (index, source) in (1..).zip(sources) {
-            mesh.restart(index);
-            mesh.nodes[index].replica.await_sync(space, source.awaited(None));
-        }
-        mesh.connect(1, 2);
-        mesh.run(SETTLE);
-        let awaited = Vec::from_iter((!is_ended).then_some(mesh.nodes[0].key));
-        for index in [1, 2] {
-            assert_eq!(mesh.recovery(index, space).awaited_members, awaited, "{sources:?}");
-        }
-    }
-}
-
-#[test]
 fn a_host_with_a_secret_issued_offline_withholds_until_it_learns_of_the_revocation() {
     let (mut mesh, space, _) = fleet(1, 4);
     let old = secret(&mut mesh, space);

@@ -142,6 +142,12 @@ pub struct SpaceFreshness {
     /// If so, the key of the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
+    /// While the copy is assumed or waiting, the configured seeds that have not answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_seeds: Vec<String>,
+    /// Likewise, the names of the members that have not synced, or that wait for seeds of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_members: Vec<String>,
 }
 
 /// The state of a node's copy of a space.

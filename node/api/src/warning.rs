@@ -246,6 +246,10 @@ warnings! {
         "Anyone who can read the file can recover it. Restart the node, or stop it and compact. Both rewrite the \
          file, which needs free space for a copy of the remaining data.",
         "systemctl restart starling";
+    EXPIRY_WAITS "expiry-waits"
+        "This keeper deletes no expired documents, because a connected member does not finish a sync.",
+        "That member may have newer changes. Repair its link, stop it or revoke it.",
+        "starling members";
     NO_KEEPER "no-keeper"
         "A space has a retention policy, but every keeper is removed or written off.",
         "Nothing is pruned and no document expires, so the store grows. No data is lost. An admin can name a \

@@ -94,8 +94,15 @@ impl Outlet {
                 Action::SavedEntries(space, saved) => self.handle.entries().file().set(space, saved),
                 Action::Synced(space) => self.handle.entries().on_synced(space),
                 Action::Freshness(space, report) => self.handle.recovery().set_freshness(space, report),
-                Action::NextBase(ticket, base) => self.inbox.send_next_base(ticket, base),
-                Action::Charter(ticket, charter) => self.inbox.send_charter(ticket, charter),
+                Action::NextBase(ticket, base) => {
+                    self.inbox.send(ticket, base, |caller| caller.next_base.take())
+                }
+                Action::Charter(ticket, charter) => {
+                    self.inbox.send(ticket, charter, |caller| caller.charter.take())
+                }
+                Action::Checked(ticket, result) => {
+                    self.inbox.send(ticket, result, |caller| caller.checked.take())
+                }
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
                 Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),
                 Action::Pruned(space, prune) => {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::internal::Selected;
+use starling_crdt::internal::{Selected, Shortfall};
 use starling_crdt::limits::STEP_BYTES_MAX;
 use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
@@ -30,11 +30,13 @@ pub(crate) struct Caller {
     pub(crate) next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
     /// Receives the charter, if the command asks for it, before the reply.
     pub(crate) charter: Option<oneshot::Sender<Selected>>,
+    /// Receives the result of a check, before the reply.
+    pub(crate) checked: Option<oneshot::Sender<Result<(), Shortfall>>>,
 }
 
 impl From<ReplySender> for Caller {
     fn from(reply: ReplySender) -> Self {
-        Self { reply, next_base: None, charter: None }
+        Self { reply, next_base: None, charter: None, checked: None }
     }
 }
 
@@ -276,19 +278,16 @@ impl Inbox {
         (inputs, closed)
     }
 
-    /// Delivers the next base of a put, if its caller is still waiting.
-    pub(crate) fn send_next_base(&self, ticket: RequestTicket, base: Vec<ChangeHash>) {
-        let waiting = self.state().replies.get_mut(&ticket).and_then(|caller| caller.next_base.take());
+    /// Delivers a value that precedes a reply, if its caller is still waiting on the `channel`.
+    pub(crate) fn send<T>(
+        &self,
+        ticket: RequestTicket,
+        value: T,
+        channel: fn(&mut Caller) -> Option<oneshot::Sender<T>>,
+    ) {
+        let waiting = self.state().replies.get_mut(&ticket).and_then(channel);
         if let Some(waiting) = waiting {
-            waiting.send(base).ok();
-        }
-    }
-
-    /// Delivers a charter, if its caller is still waiting.
-    pub(crate) fn send_charter(&self, ticket: RequestTicket, charter: Selected) {
-        let waiting = self.state().replies.get_mut(&ticket).and_then(|caller| caller.charter.take());
-        if let Some(waiting) = waiting {
-            waiting.send(charter).ok();
+            waiting.send(value).ok();
         }
     }
 

@@ -84,7 +84,12 @@ pub(super) async fn dismiss(
 pub(super) async fn export(
     service: Service,
     PathParams(space): PathParams<String>,
+    axum::extract::RawQuery(query): axum::extract::RawQuery,
 ) -> JsonResult<CharterExport> {
+    // This route has always ignored other parameters.
+    if query.is_some_and(|query| query.split('&').any(|pair| pair == "check=true")) {
+        service.check_charter(&space).await?;
+    }
     service.export_charter(&space).await.map(ok)
 }
 

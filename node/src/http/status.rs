@@ -36,7 +36,9 @@ pub(super) async fn ready(service: Service, RawQuery(query): RawQuery) -> JsonRe
             pair.split_once('=').map_or(pair == check, |(name, value)| name == check && value != "false")
         })
     };
-    if asks("synced") {
+    if asks("confirmed") {
+        service.confirmed().await?;
+    } else if asks("synced") {
         service.synced().await?;
     } else if asks("joined") {
         service.joined().await?;

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 
 use libp2p::multiaddr::{Multiaddr, Protocol};
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::SeedHost;
 
 use self::host::{both_transports, split_host_or, websocket_url};
 use super::peer;
@@ -363,6 +364,30 @@ fn named(address: &Multiaddr) -> Result<(), AddressError> {
         return Err(AddressError::Unspecified { address: address.to_string() });
     }
     Ok(())
+}
+
+/// Groups the addresses among the `join` values by host and port.
+pub(crate) fn seed_hosts(join: &[String], advertise: &[String]) -> Vec<SeedHost> {
+    let endpoint = |text: &String| {
+        let address = parse(text).ok()?.first()?.address.to_string();
+        let parts = Vec::from_iter(address.split('/'));
+        Some(match parts[..] {
+            [_, _, host, _, port, ..] if !parts.contains(&"p2p-circuit") && !address.contains("-ws") => {
+                format!("{host} {port}")
+            }
+            _ => address,
+        })
+    };
+    let own = Vec::from_iter(advertise.iter().filter_map(endpoint));
+    let mut hosts = std::collections::BTreeMap::<_, SeedHost>::new();
+    for (endpoint, address) in join
+        .iter()
+        .filter_map(|text| endpoint(text).zip(starling_crdt::address::Address::new(text.clone()).ok()))
+    {
+        let is_own = own.contains(&endpoint);
+        hosts.entry(endpoint).or_insert(SeedHost { addresses: Vec::new(), is_own }).addresses.push(address);
+    }
+    hosts.into_values().collect()
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ async fn queued_requests_finish_after_the_network_fails() {
     let config = Config::load(overrides, |_| None).expect("a configuration");
     let node = Node::start(&config).await.expect("a node");
     node.network.shutdown().await;
-    let space = |number: u8| LocalRequest::CreateSpace {
+    let space = |number: u8| starling_crdt::replica::LocalRequest::CreateSpace {
         name: label("shop"),
         nonce: [number; 16],
         epoch_key: EpochKey::from_bytes([number; 32]),

@@ -294,7 +294,10 @@ impl Service {
     }
 
     /// Records durably that the space needs a first sync. Call before joining a space at startup.
-    pub(crate) fn expect_first_sync(&self, space: SpaceId) -> Result<(), Refusal> {
+    pub(crate) fn expect_first_sync(
+        &self,
+        space: SpaceId,
+    ) -> Result<starling_crdt::replica::AwaitedSync, Refusal> {
         self.backend.freshness().expect_ticket(space).map_err(Refusal::Store)
     }
 

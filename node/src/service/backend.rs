@@ -16,7 +16,7 @@ use std::{
 
 use starling_api::Code;
 use starling_crdt::charter::Charter;
-use starling_crdt::internal::{Selected, Selection, WaitRequest};
+use starling_crdt::internal::{CheckRequest, Selected, Selection, Shortfall, WaitRequest};
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
@@ -344,11 +344,9 @@ impl Backend {
     /// Joins a space. The flag is true if this node is already a member.
     pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), ServiceError> {
         let (node, space) = (self.clone(), ticket.genesis.space_id());
-        self.run_blocking(move |_| node.freshness().expect_ticket(space)).await??;
-        match self.ask(LocalRequest::Join { ticket: Box::new(ticket) }).await? {
-            Reply::Joining { space, joined } => {
-                self.freshness().await_sync(space).await.map(|()| (space, joined))
-            }
+        let awaited = self.run_blocking(move |_| node.freshness().expect_ticket(space)).await??;
+        match self.command(space, Command::Join(Box::new(ticket), awaited)).await? {
+            Reply::Joining { space, joined } => Ok((space, joined)),
             other => Err(unexpected(&other)),
         }
     }
@@ -439,6 +437,15 @@ impl Backend {
         let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
         let charter = self.handle.charter(space, selection).await;
         charter.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
+    }
+
+    pub(super) async fn check(
+        &self,
+        space: SpaceId,
+        request: CheckRequest,
+    ) -> Result<Result<(), Shortfall>, ServiceError> {
+        let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
+        self.handle.check(space, request).await.map_err(to_service_error)
     }
 
     pub(super) async fn wait(&self, space: SpaceId, wait: WaitRequest) -> Result<Waited, ServiceError> {

@@ -7,16 +7,17 @@ use starling_api::{charter::CharterExport, space::Role};
 use starling_crdt::{
     address::Address,
     charter::{Charter, InviteState, Label, StatementKind, Ticket, VerifiedStatement},
-    id::{SpaceId, StatementId},
+    id::StatementId,
     identity::Identity,
-    replica::Command,
+    internal::{CheckRequest, Need, Shortfall},
+    replica::{AwaitedSync, Command},
     seal::EpochKey,
     view::ReadFault,
 };
 
 use tokio::{signal::unix::Signal, task::spawn_blocking};
 
-use super::freshness::Need;
+use super::freshness::ALLOW_STALE;
 use super::{
     Service, ServiceError,
     access::{Part, Target},
@@ -26,13 +27,20 @@ use super::{
 use crate::bootstrap::{Bootstrap, Secrets, encode_statement};
 
 impl Service {
+    /// Fails unless this node's charter is recent enough to replace an admin key.
+    pub(crate) async fn check_charter(&self, space: &str) -> Result<(), ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        node.freshness()
+            .require(space, Need::Recent, "a rotation could expel newer members", ALLOW_STALE)
+            .await
+    }
+
     /// Exports the data needed to issue tickets with an admin key: see [`crate::bootstrap::Issuer`].
     pub async fn export_charter(&self, space: &str) -> Result<CharterExport, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let mut addresses = node.status().await?.addresses;
         addresses.iter_mut().for_each(Address::strip_circuit);
-        let unconfirmed = !node.freshness().meets(space, Need::Recent).await?;
-        let stale = node.freshness().awaits_sync(space).is_some();
+        let checked = node.check(space, CheckRequest { is_instant: true, ..Need::Recent.into() }).await?;
         node.run_blocking(move |reader| {
             let record = reader.space(space)?;
             let charter = Charter::load(&*reader.store().snapshot()?, &record)?;
@@ -41,8 +49,8 @@ impl Service {
                 Ticket::new(charter.genesis().clone(), key, StatementId([0; 32]), &nobody, addresses);
             let mut export = CharterExport::default();
             export.template = template.to_text().to_string();
-            export.stale = stale;
-            export.unconfirmed = unconfirmed;
+            export.stale = checked == Err(Shortfall::Waiting);
+            export.unconfirmed = checked.is_err();
             export.statements = charter.statements().map(encode_statement).collect();
             Ok(export)
         })
@@ -56,25 +64,15 @@ impl Service {
         secrets: Secrets,
         host: Arc<(Identity, Label)>,
     ) -> Result<Vec<(PathBuf, ServiceError)>, ServiceError> {
-        let (node, Secrets { mut found, mut faults }) = (self.authorize(Role::Admin, Target::Node)?, secrets);
-        node.freshness().record().skip_left(&mut found);
+        let (node, Secrets { found, mut faults }) = (self.authorize(Role::Admin, Target::Node)?, secrets);
         let (backend, count) = (node.clone(), found.len());
         let joins = node.run_blocking(move |_| backend.prepare_joins(found, &host)).await??;
         let joins = stream::iter(joins).map(|(path, join)| async move {
             let joined = async {
-                let Join { ticket, statements } = join?;
-                let (space, ticket) = (ticket.genesis.space_id(), Box::new(ticket));
-                let awaited = node.freshness().record().entry(space).awaited();
-                if let Err(error) =
-                    node.command(space, Command::Bootstrap { ticket, statements, awaited }).await
-                {
-                    if matches!(node.reader().space(space), Err(ReadFault::UnknownSpace(_))) {
-                        node.freshness().record().set_joining(space, false);
-                    }
-                    return Err(error);
-                }
-
-                Ok(())
+                let Join { ticket, statements, awaited } = join?;
+                let space = ticket.genesis.space_id();
+                node.command(space, Command::Bootstrap { ticket: Box::new(ticket), statements, awaited })
+                    .await
             };
             joined.await.map_err(|error| (path, error))
         });
@@ -108,7 +106,13 @@ impl Service {
         let reloading = async {
             while hangups.recv().await.is_some() {
                 let directories = directories.clone();
-                let Ok(secrets) = spawn_blocking(move || Secrets::reread(&directories)).await else { return };
+                let Ok(mut secrets) = spawn_blocking(move || Secrets::reread(&directories)).await else {
+                    return;
+                };
+                if let Ok(node) = self.authorize(Role::Admin, Target::Node) {
+                    node.freshness().record().skip_left(&mut secrets.found);
+                    node.freshness().save().await;
+                }
                 if let Err(error) = self.bootstrap(secrets, host.clone()).await {
                     tracing::error!(event = "bootstrap_unusable", fault = %error, "a bootstrap secret cannot be used");
                 }
@@ -120,17 +124,13 @@ impl Service {
             () = stopping.requested() => {}
         }
     }
-
-    /// Tells the replica that a space that it has just added awaits a sync.
-    pub(crate) async fn await_sync(&self, space: SpaceId) -> Result<(), ServiceError> {
-        self.authorize(Role::Admin, Target::Node)?.freshness().await_sync(space).await
-    }
 }
 
 /// A ticket, and the statements that admit this node with it.
 struct Join {
     ticket: Ticket,
     statements: Vec<VerifiedStatement>,
+    awaited: Option<AwaitedSync>,
 }
 
 type PreparedJoin = (PathBuf, Result<Join, ServiceError>);
@@ -142,19 +142,15 @@ impl Backend {
         secrets: Vec<(PathBuf, Bootstrap)>,
         host: &(Identity, Label),
     ) -> Result<Vec<PreparedJoin>, ServiceError> {
-        let (mut joins, mut added, held) = (Vec::new(), Vec::new(), self.space_names()?);
-        for (path, secret) in secrets {
-            let space = secret.ticket().genesis.space_id();
-            self.freshness().allow_alone(space);
-            let Some(join) = self.prepare_join(&secret, host).transpose() else { continue };
-            if join.is_ok() {
-                self.freshness().record().add_secret(&secret, self.reader(), self.key());
-                added.extend((!held.contains_key(&space)).then_some(space));
-            }
-            joins.push((path, join));
-        }
-        if !added.is_empty() {
-            self.freshness().begin_joins(&added)?;
+        let held = self.space_names()?;
+        let prepare = |(path, secret)| Some((path, self.prepare_join(&secret, host).transpose()?));
+        let joins = Vec::from_iter(secrets.into_iter().filter_map(prepare));
+        if joins
+            .iter()
+            .flat_map(|(_, join)| join)
+            .any(|join| !held.contains_key(&join.ticket.genesis.space_id()))
+        {
+            self.freshness().write_before_join()?;
         }
         Ok(joins)
     }
@@ -193,6 +189,9 @@ impl Backend {
         let has_join = statements.last().is_some_and(|last| {
             matches!(last.kind(), StatementKind::Join(join) if join.member == own && join.invite == ticket.invite)
         });
-        Ok((has_join || !charter.is_member(own)).then_some(Join { ticket, statements }))
+        Ok((has_join || !charter.is_member(own)).then(|| {
+            let awaited = Some(self.freshness().record().add_secret(secret, self.reader(), own));
+            Join { ticket, statements, awaited }
+        }))
     }
 }

@@ -24,11 +24,12 @@ use starling_crdt::{
     charter::{self, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
     feature::Feature,
     id::{AuthorKey, SpaceId, StatementId},
+    internal::{CheckRequest, Need},
     internal::{admitted_through, is_superseded},
     replica::Command,
 };
 
-use super::freshness::{ALLOW_STALE, Need};
+use super::freshness::ALLOW_STALE;
 use super::{
     Service, ServiceError,
     access::Part,
@@ -58,8 +59,6 @@ impl Service {
         }
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        // To a node that is cut off, every member is away.
-        let need = if request.away_for_s.is_some() { Need::Recent } else { Need::Member };
         let needs_sync = !request.allow_stale && !request.dry_run;
         let texts = Vec::from_iter(request.members.iter().chain(&request.issuer).cloned());
         let needs_all = request.away_for_s.is_some();
@@ -76,34 +75,26 @@ impl Service {
         }
         let plan = move |planner: &Planner<'_>, roster: &Roster| plan_removal(planner, roster, &request);
         if needs_sync {
-            let first = freshness
-                .require(
-                    space,
-                    need,
-                    "a removal could expel newer members and hide confirmed writes",
-                    ALLOW_STALE,
-                )
-                .await;
-            if first.is_err()
-                || node
-                    .charter(space)
-                    .await?
-                    .retention_policy()
-                    .is_some_and(|policy| policy.period().is_some())
-            {
+            // The plan shows whom the request removes. It is costly, so it is made only if that matters.
+            let is_current = node.check(space, Need::Current.into()).await?.is_ok();
+            let prunes =
+                node.charter(space).await?.retention_policy().is_some_and(|policy| policy.period().is_some());
+            if !is_current || needs_all || prunes {
                 let preview = signing.preview().change(node, space, roster().await?, plan.clone()).await?;
-                first.or_else(|error| if preview.statements.is_empty() { Ok(()) } else { Err(error) })?;
                 let keepers =
                     preview.keepers.iter().map(|keeper| key(&keeper.key)).collect::<Result<Vec<_>, _>>()?;
-                if !keepers.is_empty() {
-                    freshness
-                        .require(
-                            space,
-                            Need::of_keepers(&keepers, node.key()),
-                            retention::UNDOES_PRUNES,
-                            ALLOW_STALE,
-                        )
-                        .await?;
+                let revoked =
+                    preview.revoked.iter().map(|member| key(&member.key)).collect::<Result<_, _>>()?;
+                let expels = "a removal could expel newer members and hide confirmed writes";
+                let (need, effect) = match keepers[..] {
+                    // To a node that is cut off, every member is away.
+                    [] if needs_all => (Need::Recent, expels),
+                    [] => (Need::Current, expels),
+                    _ => (Need::of_keepers(&keepers, node.key()), retention::UNDOES_PRUNES),
+                };
+                if !preview.statements.is_empty() {
+                    let check = CheckRequest { need, revoked, is_instant: need == Need::Current };
+                    freshness.require(space, check, effect, ALLOW_STALE).await?;
                 }
             }
         }
@@ -167,7 +158,9 @@ impl Signing {
         if let Some(issuer) = self.issuer
             && !node.charter(space).await?.is_member(issuer)
         {
-            node.freshness().require(space, Need::First, "it does not know the signing key", way_out).await?;
+            node.freshness()
+                .require(space, Need::Synced, "it does not know the signing key", way_out)
+                .await?;
         }
         Ok(())
     }

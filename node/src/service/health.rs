@@ -4,6 +4,7 @@ use starling_api::{
     space::Role,
     status::{FullStatus, GrowingDocument, Status, StoreStatus},
 };
+use starling_crdt::internal::Ready;
 
 use super::{
     Service, ServiceError,
@@ -14,8 +15,8 @@ use super::{
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, report,
 };
+use crate::recovery::lock;
 use crate::warnings::{SpaceSnapshot, each_host};
-use crate::{recovery::lock, sync_record::Ready};
 
 /// Documents that the status lists as growing.
 const GROWING_MAX: usize = 3;
@@ -72,7 +73,11 @@ impl Service {
         };
         let mut answer = FullStatus::from(answer);
         answer.first_syncs.clone_from(&node_snapshot.first_syncs);
-        answer.freshness = core.spaces.iter().map(|space| node.freshness().describe(space.id)).collect();
+        answer.freshness = node_snapshot
+            .spaces
+            .iter()
+            .map(|space| node.freshness().describe(space.report.id, &space.recovery))
+            .collect();
         answer.network = Some(report::network(node.handle.link(), core.peers));
         answer.growing = growing(&node_snapshot.spaces);
         let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
@@ -100,6 +105,15 @@ impl Service {
     /// Succeeds if the node has [joined](Self::joined), and no space awaits its first sync since a join or a restore.
     /// A fleet's first host awaits none. It fails while commits fail, because the node then takes no changes.
     pub async fn synced(&self) -> Result<(), ServiceError> {
+        self.takes_writes_and(Ready::Synced).await
+    }
+
+    /// Like [`Self::synced`], but fails while the node only assumes that its fleet is new, unless it has no other seed.
+    pub async fn confirmed(&self) -> Result<(), ServiceError> {
+        self.takes_writes_and(Ready::Confirmed).await
+    }
+
+    async fn takes_writes_and(&self, check: Ready) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Reader, Target::Any)?;
         let spaces = monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces;
         if node.host.writes_fail().await {
@@ -107,7 +121,7 @@ impl Service {
                 starling_api::Problem::new(starling_api::Code::Busy, "this node cannot write to its disk");
             return Err(problem.with_hint("`starling doctor` shows why").into());
         }
-        node.freshness().check(Ready::Synced, &spaces).await
+        node.freshness().check(check, &spaces).await
     }
 
     /// All metrics, in the OpenMetrics text format.
@@ -137,6 +151,7 @@ impl Service {
                 () = monitor::watch(node, self.stopping()) => {}
                 () = node.freshness().track() => {}
                 () = super::entries::saving::track(node) => {}
+                () = node.sample_sync_rates() => {}
                 () = census::run(node) => {}
             }
         }

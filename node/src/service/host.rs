@@ -22,7 +22,7 @@ pub(crate) struct Host {
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
     pub(super) tokens: Arc<TokenStore>,
-    pub(super) freshness: super::freshness::State,
+    pub(super) sync_record: SyncRecord,
     /// The unusable files in the bootstrap directories when they were last read.
     pub(super) bad_secrets: watch::Sender<Vec<String>>,
     /// Unset if the embedding program owns the logger.
@@ -41,7 +41,7 @@ impl Host {
         Self {
             advertise: config.advertise.clone(),
             tokens: Arc::new(TokenStore::open(&config.data_dir)),
-            freshness: sync_record.into(),
+            sync_record,
             bad_secrets: watch::Sender::default(),
 
             data_dir: config.data_dir.clone(),
@@ -84,7 +84,7 @@ impl Host {
         Self {
             advertise: Vec::new(),
             tokens: Arc::new(TokenStore::open(&PathBuf::new())),
-            freshness: SyncRecord::default().into(),
+            sync_record: SyncRecord::default(),
             bad_secrets: watch::Sender::default(),
 
             data_dir: PathBuf::new(),

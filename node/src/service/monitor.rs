@@ -90,7 +90,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
 async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnapshot, ServiceError> {
     let (members, mut recovery) = tokio::join!(node.members(report.id), recovery_snapshot(node, report.id));
     let members = members?;
-    if recovery.awaits_sync.is_some() {
+    if !(recovery.report.awaited_members.is_empty() && recovery.report.silent_members.is_empty()) {
         recovery.names.extend(members.iter().map(|one| {
             (one.member.key, super::report::holder(one.member.key, std::slice::from_ref(one)).name)
         }));
@@ -139,7 +139,7 @@ async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
     }
     // If the replica cannot answer, use its previous answer.
     let retention = retention.unwrap_or_else(|_| node.handle.recovery().retention(space));
-    RecoverySnapshot { report, retention, awaits_sync: node.freshness().awaits_sync(space), names }
+    RecoverySnapshot { report, retention, awaits_sync: node.freshness().of(space).state.wait_reason(), names }
 }
 
 /// Applies a timeout to a request to the replica, whose thread may be blocked on a hung disk.

@@ -8,7 +8,11 @@ use starling_api::status::SyncProgress;
 use starling_crdt::id::SpaceId;
 use starling_crdt::replica::{MemberReport, SpaceReport};
 
-use super::{backend::Backend, freshness::readiness::is_refused, report};
+use super::{
+    backend::Backend,
+    limits::{CHECK_PAUSE_FACTOR, CHECK_PAUSE_MAX},
+    report,
+};
 
 /// The estimate uses the rate over about this period.
 const WINDOW: Duration = Duration::from_secs(30);
@@ -49,13 +53,27 @@ impl SyncRates {
 }
 
 impl Backend {
+    /// Samples the rates during joins, so that the first `status` has an estimate. Never returns.
+    pub(super) async fn sample_sync_rates(&self) {
+        let mut reports = self.handle.recovery().all_freshness().subscribe();
+        while reports.wait_for(|all| all.values().any(|copy| copy.is_joining)).await.is_ok() {
+            let began = std::time::Instant::now();
+            for space in self.status().await.iter().flat_map(|status| &status.spaces) {
+                self.sync_progress(space, &[]);
+            }
+            tokio::time::sleep((began.elapsed() * CHECK_PAUSE_FACTOR).clamp(SAMPLE_PERIOD, CHECK_PAUSE_MAX))
+                .await;
+        }
+    }
+
     /// Measures a space's first sync. Returns `None` if it has finished, or if this node was refused or revoked.
     pub(super) fn sync_progress(
         &self,
         space: &SpaceReport,
         members: &[MemberReport],
     ) -> Option<SyncProgress> {
-        if is_refused(space) || !self.freshness().is_incomplete(space.id) {
+        let is_refused = space.membership.is_none() && space.join_refused.is_some();
+        if is_refused || self.freshness().of(space.id).is_complete(false) {
             self.sync_rates.forget(space.id);
             return None;
         }

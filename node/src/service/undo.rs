@@ -13,9 +13,10 @@ use starling_api::{
 use starling_crdt::{
     document::Annotation,
     id::{ChangeHash, SpaceId},
+    internal::Need,
 };
 
-use super::freshness::{ALLOW_STALE, Need};
+use super::freshness::ALLOW_STALE;
 use super::{
     Service, ServiceError,
     access::Part,
@@ -39,7 +40,7 @@ impl Service {
             self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
         if !request.dry_run && !request.allow_stale {
             node.freshness()
-                .require(space, Need::First, "it may lack an earlier undo or a later edit", ALLOW_STALE)
+                .require(space, Need::Synced, "it may lack an earlier undo or a later edit", ALLOW_STALE)
                 .await?;
         }
         let (roster, own) = (Roster::load(node, space).await?, node.key());

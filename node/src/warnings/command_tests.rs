@@ -7,7 +7,7 @@ use std::time::Instant;
 use starling_crdt::{
     charter::{Prefix, Right, Role, Struck},
     id::{SpaceId, StatementId},
-    internal::Source,
+    internal::WaitReason,
     replica::{Affected, IncidentKind},
 };
 use starling_testkit::mesh::Mesh;
@@ -92,7 +92,7 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
         retention.clone_from(&recovery.retention);
         retention.keepers.clear();
         retention.invalid_prune = Some([4; 32]);
-        *awaits_sync = Some(Source::Restored);
+        *awaits_sync = Some(WaitReason::Restored);
         space
     };
     let mut spaces = Vec::from_iter(incidents.into_iter().enumerate().map(troubled));

@@ -8,8 +8,8 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        HIDDEN_CHANGES, LATE_CHANGES, LOG_FILLING, NO_KEEPER, NOT_SYNCED, PRUNE_INVALID, PRUNE_REFUSED,
-        PRUNE_WITHDRAWN, STRUCK, WarningKind,
+        EXPIRY_WAITS, HIDDEN_CHANGES, LATE_CHANGES, LOG_FILLING, NO_KEEPER, NOT_SYNCED, PRUNE_INVALID,
+        PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK, WarningKind,
     },
 };
 use starling_crdt::{
@@ -20,7 +20,7 @@ use starling_crdt::{
 
 use super::command::Scope;
 use super::{ADD_PEER_ADVICE, join_names, short_key};
-use starling_crdt::internal::Source;
+use starling_crdt::internal::WaitReason;
 
 /// A host that joins with a stolen secret is struck like an honest one, so no warning suggests a key to grant.
 const GRANT_CAUTION: &str = "; a thief can choose any name, so use `starling grant KEY` only with the key that \
@@ -31,7 +31,7 @@ const GRANT_CAUTION: &str = "; a thief can choose any name, so use `starling gra
 pub(crate) struct RecoverySnapshot {
     pub(crate) report: Recovery,
     pub(crate) retention: RetentionStatus,
-    pub(crate) awaits_sync: Option<Source>,
+    pub(crate) awaits_sync: Option<WaitReason>,
     /// The names of current and former members, if a warning needs them.
     pub(crate) names: BTreeMap<AuthorKey, String>,
 }
@@ -100,6 +100,7 @@ impl RecoverySnapshot {
             .filter_map(of_kind)
             .chain(self.invalid_prune(space))
             .chain(self.no_keeper(space))
+            .chain(self.expiry_waits(space))
             .chain(self.log_filling(space))
             .collect()
     }
@@ -114,6 +115,11 @@ impl RecoverySnapshot {
             "; unsent writes are now hidden: {} (`starling quarantine` lists them)",
             join_names(lost)?
         ))
+    }
+
+    fn expiry_waits(&self, space: &SpaceReport) -> Option<Warning> {
+        let members = join_names(self.report.silent_members.iter().map(|key| self.name(*key)))?;
+        Some(EXPIRY_WAITS.warn(format!("expiry in {:?} waits for a sync with {members}", space.name)))
     }
 
     fn log_filling(&self, space: &SpaceReport) -> Option<Warning> {
@@ -157,15 +163,19 @@ impl RecoverySnapshot {
     pub(super) fn not_synced(&self, space: &SpaceReport, scope: Scope) -> Option<Warning> {
         let (source, name) = (self.awaits_sync.filter(|_| space.membership.is_some())?, &space.name);
         let cause = match source {
-            Source::Restored => {
+            WaitReason::Restored => {
                 format!("this node was restored or copied, and has not synced {name:?} since")
             }
-            Source::Lost => format!(
+            WaitReason::Lost => format!(
                 "this node has lost its store, so it counts as restored, and has not synced {name:?} since"
             ),
+            WaitReason::Behind => {
+                format!("this node has never synced {name:?} since it joined, and the fleet is not new")
+            }
             _ => format!("this node has never synced {name:?}"),
         };
-        let members = join_names(self.report.awaited_members.iter().map(|key| self.name(*key)));
+        let seeds = self.report.missing_seeds.iter().map(|address| format!("the seed {address}"));
+        let members = join_names(self.report.awaited_members.iter().map(|key| self.name(*key)).chain(seeds));
         let awaited = match members {
             _ if self.report.withholds && self.report.is_own_seed => {
                 "it exchanges no documents until a member shows that the previous \
@@ -253,7 +263,7 @@ impl RecoverySnapshot {
         Some(format!("{count} change{} to {documents} by {authors}", if count == 1 { "" } else { "s" }))
     }
 
-    fn name(&self, key: AuthorKey) -> String {
+    pub(crate) fn name(&self, key: AuthorKey) -> String {
         self.names.get(&key).cloned().unwrap_or_else(|| short_key(key))
     }
 }

@@ -250,6 +250,9 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
             return print_rotation(&new, &file, &[], out);
         }
     }
+    if !args.allow_stale {
+        session.client.export_checked_charter(&space).await?;
+    }
     let export = export_current(
         &session,
         &space,

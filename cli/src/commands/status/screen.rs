@@ -172,7 +172,7 @@ fn own_state(full: &FullStatus, space: &Space) -> Option<Finding> {
         (JoinState::Joining, _) => (Health::Bad, "not joined yet".to_owned()),
         (_, Some(progress)) => (Health::Doubtful, format!("first sync: {}", describe_progress(progress))),
         _ if freshness?.state == FreshnessState::Waiting => (Health::Doubtful, "not synced yet".to_owned()),
-        _ => return None,
+        _ => (Health::Doubtful, format!("not confirmed: waits for {}", super::missing_answers(freshness?)?)),
     })
 }
 

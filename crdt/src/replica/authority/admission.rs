@@ -34,7 +34,7 @@ impl Core {
             .map_err(|_| Refusal::TooMany { what: "founders" })?;
         let id = genesis.space_id();
         self.add_space(step, genesis, key, None)?;
-        self.spaces.require_mut(id)?.freshness.finish();
+        self.spaces.require_mut(id)?.freshness.declare_current();
         Ok(Reply::Space(id))
     }
 
@@ -195,6 +195,7 @@ impl Core {
         step.transaction.remove(Table::Spaces, id.0.to_vec());
         self.purge.start(step, index);
         step.transaction.remove(Table::Meta, gossip_key_key(index));
+        self.spaces.require_mut(id)?.freshness.guard.abandon(step, id);
         self.spaces.remove(&id);
         self.documents.forget_space(id, index);
         self.screener.forget_space(topic);

@@ -167,7 +167,11 @@ impl Core {
         let announced = verified.announcement();
         let key = ItemKey::of(&announced.document, announced.actor);
         let held = self.spaces.get(&space).and_then(|space| space.items.item(key));
-        if held.is_some_and(|item| item.tip.seq >= announced.seq) || self.quota_refusal(space).is_some() {
+        if held.is_some_and(|item| item.tip.seq >= announced.seq) {
+            return Ok(Verdict::Ignore);
+        }
+        if self.quota_refusal(space).is_some() {
+            self.spaces.entry(space).and_modify(|space| space.keep_out(step, from, (key, announced.seq)));
             return Ok(Verdict::Ignore);
         }
         let verdict = match self.writer(step, space, announced.actor, attached.as_ref())? {
@@ -196,12 +200,18 @@ impl Core {
     ) -> Result<DeltaOutcome, StoreError> {
         let screened = match delta {
             ScreenedDelta::Verified(delta, attached) => Ok((delta, attached)),
-            ScreenedDelta::Unverified(delta) => match self.verify_late(step, delta)? {
-                // The space is full, so fetching the incarnation would be useless.
-                None if self.quota_refusal(space).is_some() => return Ok(DeltaOutcome::Deferred),
-                None => return Ok(DeltaOutcome::Unknown),
-                Some(verified) => verified.map(|delta| (delta, None)).map_err(Refused::from),
-            },
+            ScreenedDelta::Unverified(delta) => {
+                let first = (ItemKey::of(&delta.document, delta.actor), delta.first_seq);
+                match self.verify_late(step, delta)? {
+                    // The space is full, so fetching the incarnation would be useless.
+                    None if self.quota_refusal(space).is_some() => {
+                        self.spaces.entry(space).and_modify(|space| space.keep_out(step, from, first));
+                        return Ok(DeltaOutcome::Deferred);
+                    }
+                    None => return Ok(DeltaOutcome::Unknown),
+                    Some(verified) => verified.map(|delta| (delta, None)).map_err(Refused::from),
+                }
+            }
             ScreenedDelta::Refused(refused) => Err(refused),
         };
         let screened = screened.and_then(|(delta, attached)| match delta.delta().space == space {

@@ -1,86 +1,189 @@
-//! A *check* is a new sync with every connected member. It precedes a step that would do harm on an old copy.
+//! Guards the steps that would do harm on an old copy.
+//!
+//! A *check* passes when the copy meets its [`Need`]. From [`Need::Recent`] on, each member that is connected at any time
+//! during the check must also answer a sync that began after the request. A timeout or a disconnect only makes it fail.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::{Answer, CopyState};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName};
 use crate::replica::background::RetryTimer;
 use crate::time::Moment;
 
+/// Age at which a confirmation no longer counts as recent.
+pub const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(60 * 60);
 /// Time that the other members get to connect after the first, when the node starts or an outage ends.
-const CONNECT_TIME: Duration = Duration::from_secs(2);
-/// Time after the first confirmation for which a check waits for a member from which nothing is being fetched.
-const STRAGGLER_TIME: Duration = Duration::from_secs(30);
+pub(crate) const CONNECT_TIME: Duration = Duration::from_secs(2);
+/// Time after which a check fails, if no connected member owes an answer.
+const WAIT_TIME: Duration = Duration::from_secs(3);
+/// Time after which it fails in any case. Clients time out after 30 s.
+const ANSWER_TIME: Duration = Duration::from_secs(20);
 
-/// The members of a space that this node is connected to.
-pub(super) struct Neighbours {
-    /// Each with the start of its connection.
-    pub(super) connected: Vec<(AuthorKey, Moment)>,
-    pub(super) is_everyone: bool,
-    pub(super) is_fetching: bool,
+/// What a step needs. Each includes those before it. A sole member needs only the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Need {
+    /// The node does not wait.
+    Synced,
+    /// Its copy is current.
+    Current,
+    /// A member has confirmed it in this run, within [`CONFIRMATION_AGE_MAX`].
+    Recent,
+    /// A member confirms it during the check.
+    #[default]
+    New,
 }
 
-/// A check that is running.
+impl Need {
+    /// The need of a step that would destroy what these keepers have pruned, unless the node has installed it.
+    #[must_use]
+    pub fn of_keepers(keepers: &[AuthorKey], own: AuthorKey) -> Self {
+        if keepers.iter().all(|keeper| *keeper == own) { Self::Recent } else { Self::New }
+    }
+}
+
+/// A request for a check.
+#[derive(Debug, Default)]
+pub struct CheckRequest {
+    /// The need.
+    pub need: Need,
+    /// The members that the step revokes. They need not answer.
+    pub revoked: BTreeSet<AuthorKey>,
+    /// Replies at once, and asks no member.
+    pub is_instant: bool,
+}
+
+impl From<Need> for CheckRequest {
+    fn from(need: Need) -> Self {
+        Self { need, ..Self::default() }
+    }
+}
+
+/// The reason why a check fails.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Shortfall {
+    /// The node awaits a sync.
+    Waiting,
+    /// Its copy is assumed.
+    Assumed,
+    /// These members were connected, and did not finish a sync.
+    Unanswered(Vec<AuthorKey>),
+    /// The quota has kept out changes.
+    KeptOut,
+    /// No confirmation is recent enough.
+    Unconfirmed,
+}
+
+/// The facts by which a check is judged.
+pub(super) struct Situation {
+    pub(super) state: CopyState,
+    /// The age of the last confirmation by the wall clock, which also runs while a laptop is suspended.
+    pub(super) age: Option<Duration>,
+    pub(super) has_kept_out: bool,
+    /// True if the node is the only member, and no seed can lead to another.
+    pub(super) is_sole: bool,
+    /// The members for which the copy stays assumed; empty while a seed is missing.
+    pub(super) uncompared: BTreeSet<AuthorKey>,
+    pub(super) connected: BTreeSet<AuthorKey>,
+    pub(super) first_connected: Option<Moment>,
+    pub(super) is_everyone_connected: bool,
+}
+
 #[derive(Default)]
-pub(super) struct Check {
-    pub(super) result: Checked,
-    synced: BTreeSet<AuthorKey>,
-    /// Set once a current member has confirmed the copy.
-    deadline: Option<Moment>,
+pub(crate) struct Check {
+    pub(super) request: CheckRequest,
+    pub(super) began: Moment,
+    unanswered: BTreeSet<AuthorKey>,
+    answered: BTreeSet<AuthorKey>,
+    is_confirmed: bool,
+    is_partial: bool,
+    /// The documents of which a member has changes that this node could not store, by [`ItemKey::document`].
+    unfetched: BTreeSet<[u8; 8]>,
     retry: RetryTimer,
     pub(super) wakeup: Option<Moment>,
 }
 
-/// The result of a check.
-#[derive(Default)]
-pub(crate) struct Checked {
-    pub(crate) began: Moment,
-    /// The documents of which a member has changes that this node could not store, by [`ItemKey::document`].
-    unfetched: BTreeSet<[u8; 8]>,
-}
+impl Check {
+    pub(super) fn new(request: CheckRequest, began: Moment) -> Self {
+        Self { request, began, wakeup: Some(began), ..Self::default() }
+    }
 
-impl Checked {
     /// Returns true if this node has every change to the document that the members had.
     pub(crate) fn covers(&self, name: &DocumentName) -> bool {
         !self.unfetched.contains(&ItemKey::range_of(name).0.document())
     }
-}
 
-impl Check {
-    pub(super) fn new(began: Moment) -> Self {
-        Self { result: Checked { began, ..Checked::default() }, wakeup: Some(began), ..Self::default() }
-    }
-
-    pub(super) fn on_session(&mut self, now: Moment, peer: AuthorKey, confirms: bool, unfetched: &[ItemKey]) {
-        self.synced.insert(peer);
-        self.result.unfetched.extend(unfetched.iter().map(|item| item.document()));
-        if confirms {
-            self.deadline.get_or_insert(now + STRAGGLER_TIME);
+    pub(super) fn on_answer(&mut self, peer: AuthorKey, answer: &Answer, ahead: &BTreeSet<[u8; 8]>) {
+        if answer.began >= self.began {
+            self.unanswered.remove(&peer);
+            self.answered.insert(peer);
+            self.is_confirmed |= answer.is_current();
+            self.is_partial |= answer.is_partial;
+            self.unfetched.extend(ahead);
         }
     }
 
-    /// Returns the members to sync with now, or `None` if the check is complete.
-    pub(super) fn advance(&mut self, now: Moment, neighbours: &Neighbours) -> Option<Vec<AuthorKey>> {
-        let keys = neighbours.connected.iter().map(|(key, _)| *key);
-        let pending =
-            Vec::from_iter(keys.filter(|key| self.deadline.is_none() || !self.synced.contains(key)));
-        let first =
-            neighbours.connected.iter().map(|(_, since)| *since).min().filter(|_| !neighbours.is_everyone);
-        let end = match self.deadline {
-            Some(_) if pending.is_empty() => Some(first.map_or(now, |first| first + CONNECT_TIME)),
-            deadline => deadline.filter(|_| !neighbours.is_fetching),
-        };
-        if end.is_some_and(|end| end <= now) {
-            return None;
+    pub(super) fn forget_answers(&mut self) {
+        self.unanswered.append(&mut self.answered);
+    }
+
+    /// Returns the members to sync with now.
+    pub(super) fn ask(&mut self, now: Moment, situation: &Situation) -> Vec<AuthorKey> {
+        let mut asked = Vec::new();
+        if self.request.need >= Need::Recent && !self.request.is_instant {
+            self.unanswered.extend(situation.connected.difference(&self.answered));
+            asked.extend(
+                situation.connected.iter().filter(|key| !self.is_confirmed || self.unanswered.contains(key)),
+            );
         }
-        let is_due = self.retry.wakeup().is_none() || self.retry.take_due(now);
-        if pending.is_empty() {
+        if asked.is_empty() {
             self.retry = RetryTimer::default();
-        } else {
+        } else if self.retry.wakeup().is_none() || self.retry.take_due(now) {
             self.retry.fail(now);
+        } else {
+            asked.clear();
         }
-        self.wakeup = end.into_iter().chain(self.retry.wakeup()).min();
-        Some(if is_due { pending } else { Vec::new() })
+        let times = [self.connected_by(situation), self.began + WAIT_TIME, self.began + ANSWER_TIME];
+        self.wakeup = times.into_iter().chain(self.retry.wakeup()).filter(|time| *time > now).min();
+        asked
+    }
+
+    fn connected_by(&self, situation: &Situation) -> Moment {
+        let waits = self.request.need >= Need::Recent && !situation.is_everyone_connected;
+        if waits { situation.first_connected.unwrap_or(self.began) + CONNECT_TIME } else { self.began }
+    }
+
+    /// The result, unless more time may change it.
+    pub(super) fn verdict(&self, now: Moment, situation: &Situation) -> Option<Result<(), Shortfall>> {
+        let result = self.judge(situation);
+        let due = match &result {
+            _ if self.request.is_instant => now,
+            Ok(()) | Err(Shortfall::KeptOut) if self.unanswered.is_empty() => self.connected_by(situation),
+            Err(Shortfall::Unanswered(keys)) if keys.iter().any(|key| situation.connected.contains(key)) => {
+                self.began + ANSWER_TIME
+            }
+            _ => self.began + WAIT_TIME,
+        };
+        (now >= due).then_some(result)
+    }
+
+    fn judge(&self, situation: &Situation) -> Result<(), Shortfall> {
+        let CheckRequest { need, revoked, .. } = &self.request;
+        let Situation { state, uncompared, .. } = situation;
+        let unanswered = Vec::from_iter(self.unanswered.difference(revoked).copied());
+        let is_recent = situation.age.is_some_and(|age| age <= CONFIRMATION_AGE_MAX);
+        match (state, need) {
+            _ if !unanswered.is_empty() => Err(Shortfall::Unanswered(unanswered)),
+            (CopyState::Waiting(_), _) => Err(Shortfall::Waiting),
+            _ if *need == Need::Synced || situation.is_sole => Ok(()),
+            (CopyState::Assumed, _) if uncompared.is_empty() || !uncompared.is_subset(revoked) => {
+                Err(Shortfall::Assumed)
+            }
+            (_, Need::Current) => Ok(()),
+            _ if !(self.is_confirmed || (*need == Need::Recent && is_recent)) => Err(Shortfall::Unconfirmed),
+            _ if self.is_partial || situation.has_kept_out => Err(Shortfall::KeptOut),
+            _ => Ok(()),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The claim that a node makes about its own copy in each `Hello`: a second greeting for the space, under another tag.
 //!
 //! Release 0.3.0 reads only its `items`, as [`Claim::Starting`] or [`Claim::Waiting`]. Earlier releases ignore it.
+//! Release 0.4.0 also reads the first byte of `statements`, and so takes [`Claim::Behind`] for [`Claim::Restored`].
 
 use crate::codec::Signable;
 use crate::exchange::Greeting;
@@ -15,31 +16,52 @@ pub(crate) enum Claim {
     Starting,
     /// It awaits a sync after a restore, so the fleet is not new.
     Restored,
+    /// It knows that the fleet is not new, and has no backup of it.
+    Behind,
     /// It awaits a sync for any other reason.
     Waiting,
 }
 
-impl Claim {
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Claimed {
+    pub(crate) claim: Claim,
+    /// A digest of the node's configured seeds, while one has not answered.
+    pub(crate) awaited_seeds: Option<[u8; 6]>,
+}
+
+impl From<Claim> for Claimed {
+    fn from(claim: Claim) -> Self {
+        Self { claim, awaited_seeds: None }
+    }
+}
+
+impl Claimed {
     /// Reads the claim for the space with this greeting `tag`.
     pub(crate) fn of(greetings: &Tagged, tag: [u8; 16]) -> Self {
-        match greetings.get(&claim_tag(tag)).map(|greeting| (greeting.items, greeting.statements[0])) {
-            None => Self::Current,
-            Some((1, 1)) => Self::Assumed,
-            Some((1, _)) => Self::Starting,
-            Some((0, 1)) => Self::Restored,
-            Some(_) => Self::Waiting,
-        }
+        let Some(greeting) = greetings.get(&claim_tag(tag)) else { return Claim::Current.into() };
+        let [first, second, seeds @ ..] = greeting.statements;
+        let claim = match (greeting.items, first, second) {
+            (1, 1, _) => Claim::Assumed,
+            (1, ..) => Claim::Starting,
+            (0, 1, 0) => Claim::Restored,
+            (0, 1, _) => Claim::Behind,
+            _ => Claim::Waiting,
+        };
+        Self { claim, awaited_seeds: (seeds != [0; 6]).then_some(seeds) }
     }
 
     pub(crate) fn greeting(self, tag: [u8; 16]) -> Option<Greeting> {
-        let (items, detail) = match self {
-            Self::Current => return None,
-            Self::Assumed => (1, 1),
-            Self::Starting => (1, 0),
-            Self::Restored => (0, 1),
-            Self::Waiting => (0, 0),
+        let (items, first, second) = match self.claim {
+            Claim::Current => return None,
+            Claim::Assumed => (1, 1, 0),
+            Claim::Starting => (1, 0, 0),
+            Claim::Restored => (0, 1, 0),
+            Claim::Behind => (0, 1, 1),
+            Claim::Waiting => (0, 0, 0),
         };
-        Some(Greeting { tag: claim_tag(tag), statements: [detail, 0, 0, 0, 0, 0, 0, 0], items })
+        let mut statements = [first, second, 0, 0, 0, 0, 0, 0];
+        statements[2..].copy_from_slice(&self.awaited_seeds.unwrap_or_default());
+        Some(Greeting { tag: claim_tag(tag), statements, items })
     }
 }
 
@@ -56,15 +78,16 @@ mod tests {
     #[test]
     fn the_encoding_is_fixed() {
         for (claim, fields) in [
-            (Claim::Current, None),
-            (Claim::Assumed, Some((1, 1))),
-            (Claim::Starting, Some((1, 0))),
-            (Claim::Restored, Some((0, 1))),
-            (Claim::Waiting, Some((0, 0))),
+            (Claim::Current.into(), None),
+            (Claim::Assumed.into(), Some((1, 1))),
+            (Claim::Starting.into(), Some((1, 0))),
+            (Claim::Restored.into(), Some((0, 1))),
+            (Claim::Waiting.into(), Some((0, 0))),
+            (Claimed { claim: Claim::Behind, awaited_seeds: Some([9; 6]) }, Some((0, 0x0909_0909_0909_0101))),
         ] {
             let greeting = claim.greeting([7; 16]);
             assert_eq!(greeting.map(|sent| (sent.items, u64::from_le_bytes(sent.statements))), fields);
-            assert_eq!(Claim::of(&tagged(greeting.as_slice()), [7; 16]), claim);
+            assert_eq!(Claimed::of(&tagged(greeting.as_slice()), [7; 16]), claim);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The sync state of connected peers is in `sync::sessions`, and the liveness of members in each space's `presence`.
 
 mod persist;
-mod seeds;
+pub(crate) mod seeds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,6 +45,7 @@ pub(crate) struct Peers {
     budget: Budget,
     /// This node's own addresses.
     listening: Vec<Address>,
+    seed_hosts: Vec<seeds::SeedHost>,
     /// Set when membership has changed, until `update_members` passes the change on.
     members_changed: bool,
     /// The same for single keys. A step's inputs bound it.
@@ -60,6 +61,7 @@ impl Peers {
             connect: ConnectPolicy::new(own),
             budget: Budget::new(),
             listening: Vec::new(),
+            seed_hosts: Vec::new(),
             members_changed: true,
             changed: BTreeSet::new(),
             reports_single_members: false,

@@ -66,7 +66,7 @@ impl Expiry {
 
 /// Returns the expired documents of the next page, unless the pass must wait.
 fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<DocumentName>, StoreError> {
-    let Space { retention, freshness, charter, index, .. } = space;
+    let Space { retention, freshness, kept_out, charter, index, .. } = space;
     let (now, store, expiry) = (step.now.monotonic, &step.transaction, &mut retention.expiry);
     if freshness.is_awaited() || retention.progress == Progress::Unfinished || !retention.rivals.is_empty() {
         // The check may be old by the time that this ends.
@@ -93,13 +93,8 @@ fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<D
         && charter.nodes().any(|member| member.key != own)
         && !is_planted("expire-without-sync")
     {
-        let Some(checked) = freshness.checked_since(expiry.began) else {
-            if !freshness.is_checking() {
-                freshness.start_check(now);
-            }
-            return Ok(Vec::new());
-        };
-        if expired.extract_if(.., |name| !checked.covers(name) || freshness.is_behind_in(name)).count() > 0 {
+        let Some(checked) = freshness.guard.for_expiry(now, expiry.began) else { return Ok(Vec::new()) };
+        if expired.extract_if(.., |name| !checked.covers(name) || kept_out.contains(name)).count() > 0 {
             expiry.retry.fail(now);
         }
     }

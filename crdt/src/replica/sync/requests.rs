@@ -18,7 +18,7 @@ use crate::exchange::{
 };
 use crate::gossip::{ScreenedNotice, ScreenedRequest};
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::freshness::Claim;
+use crate::replica::freshness::Claimed;
 
 use crate::replica::authority::admission::WitnessFault;
 use crate::replica::cause::JOIN_OF_REVOKED_KEY;
@@ -219,7 +219,7 @@ impl Core {
         }
         let mut may_confirm = false;
         for (space, greeting) in &common {
-            let theirs = Claim::of(&tagged, greeting.tag);
+            let theirs = Claimed::of(&tagged, greeting.tag);
             may_confirm |=
                 self.spaces.get_mut(space).is_some_and(|space| space.freshness.on_claim(peer, theirs));
         }

@@ -176,7 +176,8 @@ impl Core {
         } else if let InFlight::Task(Task::Retention { space }) = in_flight {
             // The peer runs an older release, or withholds this space. Continue with the other spaces.
             if code == RefusalCode::NotAdmitted {
-                self.spaces.entry(space).and_modify(|space| space.freshness.on_withheld(key));
+                let theirs = self.anti_entropy.claim_of(key, space);
+                self.spaces.entry(space).and_modify(|space| space.freshness.on_withheld(key, theirs));
             }
             self.anti_entropy.leave_incomplete(key, space);
             if self.sessions().next_task(step, key).is_ok() {
@@ -231,6 +232,7 @@ impl Core {
                 let charter = |core: &Self| core.spaces.get(&space).map(|space| space.charter.fingerprint());
                 let before = charter(self);
                 self.receive_statements(step, space, key, statements);
+                self.note_claim(key, space);
                 if self.peers.policy().is_leaf() && charter(self) != before {
                     // The next greeting gets this node the heartbeats of new members.
                     self.sessions().sync_soon(step.now.monotonic, key);
@@ -301,7 +303,16 @@ impl Core {
         self.anti_entropy.record_progress(step, key, is_equal);
         self.sessions().plan_statements(key, &theirs);
         self.sessions().plan_coverage(key, &theirs, greetings);
+        theirs.keys().for_each(|space| self.note_claim(key, *space));
         self.sessions().plan_reconciliations(step.now.monotonic, key, &theirs, greetings);
+    }
+
+    /// Passes on a peer's claim as soon as it is a known member, which is before any change is fetched from it.
+    fn note_claim(&mut self, key: AuthorKey, space: SpaceId) {
+        if let Some(theirs) = self.spaces.shared_with(key, space).and(self.anti_entropy.claim_of(key, space))
+        {
+            self.spaces.entry(space).and_modify(|space| _ = space.freshness.on_claim(key, theirs));
+        }
     }
 
     /// Admits the deltas of a fetch response independently of each other, then plans the next fetch.

@@ -45,7 +45,7 @@ use crate::identity::Identity;
 use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
 use crate::replica::effect::Counted;
-use crate::replica::freshness::Coverage;
+use crate::replica::freshness::{Answer, Claimed};
 use crate::replica::options::Options;
 use crate::replica::space::QuotaState;
 use crate::replica::spaces::Spaces;
@@ -161,7 +161,7 @@ pub(crate) struct AntiEntropy {
     /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
     last_fingerprint: u64,
     /// The sessions that completed in this step.
-    completed: Vec<(SpaceId, AuthorKey, Coverage)>,
+    completed: Vec<(SpaceId, AuthorKey, Answer)>,
 }
 
 /// The parts of the replica that sync sessions use.
@@ -282,7 +282,7 @@ impl AntiEntropy {
         }
     }
 
-    pub(crate) fn take_completed(&mut self) -> Vec<(SpaceId, AuthorKey, Coverage)> {
+    pub(crate) fn take_completed(&mut self) -> Vec<(SpaceId, AuthorKey, Answer)> {
         std::mem::take(&mut self.completed)
     }
 
@@ -300,7 +300,12 @@ impl AntiEntropy {
         }
     }
 
-    fn coverage(&mut self, key: AuthorKey, space: SpaceId) -> Option<&mut Coverage> {
+    /// The peer's claim in the current session.
+    pub(crate) fn claim_of(&self, key: AuthorKey, space: SpaceId) -> Option<Claimed> {
+        self.peers.get(&key)?.covered.get(&space)?.theirs
+    }
+
+    fn coverage(&mut self, key: AuthorKey, space: SpaceId) -> Option<&mut Answer> {
         self.peers.get_mut(&key)?.covered.get_mut(&space)
     }
 

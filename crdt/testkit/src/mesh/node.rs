@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::charter::{Label, VerifiedStatement};
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
+use starling_crdt::internal::{CopyState, Shortfall};
 use starling_crdt::replica::{
     AwaitedSync, Effect, Event, Options, Recovery, Refusal, Replica, Reply, RetentionStatus,
 };
@@ -36,6 +37,9 @@ pub struct Node {
     pub next_base: Option<Vec<ChangeHash>>,
     pub(super) recovery: Recovery,
     pub(super) retention: RetentionStatus,
+    /// The last state that it reported for a copy, and the result of each check by ticket.
+    pub copy: Option<CopyState>,
+    pub checked: BTreeMap<u64, Result<(), Shortfall>>,
     pub key: AuthorKey,
     pub(super) store: Failing,
     pub(super) seed: u8,
@@ -126,6 +130,8 @@ impl Node {
             sync_failures: BTreeMap::new(),
             reroutes: 0,
             next_base: None,
+            copy: None,
+            checked: BTreeMap::new(),
             recovery: Recovery::default(),
             retention: RetentionStatus::default(),
             key,

@@ -95,6 +95,45 @@ fn two_full_keepers_remember_what_an_absent_member_had() {
 }
 
 #[test]
+fn a_restarted_keeper_remembers_the_change_that_it_refused() {
+    for quota in [Some(1), None] {
+        let (mut mesh, space) = expiring(3, &[0], 3_600);
+        [0, 2].into_iter().for_each(|node| mesh.restart_with_quota(node, Some(1)));
+        mesh.connect_all();
+        wait(&mut mesh, 2);
+        increment(&mut mesh, 1, space, "s/live", 1);
+        mesh.run(Duration::from_millis(200));
+        isolate(&mut mesh, 1);
+        mesh.restart_with_quota(0, quota);
+        mesh.connect(0, 2);
+        wait(&mut mesh, 200);
+        let expired = |mesh: &Mesh| {
+            ["s/idle", "s/live"].map(|one| mesh.nodes[0].reader.document(space, &name(one)).unwrap().deleted)
+        };
+        assert_eq!(expired(&mesh), [true, false]);
+        mesh.restart(0);
+        mesh.heal();
+        mesh.connect_all();
+        wait(&mut mesh, 200);
+        assert_eq!(expired(&mesh), [true, true]);
+    }
+}
+
+#[test]
+fn a_silent_member_holds_up_expiry_with_a_warning_until_it_is_gone() {
+    let (mut mesh, space) = expiring(3, &[0], 3_600);
+    let peer = mesh.nodes[1].key;
+    mesh.silence(0, 1);
+    wait(&mut mesh, 120);
+    assert!(!mesh.nodes[0].reader.document(space, &name("s/idle")).unwrap().deleted);
+    assert_eq!(mesh.recovery(0, space).silent_members, [peer]);
+    mesh.send(0, starling_crdt::replica::Input::PeerDown { peer });
+    wait(&mut mesh, 30);
+    mesh.assert_shown(&[0, 2], space, "s/idle", None);
+    assert_eq!(mesh.recovery(0, space).silent_members, []);
+}
+
+#[test]
 fn an_expiry_on_the_other_side_of_a_long_partition_never_becomes_overdue() {
     // After the longest, the expiry is itself pruned.
     for times in [9, 10, 11, 24] {

@@ -37,6 +37,14 @@ impl Client {
         self.read_json(&route::of_space(route::STATEMENTS, space)).await
     }
 
+    /// Like [`Self::export_charter`], after a sync with the connected members. Nodes before 0.5.0 skip that.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn export_checked_charter(&self, space: &str) -> Result<CharterExport, ClientError> {
+        self.read_json(&format!("{}?check=true", route::of_space(route::STATEMENTS, space))).await
+    }
+
     /// Submits statements that were signed elsewhere.
     ///
     /// # Errors

@@ -111,6 +111,9 @@ fn node(to: &mut Writer) {
         }), json!({
             "name": "synced", "in": "query", "required": false, "schema": { "type": "boolean" },
             "description": "Like `joined`, and a restored or bootstrapped node must have synced with a member. Needs no value.",
+        }), json!({
+            "name": "confirmed", "in": "query", "required": false, "schema": { "type": "boolean" },
+            "description": "Like `synced`, and a new fleet must have heard from all its seeds. Needs no value.",
         })])
         .answers(200, "The check passed.", health)
         .refuses(&[INBOX]);

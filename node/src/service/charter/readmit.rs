@@ -14,13 +14,13 @@ use starling_api::{
 };
 use starling_crdt::{
     id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
+    internal::Need,
     replica::Command,
     store::{Table, tables::walk_prefix},
     view::{HiddenChange, Reader},
 };
 
 use self::holders::Holders;
-use crate::service::freshness::Need;
 use crate::service::{
     Service, ServiceError,
     access::Part,
@@ -163,7 +163,7 @@ impl Selection<'_> {
             let effect = "it could write cut or overdue edits a second time";
             self.node
                 .freshness()
-                .require(self.space, Need::First, effect, "dismiss the warning `not-synced`")
+                .require(self.space, Need::Synced, effect, "dismiss the warning `not-synced`")
                 .await?;
         }
         Ok(())

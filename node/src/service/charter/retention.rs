@@ -16,13 +16,14 @@ use starling_crdt::{
     charter::{Charter, Prefix, RetentionPolicy},
     feature::Feature,
     id::{AuthorKey, SpaceId},
+    internal::Need,
     internal::{Backoff, OUTDATED_ERASURE},
     replica::{Command, RetentionStatus},
 };
 use tokio::time::sleep;
 
 use super::{Signed, Signing, key, malformed};
-use crate::service::freshness::{ALLOW_STALE, Need};
+use crate::service::freshness::ALLOW_STALE;
 use crate::service::{Service, ServiceError, access::Part, backend::Backend, read, report, roster::Roster};
 use starling_crdt::view::Reader;
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ impl Service {
             move |planner: &Planner<'_>, roster: &Roster| plan_retention(planner, roster, &request, own);
         if needs_sync {
             freshness
-                .require(space, Need::First, "it may not know the current policy and members", ALLOW_STALE)
+                .require(space, Need::Synced, "it may not know the current policy and members", ALLOW_STALE)
                 .await?;
             let ((_, policy), _) = signing.preview().run(node, space, plan.clone()).await?;
             let RetentionStatus { policy: old, mut keepers, .. } = node.retention(space).await?;

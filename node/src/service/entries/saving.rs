@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use starling_api::{Code, space::Role};
+use starling_crdt::internal::WaitReason;
 use starling_crdt::{entry::Saved, id::SpaceId, replica::Command};
 use tokio::time::{sleep, timeout};
 
@@ -63,7 +64,8 @@ impl Service {
 
 /// Restores one space. Returns true if an entry of another node needs a refresh to stay alive.
 async fn restore(node: &Backend, space: SpaceId, mut saved: Vec<Saved>) -> bool {
-    if node.freshness().awaits_sync(space).is_some_and(|source| source.has_lost_data()) {
+    if matches!(node.freshness().of(space).state.wait_reason(), Some(WaitReason::Restored | WaitReason::Lost))
+    {
         // The file is as old as the backup, so only its removals are certain.
         saved.retain(|version| version.expiry().is_none());
     }

@@ -39,13 +39,16 @@ use super::{
     selection::{Earlier, Selection},
     spaces::Followed,
 };
-use crate::service::{Service, ServiceError, freshness::readiness::CHECK_PERIOD, read::parse_value, report};
+use crate::service::{Service, ServiceError, read::parse_value, report};
 
 /// Larger values are left out of events, because clients limit an event's size.
 const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Time for which a space that has not admitted this node holds back the marker of a pattern's other spaces.
 const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Interval at which a feed looks whether the expiring entries have arrived.
+const ENTRIES_PERIOD: Duration = Duration::from_millis(250);
 
 /// An open feed. Made by [`Service::follow`].
 #[non_exhaustive]
@@ -108,7 +111,7 @@ impl Service {
         let replaces_other = replaced.is_some_and(|(position, _)| {
             !starling_crdt::internal::is_of_store(position, watch.node.store().store_id())
         });
-        let marker = if !watch.awaited(replaces_other, false).is_empty() {
+        let marker = if watch.awaited(replaces_other, false).is_some() {
             Marker::AwaitingFirstSync { replaces_other }
         } else {
             Marker::AwaitingEntries
@@ -152,21 +155,20 @@ impl Service {
 }
 
 impl Watch {
-    /// The spaces whose first sync the marker waits for. `replaces_other` is true if the watcher holds a state from
+    /// The spaces whose first sync the marker waits for, if it waits. `replaces_other` is true if the watcher holds a state from
     /// another store, which an empty one must not replace. Otherwise, once the wait `is_long`, a space that has not
     /// admitted this node counts as one that is added later.
-    fn awaited(&self, replaces_other: bool, is_long: bool) -> Vec<SpaceId> {
+    fn awaited(&self, replaces_other: bool, is_long: bool) -> Option<Vec<SpaceId>> {
         let (freshness, all) = (self.node.freshness(), self.spaces.list().unwrap_or_default());
-        let awaits = |space: &SpaceId| {
-            freshness.is_incomplete(*space) || (replaces_other && freshness.is_assumed(*space))
-        };
+        let awaits = |space: &SpaceId| !freshness.of(*space).is_complete(replaces_other);
         let mut awaited = Vec::from_iter(all.iter().copied().filter(awaits));
         if is_long && !replaces_other && awaited.len() < all.len() {
             awaited.retain(|space| {
                 !self.node.reader().space(*space).is_ok_and(|record| record.ticket.is_some())
             });
         }
-        awaited
+        // A store without any of the spaces proves nothing about them.
+        (!awaited.is_empty() || (replaces_other && all.is_empty())).then_some(awaited)
     }
 }
 
@@ -242,14 +244,14 @@ impl Source {
                 return Ok(Some((Update::Change(change), None)));
             }
             // Nothing is ready to send. Advance the marker, or wait and check it again.
+            let mut reports = self.watch.node.handle.recovery().all_freshness().subscribe();
+            let is_long = self.began_at.elapsed() >= ADMISSION_WAIT_MAX;
             let awaited = match self.marker {
-                Marker::AwaitingFirstSync { replaces_other } => {
-                    self.watch.awaited(replaces_other, self.began_at.elapsed() >= ADMISSION_WAIT_MAX)
-                }
-                _ => Vec::new(),
+                Marker::AwaitingFirstSync { replaces_other } => self.watch.awaited(replaces_other, is_long),
+                _ => None,
             };
             match self.marker {
-                Marker::AwaitingFirstSync { .. } if awaited.is_empty() => {
+                Marker::AwaitingFirstSync { .. } if awaited.is_none() => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     (self.marker, self.watch.behind) = (Marker::AwaitingEntries, true);
                     continue;
@@ -263,7 +265,7 @@ impl Source {
                     return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
                 }
                 Marker::AwaitingFirstSync { .. } | Marker::AwaitingEntries => {
-                    if let Some(waiting) = self.new_reasons(&awaited)? {
+                    if let Some(waiting) = self.new_reasons(awaited.as_deref())? {
                         return Ok(Some((Update::Waiting(waiting), None)));
                     }
                 }
@@ -276,17 +278,20 @@ impl Source {
                     None => return Ok(None),
                 },
                 Some(()) = async { entries?.changed().await } => {}
-                () = tokio::time::sleep(CHECK_PERIOD), if !matches!(self.marker, Marker::Sent) => {}
+                Ok(()) = reports.changed(), if awaited.is_some() => {}
+                () = tokio::time::sleep(ADMISSION_WAIT_MAX.saturating_sub(self.began_at.elapsed())), if awaited.is_some() && !is_long => {}
+                () = tokio::time::sleep(ENTRIES_PERIOD), if matches!(self.marker, Marker::AwaitingEntries) => {}
             }
         }
     }
 
     /// The reasons for holding back the marker, if the watcher wants them and they have changed.
-    fn new_reasons(&mut self, awaited: &[SpaceId]) -> Result<Option<Waiting>, ServiceError> {
+    fn new_reasons(&mut self, awaited: Option<&[SpaceId]>) -> Result<Option<Waiting>, ServiceError> {
         let Some(sent) = &mut self.waiting else { return Ok(None) };
         let (names, mut reasons) = (self.watch.node.space_names()?, Waiting::default());
-        reasons.spaces = awaited.iter().filter_map(|space| names.get(space)).cloned().collect();
-        reasons.entries = awaited.is_empty();
+        reasons.spaces =
+            awaited.into_iter().flatten().filter_map(|space| names.get(space)).cloned().collect();
+        reasons.entries = awaited.is_none();
         Ok((std::mem::replace(sent, reasons.clone()) != reasons).then_some(reasons))
     }
 

@@ -217,6 +217,10 @@ impl Core {
                 Some(Err(misfit)) => return self.misfit(step, from, delta, known > 0, misfit),
             }
         }
+        let sent = delta.delta();
+        let last =
+            (ItemKey::of(&sent.document, sent.actor), delta.chunks().last().map_or(0, |chunk| chunk.seq));
+        self.spaces.entry(sent.space).and_modify(|space| space.keep_out(step, from, last));
         step.count(Counted::Refused("space_full"), 1);
         Ok(DeltaOutcome::Deferred)
     }

@@ -1,10 +1,14 @@
 //! Seeds: addresses that are dialled without expecting a particular node. They come from the configuration, the
 //! operator and tickets.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use minicbor::{Decode, Encode};
 
 use super::Peers;
 use crate::address::Address;
+use crate::codec::Signable;
+use crate::id::AuthorKey;
 use crate::limits::SEEDS_MAX;
 use crate::replica::effect::{Refusal, Reply};
 use crate::replica::spaces::Spaces;
@@ -27,7 +31,62 @@ struct AddedRecord {
     addresses: Vec<Address>,
 }
 
+/// The configured seeds that differ only in their transport.
+#[derive(Clone, Debug, Default)]
+pub struct SeedHost {
+    /// As in [`Options::seeds`](crate::replica::Options::seeds).
+    pub addresses: Vec<Address>,
+    /// True if this node advertises one of them.
+    pub is_own: bool,
+}
+
+/// What the dials have shown about the seeds.
+#[derive(Clone, Default)]
+pub(crate) struct Seeds {
+    /// Each configured host other than this node: an address, and the peers that were last reached there.
+    pub(crate) configured: Vec<(Address, Vec<AuthorKey>)>,
+    /// Equal on nodes with the same configured seeds.
+    pub(crate) digest: [u8; 6],
+    /// The peers that were reached at any seed.
+    pub(crate) reached: BTreeSet<AuthorKey>,
+    pub(crate) has_own: bool,
+    pub(crate) has_other: bool,
+}
+
 impl Peers {
+    pub(crate) fn set_seed_hosts(&mut self, hosts: Vec<SeedHost>) {
+        self.seed_hosts = hosts;
+    }
+
+    pub(crate) fn seeds(&self, own: AuthorKey) -> Seeds {
+        let mut all = BTreeMap::from_iter(self.connect.seeds());
+        let mut configured = Vec::new();
+        let mut names = BTreeSet::new();
+        for host in &self.seed_hosts {
+            // The operator may have removed some.
+            let addresses = Vec::from_iter(host.addresses.iter().filter(|address| all.contains_key(address)));
+            let keys = Vec::from_iter(addresses.iter().filter_map(|address| all[address]));
+            names.extend(addresses.iter().map(|address| address.as_str()));
+            if host.is_own || keys.contains(&own) {
+                all.extend(addresses.into_iter().map(|address| (address, Some(own))));
+            } else if let Some(&first) = addresses.first() {
+                configured.push((first.clone(), keys));
+            }
+        }
+        let hash = names
+            .into_iter()
+            .map(str::as_bytes)
+            .fold(Signable::new("starling/seeds"), Signable::bytes)
+            .hash();
+        Seeds {
+            configured,
+            digest: std::array::from_fn(|at| hash[at]),
+            reached: all.values().flatten().copied().collect(),
+            has_own: all.values().any(|peer| *peer == Some(own)),
+            has_other: all.values().any(|peer| *peer != Some(own)),
+        }
+    }
+
     /// Restores the seeds at startup. Configured seeds take priority if the list fills up.
     pub(super) fn load_seeds(
         &mut self,
@@ -36,6 +95,10 @@ impl Peers {
         configured: &[Address],
         spaces: &Spaces,
     ) -> Result<(), StoreError> {
+        self.seed_hosts = configured
+            .iter()
+            .map(|address| SeedHost { addresses: vec![address.clone()], is_own: false })
+            .collect();
         let mut seeds = configured.to_vec();
         // Until a join is witnessed, its ticket may be the only source of addresses.
         let tickets = spaces.values().filter_map(|space| space.ticket.as_deref());

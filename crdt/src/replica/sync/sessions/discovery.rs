@@ -28,7 +28,7 @@ pub(crate) struct Discovery {
     /// Number of spaces of which the peer is a member.
     pub(super) memberships: usize,
     /// The spaces that the peer has probed for.
-    named: BTreeSet<SpaceId>,
+    pub(super) named: BTreeSet<SpaceId>,
     /// Tags in its last `Hello` that no space had. One may be added later.
     unknown_tags: Vec<[u8; 16]>,
     has_many: bool,

@@ -56,12 +56,9 @@ impl Sessions<'_> {
         let forked: Vec<_> =
             forked.into_iter().filter_map(|item| Some((item, self.unproven_fork(space, item)?))).collect();
         let has_quota = !self.is_quota_exhausted(space);
-        let is_checking = self.context.spaces.get(&space).is_some_and(|space| space.freshness.is_checking());
         if let Some(coverage) = self.state.coverage(key, space) {
             coverage.is_partial |= !has_quota && !wants.is_empty();
-            if is_checking || !has_quota {
-                coverage.wanted.extend(wants.clone());
-            }
+            coverage.wanted.get_or_insert_default().extend(wants.clone());
         }
         let Some(peer) = self.state.peers.get(&key) else { return };
         let wants =

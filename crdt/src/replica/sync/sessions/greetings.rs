@@ -11,7 +11,8 @@ use crate::charter::VerifiedStatement;
 use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::jitter::between;
-use crate::replica::freshness::{Claim, Coverage};
+use crate::replica::freshness::check::CONNECT_TIME;
+use crate::replica::freshness::{Answer, Claim, Claimed};
 use crate::replica::members::leaves;
 use crate::replica::space::Space;
 use crate::time::Moment;
@@ -61,6 +62,22 @@ impl Sessions<'_> {
                         must_greet = true;
                     }
                 }
+                // A peer that does not accept this node also omits the space, but names it in its own first `Hello`.
+                None if space.freshness.needs_answers()
+                    && space.charter.is_member(own)
+                    && (space.charter.is_member(key) || !peer.discovery.named.contains(&space.id)) =>
+                {
+                    let began = peer.session_started_at;
+                    if began >= peer.since + CONNECT_TIME {
+                        self.state.completed.push((
+                            space.id,
+                            key,
+                            Answer { began, wanted: Some(Vec::new()), ..Answer::default() },
+                        ));
+                    } else {
+                        peer.due = peer.due.min(peer.since + CONNECT_TIME);
+                    }
+                }
                 Some(_) | None => {}
             }
             // A round trip for each of a hub's spaces would take too long, so the unchanged ones are left out.
@@ -96,12 +113,13 @@ impl Sessions<'_> {
         greetings: &Tagged,
     ) {
         for (id, greeting) in theirs {
-            let has_room = !self.is_quota_exhausted(*id);
             let Some(peer) = self.state.peers.get_mut(&key) else { return };
-            let is_partial = self.context.spaces.get(id).is_some_and(|space| space.withholds_from(key));
-            let theirs = if is_partial { Claim::Waiting } else { Claim::of(greetings, greeting.tag) };
-            let began = peer.session_started_at;
-            peer.covered.insert(*id, Coverage { theirs, began, is_partial, has_room, wanted: Vec::new() });
+            let Some(space) = self.context.spaces.get(id) else { continue };
+            let is_partial = space.withholds_from(key);
+            let theirs =
+                Some(if is_partial { Claim::Waiting.into() } else { Claimed::of(greetings, greeting.tag) });
+            let wanted = (space.items.fingerprint() == greeting.items).then(Vec::new);
+            peer.covered.insert(*id, Answer { theirs, began: peer.session_started_at, is_partial, wanted });
         }
     }
 
@@ -157,7 +175,7 @@ impl Sessions<'_> {
                 self.state.leave_incomplete(key, *id);
             } else if fingerprints.mine == fingerprints.theirs {
                 equal.insert(*id);
-            } else if space.freshness.is_checking() || !self.is_stalled(now, key, *id, greeting.items) {
+            } else if space.freshness.guard.is_checking() || !self.is_stalled(now, key, *id, greeting.items) {
                 tasks.push(match total.filter(|total| self.begin_listing(*id, *total)) {
                     Some(total) => Task::List(ListTask { space: *id, fingerprints, total, after: None }),
                     None => self.reconcile_task(key, space, fingerprints),
@@ -173,11 +191,8 @@ impl Sessions<'_> {
         }
         // Both sides start a session on connect. In that first session the node with the lower key reconciles
         // immediately. The other waits, unless it awaits a sync or the peer is far behind and would take long.
-        let is_awaited = |id| {
-            self.context.spaces.get(id).is_some_and(|space| {
-                space.freshness.claim() != Claim::Current || space.freshness.is_checking()
-            })
-        };
+        let is_awaited =
+            |id| self.context.spaces.get(id).is_some_and(|space| space.freshness.needs_answers());
         if !peer.is_first_session || own < key || !peer.far_behind.is_empty() || theirs.keys().any(is_awaited)
         {
             peer.tasks.extend(tasks);

@@ -12,7 +12,7 @@ use crate::address::Address;
 use crate::history::ItemKey;
 use crate::id::SpaceId;
 use crate::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
-use crate::replica::freshness::Coverage;
+use crate::replica::freshness::Answer;
 use crate::time::Moment;
 
 /// Maximum number of offered items queued for fetching, per peer and space. The next reconciliation finds the rest.
@@ -75,7 +75,7 @@ pub(crate) struct Peer {
     /// True until the first session on this connection completes. The peer starts one at the same time.
     pub(super) is_first_session: bool,
     /// The spaces that the current session syncs completely, as far as is known.
-    pub(super) covered: BTreeMap<SpaceId, Coverage>,
+    pub(super) covered: BTreeMap<SpaceId, Answer>,
 }
 
 impl Peer {

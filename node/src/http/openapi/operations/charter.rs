@@ -43,7 +43,11 @@ pub(super) fn write(to: &mut Writer) {
     to.operation(route::STATEMENTS, "post", operation);
     let operation = Operation::new("export_charter", "Get what an admin key needs to issue tickets.")
         .answers(200, "The signed statements and a ticket template.", to.schema::<CharterExport>())
-        .refuses(&[SPACE, INBOX]);
+        .parameters(vec![serde_json::json!({
+            "name": "check", "in": "query", "required": false, "schema": { "type": "boolean" },
+            "description": "Sync with the connected members first, and fail if the node may be out of date.",
+        })])
+        .refuses(&[SPACE, INBOX, &[Code::PreconditionFailed]]);
     to.operation(route::STATEMENTS, "get", operation);
     let operation = Operation::new("late_changes", "Report on the changes that removals did not accept.")
         .parameters(to.query::<LateQuery>())

@@ -1,0 +1,62 @@
+//! What the core tells its shell about a copy, and what the shell gives back after a restart.
+
+use super::CopyState;
+use crate::id::AuthorKey;
+use crate::replica::AwaitedSync;
+use crate::time::WallTime;
+
+/// The state of a node's copy of a space in this run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct FreshnessReport {
+    /// The shell stores this and the next two fields.
+    pub state: CopyState,
+    /// See [`AwaitedSync::replaced_key`].
+    pub replaced_key: Option<AuthorKey>,
+    /// True from a join until the node has caught up with the members that it found, current or not.
+    pub is_joining: bool,
+    /// True if the join was refused, or the node is revoked.
+    pub is_refused: bool,
+    /// The member and the end of the last complete sync with a current member.
+    pub confirmed: Option<(AuthorKey, WallTime)>,
+    /// True once the node has synced with any member or needs no sync, and does not wait.
+    pub has_synced: bool,
+    /// True if the copy is assumed, and the node has no seed other than itself.
+    pub is_only_seed: bool,
+}
+
+/// A readiness check. Each includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Ready {
+    /// The join is complete.
+    Joined,
+    /// The node does not wait.
+    Synced,
+    /// Its copy is current, or it has no seed that could say otherwise.
+    Confirmed,
+}
+
+impl FreshnessReport {
+    /// The strictest check that the state passes, once the join is complete.
+    #[must_use]
+    pub fn ready(&self) -> Ready {
+        match self.state {
+            CopyState::Waiting(_) => Ready::Joined,
+            CopyState::Assumed if !self.is_only_seed => Ready::Synced,
+            CopyState::Assumed | CopyState::Current => Ready::Confirmed,
+        }
+    }
+
+    /// Returns true if a follower may drop what this copy lacks. `replaces_other` if its state is from another store.
+    #[must_use]
+    pub fn is_complete(&self, replaces_other: bool) -> bool {
+        !self.is_joining
+            && (self.state == CopyState::Current || (self.state == CopyState::Assumed && !replaces_other))
+    }
+
+    /// The stored fields, for a new run or a join. `has_secret` if the node has a bootstrap secret for the space.
+    #[must_use]
+    pub fn awaited(&self, has_secret: bool) -> AwaitedSync {
+        let Self { state, replaced_key, is_joining, .. } = *self;
+        AwaitedSync { is_restored: false, replaced_key, state, is_joining, has_secret }
+    }
+}

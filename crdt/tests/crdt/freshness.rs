@@ -1,0 +1,128 @@
+//! When a copy counts as current, and what a check accepts as evidence.
+
+use std::time::Duration;
+
+use starling_crdt::address::Address;
+use starling_crdt::connect::DialTarget;
+use starling_crdt::id::SpaceId;
+use starling_crdt::internal::CopyState::{self, Assumed, Current, Waiting};
+use starling_crdt::internal::WaitReason::{Behind, Founding, Joined, Lost, Restored};
+use starling_crdt::internal::{CheckRequest, FreshnessReport, Need, SeedHost, Shortfall, set_seed_hosts};
+use starling_crdt::replica::{Command, Input, LocalRequest};
+use starling_testkit::mesh::Mesh;
+
+const SETTLE: Duration = Duration::from_secs(25);
+
+fn fleet(nodes: u8) -> (Mesh, SpaceId) {
+    let mut mesh = Mesh::new(nodes, 1);
+    let space = mesh.shared_space();
+    mesh.run(2 * SETTLE);
+    (mesh, space)
+}
+
+/// Restarts a node in a state, with seeds that have been dialled. One that is no node of the mesh never answers.
+fn restart(mesh: &mut Mesh, space: SpaceId, node: usize, state: CopyState, seeds: &[usize]) {
+    let address = |seed: &usize| Address::new(format!("seed/{seed}")).unwrap();
+    mesh.restart(node);
+    for seed in seeds {
+        mesh.request(node, LocalRequest::AddPeer { address: address(seed) }).unwrap();
+        if let Some(peer) = mesh.nodes.get(*seed).map(|seed| seed.key) {
+            mesh.send_now(node, Input::Dialled { target: DialTarget::Seed(address(seed)), peer });
+        }
+    }
+    let replica = &mut mesh.nodes[node].replica;
+    set_seed_hosts(
+        replica,
+        seeds.iter().map(|seed| SeedHost { addresses: vec![address(seed)], is_own: false }).collect(),
+    );
+    replica.await_sync(space, FreshnessReport { state, ..Default::default() }.awaited(true));
+}
+
+#[test]
+fn two_hosts_without_a_current_member_need_every_seed() {
+    const DEAD: usize = 9;
+    let new = Waiting(Founding);
+    let rows: [(_, [&[usize]; 2], _); 12] = [
+        ([new, new], [&[0, 1]; 2], [Current; 2]),
+        ([new, new], [&[1], &[0]], [Current; 2]),
+        ([new, new], [&[]; 2], [Current; 2]),
+        ([new, new], [&[0, 1, DEAD]; 2], [Assumed; 2]),
+        ([new, new], [&[1, DEAD], &[0, DEAD]], [Assumed; 2]),
+        // The second has heard all its own seeds, but must not confirm the first.
+        ([new, Waiting(Joined)], [&[0, DEAD], &[0]], [Assumed; 2]),
+        ([Waiting(Joined); 2], [&[0, DEAD]; 2], [Waiting(Joined); 2]),
+        ([Waiting(Behind), new], [&[0, 1]; 2], [Waiting(Behind); 2]),
+        ([Waiting(Lost), new], [&[0]; 2], [Waiting(Lost), Waiting(Behind)]),
+        ([Waiting(Restored), new], [&[0, 1, DEAD]; 2], [Waiting(Restored), Waiting(Behind)]),
+        ([Waiting(Restored), Waiting(Lost)], [&[0, 1]; 2], [Current; 2]),
+        ([Current, new], [&[0, 1, DEAD]; 2], [Current; 2]),
+    ];
+    for (states, seeds, expected) in rows {
+        let (mut mesh, space) = fleet(2);
+        mesh.partition(&[0], &[1]);
+        (0..2).for_each(|node| restart(&mut mesh, space, node, states[node], seeds[node]));
+        mesh.heal();
+        mesh.connect_all();
+        mesh.run(SETTLE);
+        assert_eq!([0, 1].map(|node| mesh.nodes[node].copy.unwrap()), expected, "{states:?} with {seeds:?}");
+    }
+}
+
+#[test]
+fn a_known_member_keeps_a_fleet_assumed_but_does_not_block_its_own_revocation() {
+    let (mut mesh, space) = fleet(3);
+    mesh.partition(&[2], &[0, 1]);
+    mesh.partition(&[0], &[1]);
+    (0..2).for_each(|node| restart(&mut mesh, space, node, Waiting(Founding), &[0, 1]));
+    mesh.cut.remove(&(0, 1));
+    mesh.connect(0, 1);
+    mesh.run(SETTLE);
+    assert_eq!(mesh.recovery(0, space).awaited_members, [mesh.nodes[2].key]);
+    let tickets = [&[][..], &[1], &[2]].map(|revoked| check(&mut mesh, space, Need::Current, revoked));
+    assert_eq!(results(&mut mesh, tickets), [Err(Shortfall::Assumed), Err(Shortfall::Assumed), Ok(())]);
+}
+
+fn check(mesh: &mut Mesh, space: SpaceId, need: Need, revoked: &[usize]) -> u64 {
+    let revoked = revoked.iter().map(|node| mesh.nodes[*node].key).collect();
+    let ticket = mesh.start_command(0, space, Command::Check(CheckRequest { revoked, ..need.into() }));
+    mesh.run(Duration::from_millis(1));
+    ticket
+}
+
+fn results<const N: usize>(mesh: &mut Mesh, tickets: [u64; N]) -> [Result<(), Shortfall>; N] {
+    mesh.run(SETTLE);
+    tickets.map(|ticket| mesh.nodes[0].checked[&ticket].clone())
+}
+
+#[test]
+fn neither_silence_nor_a_disconnect_passes_a_check() {
+    for disconnects in [false, true] {
+        let (mut mesh, space) = fleet(3);
+        let peer = mesh.nodes[2].key;
+        mesh.silence(0, 2);
+        let tickets = [&[][..], &[2]].map(|revoked| check(&mut mesh, space, Need::Recent, revoked));
+        if disconnects {
+            mesh.send(0, Input::PeerDown { peer });
+        }
+        assert_eq!(results(&mut mesh, tickets), [Err(Shortfall::Unanswered(vec![peer])), Ok(())]);
+    }
+}
+
+#[test]
+fn members_that_were_already_disconnected_keep_the_one_hour_rule() {
+    let (mut mesh, space) = fleet(2);
+    mesh.partition(&[0], &[1]);
+    for (pause, recent) in [(60, Ok(())), (3_600, Err(Shortfall::Unconfirmed))] {
+        mesh.run(Duration::from_secs(pause));
+        let tickets = [Need::Recent, Need::New].map(|need| check(&mut mesh, space, need, &[]));
+        assert_eq!(results(&mut mesh, tickets), [recent, Err(Shortfall::Unconfirmed)]);
+    }
+}
+
+#[test]
+fn a_connected_member_that_has_left_the_space_counts_as_an_answer() {
+    let (mut mesh, space) = fleet(3);
+    mesh.request(2, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
+    let ticket = check(&mut mesh, space, Need::New, &[]);
+    assert_eq!(results(&mut mesh, [ticket]), [Ok(())]);
+}
