@@ -17,7 +17,7 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     keep-revoked-changes keep-gossip-key keep-first-branch forget-cut-edits expire-by-wall-clock
     never-retry-seed talk-without-end ignore-merge-tags delete-by-clearing edit-any-record
     admit-pruned-changes admit-erased-changes drop-overdue-silently merge-rivals-silently expire-without-sync
-    prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base
+    prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base assumed-host-confirms
     snapshot-often list-often "")
 # Pairs of one defect may take this long together, in seconds: a defect may not hang the search for it.
 defect_seconds_max=900

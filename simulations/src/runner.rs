@@ -12,6 +12,7 @@ pub mod faults;
 pub(crate) mod findings;
 pub mod fleet;
 mod forks;
+mod freshness;
 mod harm;
 mod judge;
 mod missed;
@@ -101,7 +102,7 @@ impl<'a> Stage<'a> {
         let mut plans = layout::spaces(scenario, &extensions);
         plans[layout::SHARED].data = extensions.application.documents().into_iter().collect();
         let layout = Layout::new(plans).map_err(|error| RunError(error.to_string()))?;
-        let (founding, spaces) = remembering(|| Founding::of_spaces(&layout.spaces))
+        let (founding, spaces) = remembering(|| Founding::of_spaces(&layout.spaces, extensions.secret))
             .map_err(|error| RunError(error.to_string()))?;
         Ok(Self { scenario, extensions, toml, founding, layout: Arc::new(layout), spaces })
     }

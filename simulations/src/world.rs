@@ -41,6 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::gossip::Screener;
 use starling_crdt::id::{AuthorKey, SpaceId, Topic};
+use starling_crdt::internal::{CopyState, FreshnessReport, WaitReason};
 use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
 use starling_crdt::seal::EpochKey;
 
@@ -193,6 +194,20 @@ impl World {
     #[doc(alias = "peak")]
     pub fn most(&mut self, node: usize) -> Most {
         self.nodes[node].most()
+    }
+
+    /// Makes a stopped node await a sync of the shared space.
+    pub(crate) fn await_sync(&mut self, node: usize, reason: WaitReason) {
+        self.nodes[node].copy = Some(FreshnessReport {
+            state: CopyState::Waiting(reason),
+            is_joining: true,
+            ..Default::default()
+        });
+    }
+
+    /// Collects the result of a check. Returns true if it has passed.
+    pub(crate) fn has_passed(&mut self, node: usize, ticket: u64) -> bool {
+        self.nodes[node].process.as_mut().and_then(|process| process.checked.remove(&ticket)) == Some(true)
     }
 
     /// Bytes sent.

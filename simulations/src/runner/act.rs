@@ -99,7 +99,7 @@ impl Run<'_> {
             Agenda::Release { fault, time, node } => self.release_node(fault, time, node),
             Agenda::IsolateNode { fault, time, node } => self.isolate_node(fault, time, node),
             Agenda::ReconnectNode { fault, time, node } => self.reconnect_node(fault, time, node),
-            Agenda::Revoke(event) => self.revoke(event),
+            Agenda::Guarded(command) => self.attempt(command),
             Agenda::Equivocate(event) => self.equivocate(event),
             Agenda::Start(node) => self.start(node),
             Agenda::ChurnDown { fault, time, node, round } => self.churn_down(fault, time, node, round),

@@ -43,7 +43,12 @@ pub(super) fn setup_with<'a>(
     let chance = Chance::new(seed);
     let plans = scenario.nodes();
     let regions = regions(scenario);
-    let seeds = topology(scenario, &extensions.behind_nat(scenario), &chance);
+    let behind_nat = extensions.behind_nat(scenario);
+    let mut seeds = topology(scenario, &behind_nat, &chance);
+    if extensions.secret && scenario.topology == Topology::Full {
+        // The hosts share one configuration, which names them too.
+        (0..plans.len()).filter(|node| !behind_nat[*node]).for_each(|node| seeds[node].push(node));
+    }
     let mut nodes = Vec::with_capacity(plans.len());
     for (index, plan) in plans.iter().enumerate() {
         let id = StoreId(chance.bytes(Purpose::StoreId, index as u64, 0));

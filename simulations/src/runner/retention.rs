@@ -12,6 +12,7 @@ use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::id::StatementId;
 use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, Write};
 
+use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use super::workload;
 use crate::oracle::archive::{Archive, Erasure};
@@ -116,7 +117,7 @@ impl Run<'_> {
         let now = self.world.now();
         match due {
             Due::Policy => self.set_policy(),
-            Due::Erase(event) => self.erase(event),
+            Due::Erase(event) => self.attempt(Guarded::Erase(event)),
             Due::Readmit(event) => self.readmit(event),
             Due::Write(number) => _ = self.write_short_lived(number),
             Due::Poll => {
@@ -170,7 +171,7 @@ impl Run<'_> {
         }
     }
 
-    fn erase(&mut self, event: usize) {
+    pub(super) fn erase(&mut self, event: usize) {
         let erase = &self.extensions.erase[event];
         let (admin, document) = (erase.by.candidates(self.scenario)[0], self.erased_document(erase.document));
         let (erased, key) = (Erased::Document(self.name_of(document)), self.world.node(admin).key);

@@ -9,6 +9,7 @@ use starling_crdt::id::StatementId;
 use starling_crdt::replica::LocalRequest;
 use starling_crdt::store::Table;
 
+use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use super::workload::PlannedWrite;
 use crate::oracle::chunk::Hash;
@@ -33,7 +34,7 @@ impl Run<'_> {
     pub(super) fn plan_revocations(&mut self) {
         for (event, revoke) in self.extensions.revoke.iter().enumerate() {
             self.oracle.hostile.extend(revoke.member.candidates(self.scenario));
-            self.put(revoke.at.0, Agenda::Revoke(event));
+            self.put(revoke.at.0, Agenda::Guarded(Guarded::Revoke(event)));
         }
     }
 

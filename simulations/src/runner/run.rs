@@ -10,6 +10,7 @@ use super::entries::Entries;
 use super::faults::PlannedFault;
 use super::findings::Findings;
 use super::forks::Forks;
+use super::freshness::{Freshness, Guarded};
 use super::harm::Harm;
 use super::presence::Presences;
 use super::probes::Probes;
@@ -50,8 +51,8 @@ pub(super) const IDLE_SPAN: Time = 30 * SECOND;
 pub(super) enum Agenda {
     /// Submit the planned write with this index.
     Write(usize),
-    /// A `[[revoke]]` or `[[equivocate]]` event, by its index.
-    Revoke(usize),
+    Guarded(Guarded),
+    /// An `[[equivocate]]` event, by its index.
     Equivocate(usize),
     /// Put and check expiring entries.
     Entries,
@@ -187,6 +188,7 @@ pub(super) struct Run<'a> {
     pub(super) probes: Probes,
     pub(super) revocations: Vec<Revocation>,
     pub(super) forks: Forks,
+    pub(super) freshness: Freshness,
     pub(super) entries: Entries,
     pub(super) retention: Retention,
     /// Reusable buffer for observations.
@@ -256,6 +258,7 @@ impl<'a> Run<'a> {
             probes: Probes::default(),
             revocations: Vec::new(),
             forks: Forks::default(),
+            freshness: Freshness::default(),
             entries: Entries::default(),
             retention: Retention::default(),
             seen: Vec::new(),
@@ -272,6 +275,9 @@ impl<'a> Run<'a> {
     fn begin(&mut self, nodes: usize) {
         for node in 0..nodes {
             self.samples.add_node();
+            if self.extensions.secret {
+                self.world.await_sync(node, starling_crdt::internal::WaitReason::Founding);
+            }
             self.world.start(node);
         }
         self.oracle.founding(&self.world, nodes);
@@ -324,6 +330,7 @@ impl<'a> Run<'a> {
                 break;
             }
         }
+        self.check_ready();
         self.check_end();
         self.summarise(scenario_toml.to_owned())
     }

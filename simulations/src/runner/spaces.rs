@@ -1,7 +1,8 @@
 //! The spaces of a run: finds the space of a document, rejoins lost spaces and checks property 35.
 
 use starling_crdt::id::SpaceId;
-use starling_crdt::replica::LocalRequest;
+use starling_crdt::internal::{CopyState, WaitReason};
+use starling_crdt::replica::{Command, LocalRequest};
 
 use super::run::Run;
 use super::workload::PlannedWrite;
@@ -38,7 +39,20 @@ impl Run<'_> {
         let lost: Vec<_> = own.filter(|space| reader.space(space.id).is_err()).collect();
         for space in lost {
             let ticket = Box::new(space.ticket_of(self.world.stands_at(node)).clone());
-            self.world.submit(node, LocalRequest::Join { ticket });
+            let host = self.world.node(node);
+            let Some(mut copy) = host.copy.filter(|_| space.id == self.founding.space) else {
+                self.world.submit(node, LocalRequest::Join { ticket });
+                continue;
+            };
+            let join = if let Some(statements) =
+                space.self_approval(node, &host.identity, host.clock.now(self.world.now()).wall)
+            {
+                Command::Bootstrap { ticket, statements, awaited: Some(copy.awaited(true)) }
+            } else {
+                copy.state = CopyState::Waiting(WaitReason::Joined);
+                Command::Join(ticket, copy.awaited(false))
+            };
+            self.world.command(node, join);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Applies process, disk, clock and hostile faults to a single node, and reverts them.
 
+use starling_crdt::internal::WaitReason;
+
 use super::faults::churn_delay;
 use super::run::{Agenda, Run};
 use crate::scenario::FaultKind;
@@ -35,12 +37,12 @@ impl Run<'_> {
             FaultKind::Wipe => {
                 let empty = self.world.empty_disk(node);
                 self.retention.roll_back(node, 0);
-                self.set_back(fault, node, Some(empty));
+                self.set_back(fault, node, Some(empty), WaitReason::Founding);
             }
             FaultKind::Restore { age } => {
                 self.retention.roll_back(node, now.saturating_sub(age.0));
                 let backup = self.backups.remove(&(fault, time, node));
-                self.set_back(fault, node, backup);
+                self.set_back(fault, node, backup, WaitReason::Restored);
             }
             FaultKind::BitRot { bits } => self.rot(fault, time, node, *bits),
             FaultKind::Clone => self.start_twin(fault, node),
@@ -116,12 +118,13 @@ impl Run<'_> {
         }
     }
 
-    fn set_back(&mut self, fault: usize, node: usize, disk: Option<Disk>) {
+    fn set_back(&mut self, fault: usize, node: usize, disk: Option<Disk>, reason: WaitReason) {
         self.harm.begin(node);
         let Some(disk) = disk else { return };
         self.world.end(node, Death::Killed);
         self.harm.destroyed.insert(node);
         self.world.replace_disk(node, disk);
+        self.lose_copy(node, reason);
         self.faults[fault].fired += 1;
     }
 

@@ -175,6 +175,7 @@ impl Run<'_> {
         let at = seen.at;
         match seen.what {
             Observation::Replied { node, ticket, reply } => {
+                self.check_replied(node, ticket);
                 self.entry_replied(node, ticket, &reply);
                 self.probe_replied(node, ticket, &reply);
                 self.replied(at, node, ticket, reply);
@@ -206,6 +207,7 @@ impl Run<'_> {
                 self.wrongs(node, vec![wrong]);
             }
             Observation::Stepped { node, inputs, effects } => {
+                self.note_freshness(node);
                 self.count_check(11);
                 if self.is_honest(node)
                     && let Some(found) = properties::bounds::check_step(node, inputs, effects)

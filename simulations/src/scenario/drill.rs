@@ -87,6 +87,7 @@ pub(crate) enum Kind {
     RollBack,
     Clone,
     Replace,
+    Wipe,
     Upgrade,
     Retain,
     Erase,
@@ -180,9 +181,12 @@ impl Kind {
 
     /// Returns true if the action may run commands at its `by`. A restored host may need to be replaced.
     pub(crate) fn uses_member(self) -> bool {
-        use Kind::{Grant, Isolate, Replace, Restore, Revoke, RollBack, UndoAuthor, WriteOff};
+        use Kind::{Grant, Isolate, Replace, Restore, Revoke, RollBack, UndoAuthor, Wipe, WriteOff};
         !self.has_host()
-            || matches!(self, Revoke | Replace | Restore | RollBack | Isolate | Grant | WriteOff | UndoAuthor)
+            || matches!(
+                self,
+                Revoke | Replace | Wipe | Restore | RollBack | Isolate | Grant | WriteOff | UndoAuthor
+            )
     }
 
     /// Returns true if the action is about one host.
@@ -214,8 +218,8 @@ impl Kind {
 
     /// Returns true if the action needs a fleet without a partition of the operator's.
     pub(crate) fn needs_all(self) -> bool {
-        use Kind::{Clone, Copy, Isolate, Replace, Restore, RollBack, Upgrade};
-        matches!(self, Isolate | Restore | Copy | RollBack | Clone | Replace | Upgrade)
+        use Kind::{Clone, Copy, Isolate, Replace, Restore, RollBack, Upgrade, Wipe};
+        matches!(self, Isolate | Restore | Copy | RollBack | Clone | Replace | Wipe | Upgrade)
     }
 }
 
@@ -240,12 +244,15 @@ pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usi
         } else if kind == Kind::Replace {
             revoked.remove(&on);
         }
+        let with = (0..count)
+            .find(|other| kind == Kind::Wipe && ![on, by].contains(other) && !revoked.contains(other));
         let (rotates, is_spare) = (action.rotate, action.spare);
         let (state, choice) = (action.state, index as u64);
         steps.push((
             index,
             Step {
                 by,
+                with,
                 rotates,
                 is_spare,
                 state,

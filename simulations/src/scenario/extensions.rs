@@ -35,6 +35,8 @@ pub(crate) struct Extensions {
     pub(crate) readmit: Vec<Readmit>,
     /// True for a drill.
     pub(crate) bootstrap: bool,
+    /// True if simulated hosts hold a bootstrap secret, and their commands are guarded.
+    pub(crate) secret: bool,
     /// True if each host behind NAT also has a space of its own.
     pub(crate) sites: bool,
     /// The number of random rounds of a drill.

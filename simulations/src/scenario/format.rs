@@ -58,6 +58,11 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         "Run a drill: found the fleet with `space init` and allow actions. Needs `sim processes`. Default false.",
     ),
     added(
+        "secret",
+        Shape::Flag,
+        "Hosts start as a new fleet, and rejoin with a bootstrap secret after a wipe. Revocations and erasures wait for a current copy. Default false.",
+    ),
+    added(
         "sites",
         Shape::Flag,
         "In a drill, each host behind NAT also has its own space with the hubs. Default false.",

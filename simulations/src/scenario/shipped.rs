@@ -47,6 +47,7 @@ embed![
     "prune-rival-keepers",
     "prune-restores",
     "expire-absent-keepers",
+    "wiped-hosts",
     "prune-revoked-keeper",
     "prune-power-cuts",
     "churning-laptops",

@@ -6,7 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::charter::{JoinRequest, Label, Prefix, Role as Right, Ticket};
+use starling_crdt::charter::{
+    Charter, Grant, JoinRequest, Label, OFFLINE_KEY_NAME, Prefix, Role as Right, StatementBody, Ticket,
+    VerifiedStatement,
+};
 use starling_crdt::codec;
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::exchange::Request;
@@ -14,11 +17,13 @@ use starling_crdt::gossip::ScreenedRequest;
 use starling_crdt::id::{DocumentName, SpaceId, StoreId};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
-    Condition, Effect, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write,
+    Command, Condition, Effect, Event, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write,
 };
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{META_KEY, MetaRecord, SpaceIndex, SpaceRecord, record};
 use starling_crdt::store::{KeyRange, MemoryStore, StoreError, StoreRead, Table, WriteBatch};
+use starling_crdt::time::WallTime;
+use starling_crdt::view::Reader;
 
 use super::chance::{Chance, Purpose};
 use super::clock::Clock;
@@ -58,6 +63,8 @@ pub(crate) struct FoundedSpace {
     pub(crate) ticket: Ticket,
     /// The tickets of the members that have fewer rights than that.
     restricted: BTreeMap<usize, Ticket>,
+    /// With `ticket`, the bootstrap secret, if there is one. It names no node but the founder.
+    secret: Option<Charter>,
 }
 
 /// Fleet bootstrap failed, which indicates a defect in the simulator or the core.
@@ -143,6 +150,23 @@ impl Founder {
         }
     }
 
+    /// Lets the holders of a ticket approve their own joins. Returns the charter so far.
+    fn make_secret(&mut self, own: &Identity, ticket: &Ticket) -> Result<Charter, FoundingError> {
+        let space = ticket.genesis.space_id();
+        let reader = Reader::new(self.replica.store_reader(), 0);
+        let mut charter =
+            Charter::load(reader.store(), &reader.space(space).map_err(failed)?).map_err(failed)?;
+        let name = Some(label(OFFLINE_KEY_NAME)?);
+        let grant = Grant { member: ticket.invite_identity().key(), role: Right::Writer, prefix: None, name };
+        let now = self.clock.now(self.at);
+        let grant = charter.issue(own, now.wall, StatementBody::Grant(grant)).map_err(failed)?;
+        charter.insert(grant.clone()).map_err(failed)?;
+        let submit =
+            Event::Command { ticket: RequestTicket(0), space, command: Command::Submit(vec![grant]) };
+        self.replica.advance(now, vec![submit]).map_err(failed)?;
+        Ok(charter)
+    }
+
     /// Admits the node with this index to the space.
     fn witness(&mut self, index: usize, node: &Identity, ticket: &Ticket) -> Result<(), FoundingError> {
         let name = label(&format!("node-{index}"))?;
@@ -182,16 +206,25 @@ impl Founding {
     /// # Errors
     /// [`FoundingError`] if the core refuses any step.
     pub fn new(roles: &[Role], documents: u32) -> Result<Self, FoundingError> {
-        Self::of_spaces(&[SpacePlan::shared(roles, documents)]).map(|(founding, _)| founding)
+        Self::of_spaces(&[SpacePlan::shared(roles, documents)], false).map(|(founding, _)| founding)
     }
 
     /// Creates every space of a layout. The `Founding` describes the shared one.
-    pub(crate) fn of_spaces(plans: &[SpacePlan]) -> Result<(Self, Vec<FoundedSpace>), FoundingError> {
+    pub(crate) fn of_spaces(
+        plans: &[SpacePlan],
+        has_secret: bool,
+    ) -> Result<(Self, Vec<FoundedSpace>), FoundingError> {
         let identities: Vec<Identity> = (0..plans[SHARED].members.len()).map(identity).collect();
         let (mut spaces, mut counters) = (Vec::new(), MetaRecord::default());
         for (number, plan) in plans.iter().enumerate() {
             let store = MemoryStore::new(StoreId([0xf0; 16]));
-            spaces.push(FoundedSpace::new(number, plan, &identities, &store)?);
+            spaces.push(FoundedSpace::new(
+                number,
+                plan,
+                &identities,
+                &store,
+                has_secret && number == SHARED,
+            )?);
             // A store has one set of counters, which must be ahead of the rows of all its spaces.
             let row = store.value(Table::Meta, META_KEY).map_err(failed)?.unwrap_or_default();
             let own: MetaRecord = record(&row, "meta record").map_err(failed)?;
@@ -216,6 +249,7 @@ impl FoundedSpace {
         plan: &SpacePlan,
         identities: &[Identity],
         store: &MemoryStore,
+        has_secret: bool,
     ) -> Result<Self, FoundingError> {
         let secret =
             |counter| Chance::new(FLEET_SEED).bytes(Purpose::Identity, u64::MAX - number as u64, counter);
@@ -228,6 +262,7 @@ impl FoundedSpace {
         let mut invite = |role: Right| founder.invite(id, role, None, secret(role as u64));
         let (ticket, readers, admins) =
             (invite(Right::Writer)?, invite(Right::Reader)?, invite(Right::Admin)?);
+        let bootstrap = has_secret.then(|| founder.make_secret(&identities[place], &ticket)).transpose()?;
         let mut restricted = BTreeMap::new();
         for (&node, rights) in plan.members.iter().filter(|(node, _)| **node != place) {
             let own = match (rights.role, rights.prefix.as_deref()) {
@@ -253,7 +288,27 @@ impl FoundedSpace {
             SHARED => shared_rows(store)?,
             _ => rows_at(store, SpaceIndex(number as u32)).map_err(failed)?,
         };
-        Ok(Self { id, rows, ticket, restricted })
+        Ok(Self { id, rows, ticket, restricted, secret: bootstrap })
+    }
+
+    /// The statements with which a writer approves its own join, if it has the bootstrap secret.
+    pub(crate) fn self_approval(
+        &self,
+        node: usize,
+        identity: &Identity,
+        now: WallTime,
+    ) -> Option<Vec<VerifiedStatement>> {
+        let charter = self.secret.as_ref().filter(|_| !self.restricted.contains_key(&node))?;
+        let witness = self.ticket.invite_identity();
+        let request = JoinRequest::new(&self.ticket, identity, label(&format!("node-{node}")).ok()?);
+        let body = charter.witness(&request, witness.key(), now).ok().flatten();
+        Some(
+            charter
+                .statements()
+                .cloned()
+                .chain(body.and_then(|body| charter.issue(&witness, now, body).ok()))
+                .collect(),
+        )
     }
 
     /// The ticket with which a member joins again after it has lost its disk.

@@ -8,6 +8,7 @@ use starling_crdt::address::Address;
 use starling_crdt::gossip::Screener;
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
+use starling_crdt::internal::FreshnessReport;
 use starling_crdt::replica::{Event, Replica};
 use starling_crdt::view::Reader;
 
@@ -71,7 +72,9 @@ pub struct Node {
     pub(super) sync: Time,
     pub(super) capacity: Option<u64>,
     /// Indexes of its seed nodes.
-    pub(super) seeds: Vec<usize>,
+    pub(crate) seeds: Vec<usize>,
+    /// With a bootstrap secret, what `sync.json` would record about the shared space.
+    pub(crate) copy: Option<FreshnessReport>,
     pub(super) process: Option<Process>,
     pub(super) paused: bool,
     /// True if its machine is off, so that dials time out instead of being refused.
@@ -106,6 +109,8 @@ pub(super) struct Process {
     pub(super) screener: Screener,
     pub(super) entries: super::entries::ShownEntries,
     pub(super) reports: super::retention::Reports,
+    /// The results of the checks that have not been collected, by ticket.
+    pub(super) checked: BTreeMap<u64, bool>,
     pub(super) commits: Arc<AtomicU64>,
     /// Time of its next timer wake-up.
     pub(super) wake_at: Time,
@@ -143,6 +148,7 @@ impl Node {
             sync: setup.sync,
             capacity: setup.capacity,
             seeds: setup.seeds,
+            copy: None,
             process: None,
             paused: false,
             powered_off: false,

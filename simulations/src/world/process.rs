@@ -102,11 +102,15 @@ impl World {
         if self.is_leaf(node) {
             replica.set_leaf();
         }
+        if let Some(copy) = here.copy {
+            replica.await_sync(self.space, copy.awaited(true));
+        }
         Ok(Process {
             number: starts,
             screener: replica.screener(),
             reader: Reader::new(reader, READER_BYTES),
             replica,
+            checked: BTreeMap::new(),
             commits,
             wake_at: Time::MAX,
             busy_until: self.now,

@@ -108,7 +108,13 @@ impl World {
         let signatures = std::mem::take(&mut process.unchecked);
         let before = process.commits.load(Ordering::Relaxed);
         let (replica, inbox) = (&mut process.replica, &mut process.inbox);
+        let mut copy = None;
         let note = |action: &Action| {
+            match action {
+                Action::Freshness(space, report) if *space == self.space => copy = Some(*report),
+                Action::Checked(ticket, result) => _ = process.checked.insert(ticket.0, result.is_ok()),
+                _ => {}
+            }
             process.entries.note(action);
             process.reports.note(action);
             process.gossip.note(action);
@@ -137,6 +143,7 @@ impl World {
         if self.killed_meanwhile(node) {
             return;
         }
+        self.nodes[node].copy = self.nodes[node].copy.map(|stored| copy.unwrap_or(stored));
         let cost = STEP_COST + signatures * SIGNATURE_COST + if committed { sync } else { 0 };
         self.after_step(node, count, effects, cost);
     }

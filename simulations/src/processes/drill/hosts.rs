@@ -303,6 +303,41 @@ impl<'a> Hosts<'a> {
         self.finish_replacement(step, lost).await
     }
 
+    /// Replaces two hosts at once. While they reach only each other, neither may count as confirmed.
+    pub(super) async fn wipe(&mut self, step: Step) -> Result<(), Halt> {
+        let pair = Vec::from_iter([step.on].into_iter().chain(step.with));
+        pair.iter().for_each(|on| self.ledger.borrow_mut().hosts[*on].is_in_maintenance = true);
+        self.settle().await?;
+        let mut lost = Vec::new();
+        for &on in &pair {
+            lost.push(self.prepare_replacement(Step { on, ..step }).await?);
+        }
+        let others = Vec::from_iter(self.agreement.roster.keys.keys().copied());
+        let cut = self.site.disconnect(Hearing::Apart, &[pair.clone(), others]);
+        for &on in &pair {
+            self.site.start(on).await?;
+        }
+        for &on in &pair {
+            let passes = async |path| self.site.fleet.client(on).get_bytes(path).await.is_ok();
+            self.agreement
+                .until(on, "does not finish its join", async || passes("/readyz?joined").await)
+                .await?;
+            let finding =
+                Finding::at(CURRENT, on, "counts as confirmed with an empty disk, while a seed is cut off");
+            self.agreement.check(CURRENT, passes("/readyz?synced&confirmed").await.then_some(finding));
+            self.agreement.roster.replace(on, Some(self.site.key(on).await?));
+        }
+        self.site.reconnect(cut);
+        let admins =
+            Vec::from_iter(pair.iter().copied().filter(|on| self.agreement.roster.admins.remove(on)));
+        for (&on, lost) in pair.iter().zip(lost) {
+            self.agreement.roster.admins.extend(admins.contains(&on).then_some(on));
+            self.finish_replacement(Step { on, ..step }, lost).await?;
+            self.ledger.borrow_mut().hosts[on].is_in_maintenance = false;
+        }
+        Ok(())
+    }
+
     /// Gives a host an empty directory with working secrets. Returns the key that it had, unless that is revoked.
     pub(super) async fn prepare_replacement(
         &mut self,

@@ -230,6 +230,10 @@ impl<'a> Operator<'a> {
             Kind::Restore | Kind::RollBack => hosts.put_back(step).await,
             Kind::Clone => hosts.run_clone(on).await,
             Kind::Replace => hosts.replace(step).await,
+            Kind::Wipe => {
+                self.documents.check_all(&hosts.site, &hosts.agreement, "a sync").await?;
+                hosts.wipe(step).await
+            }
             Kind::Upgrade => {
                 hosts.upgrade(on).await?;
                 self.version = hosts.site.fleet.client(on).status().await?.version;

@@ -134,6 +134,10 @@ impl Rounds<'_> {
         ]);
         let (state, on) = (if is_mixed { State::Apart } else { state }, self.pick(&all));
         let is_long = !is_mixed && self.draws.below(2) == 0;
+        if !is_mixed && self.draws.below(10) == 0 {
+            let with = Some(self.pick(&all));
+            self.push_with(Kind::Wipe, &all, |step| Step { with, ..step });
+        }
         if state == State::Restored {
             self.push(Kind::Backup, &[on]);
         }

@@ -86,6 +86,9 @@ impl Rules {
         if kind.uses_member() && kind.has_host() && on == by {
             return Err("\"by\" must be another host than \"on\"".into());
         }
+        if kind == Kind::Wipe && (self.behind_nat[by] || with.is_none_or(|with| [on, by].contains(&with))) {
+            return Err("this needs three members, and \"by\" must not be behind NAT".into());
+        }
         let is_for_all_spaces = kind.uses_member()
             && !kind.forgets()
             && !matches!(kind, Kind::Invite | Kind::Grant | Kind::WriteOff | Kind::UndoAuthor);
@@ -138,6 +141,7 @@ impl Rules {
                 self.helper = (state == State::Empty).then_some(by);
             }
             Kind::Heal => self.isolated.clear(),
+            Kind::Wipe => self.done.retain(|(node, _)| *node != on && Some(*node) != with),
             _ => {}
         }
         if kind == Kind::Replace || kind == Kind::Isolate && state == State::Empty {

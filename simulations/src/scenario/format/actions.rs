@@ -58,6 +58,11 @@ pub(crate) const KINDS: &[Variant] = &[
         words: "A new host with a new key takes the host's name and address.",
         fields: &[ON, BY, SPARE],
     },
+    Variant {
+        name: "wipe",
+        words: "The host and one more lose their disks, and start cut off from the others.",
+        fields: &[ON, BY],
+    },
     Variant { name: "upgrade", words: "The host changes from --old-binary to --binary.", fields: &[ON] },
     Variant { name: "retain", words: "A retention of 5 s is set.", fields: &[BY] },
     Variant { name: "erase", words: "The history of a document is erased.", fields: &[BY] },

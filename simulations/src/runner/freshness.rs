@@ -1,0 +1,169 @@
+//! Hosts with a bootstrap secret: guards their commands, and checks when they call their copies current.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_crdt::internal::{CheckRequest, CopyState, Need, WaitReason};
+use starling_crdt::replica::Command;
+
+use super::run::{Agenda, Run};
+use crate::oracle::ledger::RunKey;
+use crate::properties::Finding;
+use crate::properties::recovery::CURRENT;
+use crate::world::queue::{SECOND, Time};
+
+/// Interval at which the operator repeats a command until it is accepted.
+const REPEAT_AFTER: Time = 5 * SECOND;
+
+/// A `[[revoke]]` or an `[[erase]]`, by its index.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Guarded {
+    Revoke(usize),
+    Erase(usize),
+}
+
+#[derive(Default)]
+pub(super) struct Freshness {
+    /// The wiped hosts that are not current yet.
+    wiped: BTreeMap<usize, Wiped>,
+    /// The commands that wait for their checks, by ticket.
+    asked: BTreeMap<u64, Guarded>,
+    accepted: BTreeSet<Guarded>,
+}
+
+struct Wiped {
+    /// The changes that every current member held at the wipe: the last sequence number of each chain.
+    needed: BTreeMap<RunKey, u64>,
+    /// Its seeds that were current then, and have kept their disks.
+    seeds: BTreeSet<usize>,
+}
+
+impl Run<'_> {
+    fn is_current(&self, node: usize) -> bool {
+        self.world.node(node).copy.is_some_and(|copy| copy.state == CopyState::Current)
+    }
+
+    /// Handles the loss of a node's disk, which leaves it waiting for this reason.
+    pub(super) fn lose_copy(&mut self, node: usize, reason: WaitReason) {
+        if !self.extensions.secret {
+            return;
+        }
+        self.world.await_sync(node, reason);
+        self.freshness.wiped.remove(&node);
+        self.freshness.wiped.values_mut().for_each(|wiped| _ = wiped.seeds.remove(&node));
+        // Pruned stores cannot be compared change by change.
+        if reason == WaitReason::Restored || self.retention.is_on() {
+            return;
+        }
+        let holdings = self.oracle.ledger.holdings().iter().enumerate();
+        let current =
+            Vec::from_iter(holdings.filter(|(other, _)| self.is_current(*other)).map(|(_, held)| &held.tips));
+        let common =
+            |key: &RunKey| Some((key.clone(), current.iter().map(|tips| Some(tips.get(key)?.0)).min()??));
+        let chains = current.iter().take(1).flat_map(|tips| tips.keys());
+        let needed =
+            chains.filter(|key| self.space_id(&key.0) == self.founding.space).filter_map(common).collect();
+        let seeds =
+            self.world.node(node).seeds.iter().copied().filter(|seed| self.is_current(*seed)).collect();
+        self.freshness.wiped.insert(node, Wiped { needed, seeds });
+    }
+
+    pub(super) fn note_freshness(&mut self, node: usize) {
+        if self.is_current(node) {
+            self.check_caught_up(node, "became current");
+        }
+    }
+
+    /// Checks that a wiped host has the fleet's earlier writes, if one of its seeds has survived.
+    fn check_caught_up(&mut self, node: usize, act: &str) {
+        let Some(wiped) = self.freshness.wiped.remove(&node).filter(|wiped| !wiped.seeds.is_empty()) else {
+            return;
+        };
+        self.inspect_store(node, None);
+        self.recount_missing();
+        self.count_check(CURRENT);
+        let tips = &self.oracle.ledger.holding(node).tips;
+        if let Some((key, _)) =
+            wiped.needed.iter().find(|(key, seq)| tips.get(key).is_none_or(|tip| tip.0 < **seq))
+        {
+            let words =
+                format!("{act} without a write that every current member held before its disk was wiped");
+            self.find(Finding::at(CURRENT, node, words).in_document(&key.0));
+        }
+    }
+
+    /// Runs a command. With a secret, it must first pass the check that a real node makes.
+    pub(super) fn attempt(&mut self, command: Guarded) {
+        if !self.extensions.secret {
+            return self.carry_out(command);
+        } else if self.freshness.accepted.contains(&command) {
+            return;
+        }
+        self.put(self.world.now() + REPEAT_AFTER, Agenda::Guarded(command));
+        let (by, member) = match command {
+            Guarded::Revoke(event) => {
+                (&self.extensions.revoke[event].by, Some(&self.extensions.revoke[event].member))
+            }
+            Guarded::Erase(event) => (&self.extensions.erase[event].by, None),
+        };
+        let admin = by.candidates(self.scenario)[0];
+        let revoked = member.map(|member| self.world.node(member.candidates(self.scenario)[0]).key);
+        let Some(mut keepers) =
+            self.world.charter(self.founding.space, admin).map(|charter| charter.keepers())
+        else {
+            return;
+        };
+        keepers.retain(|keeper| revoked.is_none_or(|revoked| revoked == *keeper));
+        let need = match revoked {
+            Some(_) if keepers.is_empty() => Need::Current,
+            _ => Need::of_keepers(&keepers, self.world.node(admin).key),
+        };
+        let check = CheckRequest { revoked: revoked.into_iter().collect(), ..need.into() };
+        self.freshness
+            .asked
+            .extend(self.world.command(admin, Command::Check(check)).map(|ticket| (ticket, command)));
+    }
+
+    pub(super) fn check_replied(&mut self, node: usize, ticket: u64) {
+        if let Some(command) = self.freshness.asked.remove(&ticket)
+            && self.world.has_passed(node, ticket)
+            && self.freshness.accepted.insert(command)
+        {
+            self.check_caught_up(node, "accepted a destructive command");
+            self.carry_out(command);
+        }
+    }
+
+    fn carry_out(&mut self, command: Guarded) {
+        match command {
+            Guarded::Revoke(event) => self.revoke(event),
+            Guarded::Erase(event) => self.erase(event),
+        }
+    }
+
+    /// Checks that the healed fleet is ready. One that has lost every current copy may need an operator.
+    pub(super) fn check_ready(&mut self) {
+        if !self.extensions.secret {
+            return;
+        }
+        if self.freshness.accepted.len() < self.extensions.revoke.len() + self.extensions.erase.len() {
+            self.findings
+                .undecided
+                .push("a revoke or erase did not happen: its node never had a current copy".to_owned());
+        }
+        let nodes = self.sound();
+        if nodes.len() > 1
+            && (self.freshness.wiped.is_empty() || nodes.iter().any(|node| self.is_current(*node)))
+        {
+            self.count_check(CURRENT);
+            let is_late =
+                |node: &usize| self.world.node(*node).copy.is_some_and(|copy| !copy.is_complete(true));
+            if let Some(node) = nodes.into_iter().find(is_late) {
+                self.find(Finding::at(
+                    CURRENT,
+                    node,
+                    "is not ready at the end, although every fault has healed",
+                ));
+            }
+        }
+    }
+}
