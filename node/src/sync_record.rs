@@ -61,6 +61,8 @@ pub(crate) struct SpaceEntry {
     lost: bool,
     #[serde(default, skip_serializing_if = "Not::not")]
     behind: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    created: bool,
     #[serde(skip)]
     has_secret: bool,
 }
@@ -77,7 +79,13 @@ impl SpaceEntry {
             Some(Reason::Restored) => CopyState::Waiting(WaitReason::Restored),
         };
         let replaced_key = self.replaced_key.as_deref().and_then(|key| key.parse().ok());
-        FreshnessReport { state, replaced_key, is_joining: self.joining, ..FreshnessReport::default() }
+        FreshnessReport {
+            state,
+            replaced_key,
+            is_joining: self.joining,
+            is_created: self.created,
+            ..FreshnessReport::default()
+        }
     }
 
     fn set_state(&mut self, state: CopyState) {
@@ -339,6 +347,7 @@ impl SyncRecord {
             }
             entry.set_state(report.state);
             entry.joining = report.is_joining;
+            entry.created = report.is_created;
             entry.replaced_key = report.replaced_key.map(|key| key.to_string());
             entry.synced_at = report.has_synced.then_some(now.0);
             entry.confirmed_at = report.confirmed.map(|(_, time)| time.0).or(entry.confirmed_at);
@@ -414,7 +423,7 @@ mod tests {
             r#"4,"confirmed_at":5,"joining":true,"assumed":true,"lost":true}},"ready":"synced","left":["b"]}"#,
         );
         let newer = new
-            .replace("true}}", r#"true,"behind":true}}"#)
+            .replace("true}}", r#"true,"behind":true,"created":true}}"#)
             .replace(r#""]}"#, r#""],"ready_confirmed":true,"held":{"b":true}}"#);
         for text in [old, &new, &newer] {
             let contents: Contents = serde_json::from_str(text).expect("a record");

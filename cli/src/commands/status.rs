@@ -250,7 +250,9 @@ fn missing_answers(freshness: &SpaceFreshness) -> Option<String> {
 fn describe_freshness(freshness: &SpaceFreshness) -> String {
     match (freshness.state, freshness.age_ms) {
         (FreshnessState::Assumed, _) => {
-            let missing = missing_answers(freshness).map(|missing| format!(", and waits for {missing}"));
+            let missing = missing_answers(freshness).map(|missing| {
+                format!(", and waits for {missing} (`starling dismiss not-synced` ends the wait)")
+            });
             format!("none; this node assumes that it is the first host{}", missing.unwrap_or_default())
         }
         (FreshnessState::Waiting, _) => "none; waiting for a current member".to_owned(),

@@ -74,6 +74,26 @@ fn an_empty_first_host_replaces_no_files_and_ends_no_wait() {
 }
 
 #[test]
+fn a_new_space_of_the_same_name_replaces_files_only_when_an_operator_says_so() {
+    let home = tempfile::tempdir().unwrap();
+    let files = home.path().join("files");
+    let sync = ["sync", "f/", "--once", "--to", files.to_str().unwrap()];
+    let [old, new] = ["old", "new"].map(|name| Node::start(&home.path().join(name), &[]));
+    text(&old, "space create s");
+    text(&old, "put f/a {}");
+    old.run(&sync).expect(0);
+    text(&new, "space create s");
+    stop(new);
+    let new = Node::start(&home.path().join("new"), &[]);
+    let log = home.path().join("log");
+    let mut waiting = new.command(&sync).stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+    until("sync waits", TIMEOUT, || fs::read_to_string(&log).unwrap().contains("waiting for the first sync"));
+    assert!(files.join("a.json").exists());
+    text(&new, "dismiss not-synced");
+    assert!(wait_for(&mut waiting, TIMEOUT).unwrap().success() && !files.join("a.json").exists());
+}
+
+#[test]
 fn readiness_outlives_a_restart_but_not_the_store() {
     let (fleet, hub, till) = Fleet::new();
     text(&till, "put a {} --confirm 1");

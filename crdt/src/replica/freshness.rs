@@ -93,6 +93,7 @@ impl Freshness {
         } else if self.is_current() && !self.copy.has_synced {
             self.copy.state = awaited.state;
             self.copy.is_joining = awaited.is_joining;
+            self.copy.is_created = awaited.is_created && self.is_current();
         }
         self.search_began = self.search_began.or(awaited.has_secret.then_some(now));
         if awaited.replaced_key.is_some() && !self.is_current() {
@@ -109,6 +110,12 @@ impl Freshness {
 
     pub(crate) fn declare_current(&mut self) {
         self.apply(Event::Declared);
+        self.copy.is_created = false;
+    }
+
+    pub(crate) fn on_created(&mut self) {
+        self.apply(Event::Declared);
+        self.copy.is_created = true;
     }
 
     fn is_current(&self) -> bool {
@@ -277,6 +284,7 @@ impl Space {
             });
             if answer.is_current() {
                 freshness.copy.confirmed = Some((peer, step.now.wall));
+                freshness.copy.is_created = false;
                 freshness.answers.clear();
             } else if freshness.copy.confirmed.is_none() {
                 freshness.answers.insert(peer, Some(theirs));
@@ -297,7 +305,9 @@ impl Space {
         let timeouts = began.into_iter().flat_map(|began| join::SEARCH_TIMES.map(|time| began + time));
         self.freshness.search_wakeup = timeouts.filter(|time| is_joining && *time > now).min();
         self.freshness.copy.is_joining = is_joining;
-        self.freshness.copy.is_refused = !is_member && self.join_refused.is_some();
+        self.freshness.copy.is_refused = !is_member
+            && (self.join_refused.is_some()
+                || (self.ticket.is_none() && self.charter.removal_of(own).is_some()));
     }
 
     fn situation(&self, now: Now, own: AuthorKey, peers: &Connected, seeds: &Seeds) -> Situation {

@@ -18,6 +18,7 @@ pub struct AwaitedSync {
     pub replaced_key: Option<AuthorKey>,
     pub(crate) state: super::freshness::CopyState,
     pub(crate) is_joining: bool,
+    pub(crate) is_created: bool,
     pub(crate) has_secret: bool,
 }
 

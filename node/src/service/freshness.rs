@@ -91,7 +91,7 @@ impl<'a> Freshness<'a> {
 
     /// Declares a copy current. Returns false if it was already.
     pub(super) async fn dismiss(self, space: SpaceId) -> Result<bool, ServiceError> {
-        if self.of(space).state == CopyState::Current {
+        if self.of(space).is_confirmed() {
             return Ok(false);
         }
         self.node.command(space, Command::AssumeSynced).await?;

@@ -87,6 +87,7 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
         report.incidents[0].kind = kind;
         report.revoked.push((SHIP, PLAUSIBLE_TIME_MIN));
         report.log_used_percent = 50;
+        report.silent_members.push(SHIP);
         report.replaced_keys.insert(SHIP);
         report.offline_admins.insert(SHIP);
         retention.clone_from(&recovery.retention);

@@ -34,7 +34,7 @@ impl Core {
             .map_err(|_| Refusal::TooMany { what: "founders" })?;
         let id = genesis.space_id();
         self.add_space(step, genesis, key, None)?;
-        self.spaces.require_mut(id)?.freshness.declare_current();
+        self.spaces.require_mut(id)?.freshness.on_created();
         Ok(Reply::Space(id))
     }
 

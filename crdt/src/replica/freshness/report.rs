@@ -8,12 +8,14 @@ use crate::time::WallTime;
 /// The state of a node's copy of a space in this run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FreshnessReport {
-    /// The shell stores this and the next two fields.
+    /// The shell stores this and the next three fields.
     pub state: CopyState,
     /// See [`AwaitedSync::replaced_key`].
     pub replaced_key: Option<AuthorKey>,
     /// True from a join until the node has caught up with the members that it found, current or not.
     pub is_joining: bool,
+    /// True if the node created the space, until a member or an operator confirms it. It may have taken a lost space's name.
+    pub is_created: bool,
     /// True if the join was refused, or the node is revoked.
     pub is_refused: bool,
     /// The member and the end of the last complete sync with a current member.
@@ -49,14 +51,19 @@ impl FreshnessReport {
     /// Returns true if a follower may drop what this copy lacks. `replaces_other` if its state is from another store.
     #[must_use]
     pub fn is_complete(&self, replaces_other: bool) -> bool {
-        !self.is_joining
-            && (self.state == CopyState::Current || (self.state == CopyState::Assumed && !replaces_other))
+        !self.is_joining && self.ready() >= Ready::Synced && (self.is_confirmed() || !replaces_other)
+    }
+
+    /// Returns true if the copy is current on more than this node's own word.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.state == CopyState::Current && !self.is_created
     }
 
     /// The stored fields, for a new run or a join. `has_secret` if the node has a bootstrap secret for the space.
     #[must_use]
     pub fn awaited(&self, has_secret: bool) -> AwaitedSync {
-        let Self { state, replaced_key, is_joining, .. } = *self;
-        AwaitedSync { is_restored: false, replaced_key, state, is_joining, has_secret }
+        let Self { state, replaced_key, is_joining, is_created, .. } = *self;
+        AwaitedSync { is_restored: false, replaced_key, state, is_joining, is_created, has_secret }
     }
 }

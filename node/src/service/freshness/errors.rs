@@ -39,7 +39,7 @@ impl Freshness<'_> {
             Shortfall::Unanswered(keys) => {
                 let names = Roster::load(self.node, space).await?.names();
                 let names = keys.iter().map(|key| names.get(key).cloned().unwrap_or_else(|| key.to_string()));
-                advice = "check `starling members` and try again";
+                advice = "try again once `starling members` shows it in sync";
                 &format!("could not finish a sync with {}", join_names(names).unwrap_or_default())
             }
         };
