@@ -41,6 +41,7 @@ pub fn record(recording: &Path) {
     all(&first, &["put a {}"]);
     let ready = start("ready", &["--join", &address(&first)]);
     until("the second host is ready", TIMEOUT, || is_ready_at(ready.directory.join("api.sock")));
+    until("it is confirmed", TIMEOUT, || ask(&ready, "status")["freshness"][0]["this_run"] == true);
     assert_only_loopback(&ready);
     keep("ready", ready);
 
