@@ -1,4 +1,4 @@
-//! What commands report while a host holds an overdue edit.
+//! The results of commands while a host holds an overdue edit.
 
 use crate::retention::{Fleet, TIMEOUT, ask, connect, json, text};
 use crate::support::until;

@@ -253,7 +253,7 @@ fn credited(word: LastWord, sighting: &Sighting) -> LastWord {
     LastWord { changes, documents, ..word }
 }
 
-/// What a member has, as far as this node knows.
+/// A member's progress, as far as this node knows.
 pub(super) fn progress_of(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
     Some(credited(last_word(space, now, sighting)?, sighting))
 }

@@ -21,7 +21,7 @@ const WAIT_TIME: Duration = Duration::from_secs(3);
 /// Time after which it fails in any case. Clients time out after 30 s.
 const ANSWER_TIME: Duration = Duration::from_secs(20);
 
-/// What a step needs. Each includes those before it. A sole member needs only the first.
+/// The evidence that a step needs. Each includes those before it. A sole member needs only the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Need {
     /// The node does not wait.

@@ -1,4 +1,4 @@
-//! What the core tells its shell about a copy, and what the shell gives back after a restart.
+//! The core's report on a copy, which the shell stores and gives back after a restart.
 
 use super::CopyState;
 use crate::id::AuthorKey;

@@ -40,7 +40,7 @@ pub struct SeedHost {
     pub is_own: bool,
 }
 
-/// What the dials have shown about the seeds.
+/// The seeds, and the peers that were reached at them.
 #[derive(Clone, Default)]
 pub(crate) struct Seeds {
     /// Each configured host other than this node: an address, and the peers that were last reached there.
