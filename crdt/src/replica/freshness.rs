@@ -175,14 +175,17 @@ impl Freshness {
     /// Handles a member's claim. Returns true if a new session with it could change the state.
     pub(crate) fn on_claim(&mut self, peer: AuthorKey, theirs: Claimed) -> bool {
         let has_changed = self.answers.get(&peer).is_some_and(|last| *last != Some(theirs));
-        if self.is_current() || self.withholds_from(peer) {
-            return has_changed;
+        let is_heard = !self.is_current() && !self.withholds_from(peer);
+        if is_heard {
+            self.apply(Event::Heard(theirs.claim));
         }
-        self.apply(Event::Heard(theirs.claim));
         if theirs.claim == Claim::Current {
             self.answers.remove(&peer);
+        } else if self.is_current() && self.copy.confirmed.is_none() {
+            // The member may become current before a session with it ends.
+            self.answers.insert(peer, Some(theirs));
         }
-        has_changed || theirs.claim == Claim::Current
+        has_changed || (is_heard && theirs.claim == Claim::Current)
     }
 
     /// Records that a member has exactly this node's changes.

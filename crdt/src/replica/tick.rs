@@ -34,7 +34,7 @@ impl Core {
             &mut self.anti_entropy,
             &mut self.peers,
         );
-        self.sessions().sync_holders_soon(changed);
+        self.sessions().sync_holders(changed);
         self.retention_tick(step);
         self.sessions().reset_idle_backoff(now);
         step.attempt(|step| self.sessions().start_due(step));

@@ -126,3 +126,23 @@ fn a_connected_member_that_has_left_the_space_counts_as_an_answer() {
     let ticket = check(&mut mesh, space, Need::New, &[]);
     assert_eq!(results(&mut mesh, [ticket]), [Ok(())]);
 }
+
+#[test]
+fn a_node_confirms_its_source_as_soon_as_it_is_current() {
+    for seed in 0..20 {
+        let mut mesh = Mesh::new(2, seed);
+        let space = mesh.shared_space();
+        mesh.partition(&[0], &[1]);
+        mesh.restart(0);
+        restart(&mut mesh, space, 1, Waiting(Joined), &[0]);
+        mesh.heal();
+        mesh.connect_all();
+        while mesh.nodes[1].copy != Some(Current) {
+            mesh.run_to_next_step();
+        }
+        mesh.run(Duration::from_millis(90));
+        mesh.partition(&[0], &[1]);
+        let ticket = check(&mut mesh, space, Need::Recent, &[]);
+        assert_eq!(results(&mut mesh, [ticket]), [Ok(())], "{seed}");
+    }
+}

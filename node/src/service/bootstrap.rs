@@ -64,7 +64,8 @@ impl Service {
         secrets: Secrets,
         host: Arc<(Identity, Label)>,
     ) -> Result<Vec<(PathBuf, ServiceError)>, ServiceError> {
-        let (node, Secrets { found, mut faults }) = (self.authorize(Role::Admin, Target::Node)?, secrets);
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let Secrets { found, mut faults } = secrets;
         let (backend, count) = (node.clone(), found.len());
         let joins = node.run_blocking(move |_| backend.prepare_joins(found, &host)).await??;
         let joins = stream::iter(joins).map(|(path, join)| async move {

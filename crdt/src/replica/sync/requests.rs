@@ -18,7 +18,7 @@ use crate::exchange::{
 };
 use crate::gossip::{ScreenedNotice, ScreenedRequest};
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::freshness::Claimed;
+use crate::replica::freshness::{Claim, Claimed};
 
 use crate::replica::authority::admission::WitnessFault;
 use crate::replica::cause::JOIN_OF_REVOKED_KEY;
@@ -216,15 +216,14 @@ impl Core {
         for (space, greeting) in &common {
             self.record_greeting(step, *space, peer);
             self.membership().on_mark(*space, peer, greeting, &tagged);
-        }
-        let mut may_confirm = false;
-        for (space, greeting) in &common {
             let theirs = Claimed::of(&tagged, greeting.tag);
-            may_confirm |=
-                self.spaces.get_mut(space).is_some_and(|space| space.freshness.on_claim(peer, theirs));
-        }
-        if may_confirm {
-            self.sessions().sync_soon(step.now.monotonic, peer);
+            if self.spaces.get_mut(space).is_some_and(|space| space.freshness.on_claim(peer, theirs)) {
+                self.sessions().sync_soon(step.now.monotonic, peer);
+                // Two nodes that both wait would greet each other without a pause.
+                if theirs == Claim::Current.into() {
+                    self.anti_entropy.request_session(step.now.monotonic, peer);
+                }
+            }
         }
         let (own, is_leaf) = (self.identity.key(), self.peers.policy().is_leaf());
         let spaces = common.iter().filter_map(|(space, theirs)| Some((self.spaces.get(space)?, theirs)));

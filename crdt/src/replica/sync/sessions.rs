@@ -274,10 +274,11 @@ impl AntiEntropy {
         }
     }
 
-    /// Allows this node's join to be pushed again after a failed request, which may have carried it.
+    /// Allows statements to be pushed again after a failed request, which may have carried them.
     pub(crate) fn introduce_again(&mut self, key: AuthorKey) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.introduced.clear();
+            peer.pushed.clear();
             peer.discovery.probed.clear();
         }
     }
@@ -416,10 +417,10 @@ impl<'a> Sessions<'a> {
         self.sync_by(peer, at);
     }
 
-    /// Schedules a sync with the peers that may hold one of these spaces.
-    pub(crate) fn sync_holders_soon(&mut self, spaces: Vec<SpaceId>) {
+    /// Starts a sync with the peers that may hold one of these spaces.
+    pub(crate) fn sync_holders(&mut self, spaces: Vec<SpaceId>) {
         let holders = BTreeSet::from_iter(spaces.into_iter().flat_map(|space| self.possible_holders(space)));
-        holders.into_iter().for_each(|peer| self.sync_soon(self.context.now, peer));
+        holders.into_iter().for_each(|peer| self.sync_by(peer, self.context.now));
     }
 
     pub(crate) fn sync_later(&mut self, now: Moment, peer: AuthorKey) {

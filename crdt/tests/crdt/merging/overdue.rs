@@ -164,6 +164,24 @@ fn edits_that_two_holders_write_again_while_apart_count_once() {
 }
 
 #[test]
+fn a_member_does_not_list_an_edit_that_its_author_has_written_again() {
+    for author_returns_first in [false, true] {
+        let mut fleet = Fleet::with_keepers(3, &[0]);
+        diverge(&mut fleet, "doc", ["inc /n 3", "inc /n 1"]);
+        fleet.stop_pruning();
+        for (one, other) in [(1, 2), (0, if author_returns_first { 1 } else { 2 })] {
+            fleet.mesh.cut.remove(&(one, other));
+            fleet.mesh.connect(one, other);
+            fleet.wait(10);
+            fleet.split();
+        }
+        fleet.heal();
+        assert_eq!(field(&fleet, "doc", "/n"), counters("#14"));
+        assert_eq!(fleet.quarantined(2, "doc"), [""; 0]);
+    }
+}
+
+#[test]
 fn alternating_edits_of_two_hosts_return_without_a_pause_and_despite_an_early_dismissal() {
     let mut fleet = Fleet::with_keepers(3, &[0]);
     fleet.run(0, "doc", &counters(START));
