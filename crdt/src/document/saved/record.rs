@@ -209,7 +209,10 @@ impl Recorder<'_> {
         let value = self.to.json(&new.node)?;
         let moved_by = match (old.map(|old| &old.node), &value) {
             (Some(Node::Scalar(Json::Counter(old))), Json::Counter(new)) => new.checked_sub(*old),
-            (None, Json::Counter(new)) => Some(*new),
+            // A new counter also shows the concurrent increments of an earlier one.
+            (None, Json::Counter(_)) => {
+                ops.last().map(|op| self.from.scope.index.op(*op).content.cast_signed())
+            }
             _ => None,
         };
         if let Some(by) =

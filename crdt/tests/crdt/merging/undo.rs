@@ -27,6 +27,7 @@ const STORIES: &str = r#"
 {} | 0 inc /n 500; split; 1 inc /n 2; 0 undo 1 | {} | !'/n'
 {"n":#1} | 0 rm; 0 inc /n 500; 1 inc /n 2; 0 undo 2 | {"n":#2} |
 {"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2 | none |
+{"n":#1} | split; 0 rm; 0 inc /n 500; 1 inc /n 20; heal; 0 resolve; 1 inc /n 3; 0 undo 2 | {"n":#23} | '/n'
 {"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2; 0 undo 1 | {"n":#1} |
 {"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"n":#102} |
 {"a":1,"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"n":#102} | !''
