@@ -99,7 +99,7 @@ impl Rules {
         }
         let is_same = damaged.is_none() && outline.as_ref().map(|base| &base.parts) == listed;
         let prefix = self.select(source, outline.as_ref(), &frontier)?;
-        if is_same && prefix.changes == 0 {
+        if is_same && prefix.changes == 0 && !has_rejected_change(source, &frontier)? {
             return Ok(None);
         }
         let old = source.base()?;
@@ -281,6 +281,22 @@ impl Rules {
         }
         Ok(saved)
     }
+}
+
+/// Returns true if a change arrived after the base that rejects it. Its author has saved the edit, and may never write
+/// it again, so no later change to the document can be relied on to remove it.
+fn has_rejected_change(source: Source<'_>, frontier: &Frontier) -> Result<bool, StoreError> {
+    if source.has_rows(Table::Quarantine)? {
+        let shown = source.shown(frontier)?;
+        for actor in frontier.keys() {
+            if let Some(first) = source.chunk(*actor, shown.get(actor).map_or(1, |tip| tip.seq + 1))?
+                && quarantine_code(source, first.hash)?.is_some_and(|code| code == OVERDUE)
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 fn quarantine_code(source: Source<'_>, change: ChangeHash) -> Result<Option<String>, StoreError> {

@@ -142,6 +142,7 @@ fn a_node_confirms_its_source_as_soon_as_it_is_current() {
         }
         mesh.run(Duration::from_millis(90));
         mesh.partition(&[0], &[1]);
+        mesh.run(SETTLE);
         let ticket = check(&mut mesh, space, Need::Recent, &[]);
         assert_eq!(results(&mut mesh, [ticket]), [Ok(())], "{seed}");
     }

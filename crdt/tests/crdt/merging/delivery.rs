@@ -113,6 +113,11 @@ fn a_peer_does_not_confirm_a_change_that_its_base_rejects() {
         let own = write(&mut fleet, "set /a 2");
         let is_confirmed = wait(&mut fleet, Some("doc"), own) == Ok(true);
         assert_eq!(is_confirmed, fleet.value(0, "doc").unwrap().to_text() == r#"{"a":2}"#, "{delay_ms}");
+        if !is_confirmed {
+            fleet.discard(1, "doc");
+            fleet.wait_for_prune();
+            assert_eq!([0, 1].map(|node| fleet.quarantined(node, "doc").len()), [0; 2], "{delay_ms}");
+        }
     }
 }
 
