@@ -37,7 +37,7 @@ mod capacity;
 mod compare;
 mod conflicts;
 mod describe;
-mod diff;
+pub(crate) mod diff;
 mod digest;
 mod edit;
 mod file;
@@ -107,6 +107,7 @@ pub struct Document {
     /// Set when automerge failed in the middle of a change, which leaves its state undefined.
     damaged: bool,
     capacity: Capacity,
+    writes_whole_lines: bool,
     /// Number of local changes read back from automerge. Reading one back takes longer the more often a counter in it
     /// has been incremented.
     #[cfg(test)]
@@ -121,6 +122,7 @@ impl Document {
             index: Index::new(),
             damaged: false,
             capacity: Capacity::new(),
+            writes_whole_lines: false,
             #[cfg(test)]
             collected: 0,
         }
@@ -210,6 +212,11 @@ impl Document {
     /// plus later changes) has capacity left.
     pub(crate) fn limit_live_size(&mut self, is_live: bool) {
         self.capacity.is_live = is_live;
+    }
+
+    /// Sets whether local edits rewrite whole lines of a text instead of words. Every member must run 0.5.0 or later.
+    pub(crate) fn write_whole_lines(&mut self, is_supported: bool) {
+        self.writes_whole_lines = is_supported;
     }
 
     /// Serialises the document as a standard automerge file.

@@ -23,7 +23,7 @@ impl Feature {
     /// ask everyone.
     pub const RELEASE_0_4: Self = Self { since: [0, 4, 0] };
 
-    /// The features of 0.5.0: a node confirms only the changes that it shows.
+    /// The features of 0.5.0: a node confirms only the changes that it shows, and texts merge by line.
     pub(crate) const RELEASE_0_5: Self = Self { since: [0, 5, 0] };
 
     /// The same as [`Self::RELEASE_0_2`]. It does not follow later releases, because that would switch off the

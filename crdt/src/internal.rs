@@ -76,3 +76,14 @@ pub fn count_overdue(
     })?;
     Ok(count)
 }
+
+/// Makes a document write texts as a node does once every member runs 0.5.0 or later.
+pub fn write_whole_lines(document: &mut crate::document::Document) {
+    document.write_whole_lines(true);
+}
+
+/// The ranges of `old` and of `new` in which two lists of lines differ.
+#[must_use]
+pub fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[std::ops::Range<usize>; 2]> {
+    crate::document::diff::lines(old, new).into_iter().map(|hunk| [hunk.old, hunk.new]).collect()
+}

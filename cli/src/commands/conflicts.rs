@@ -1,5 +1,7 @@
 //! `starling conflicts`: lists values with conflicting concurrent writes.
 
+mod excerpt;
+
 use std::io;
 
 use clap::Args;
@@ -16,6 +18,8 @@ use crate::output::{Colour, Output, note};
 ///
 /// Reads return the same winner on every node. This command shows all the values and their authors, including
 /// edits to something that another node removed. Keep or restore a value with `starling resolve`.
+///
+/// On a terminal, a text shows only its disputed lines. `--output json` has the whole values.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConflictsArgs {
     /// Only documents whose name starts with this.
@@ -55,7 +59,8 @@ fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
         return out.json_line(item);
     }
     let (doc, conflict) = (item.doc.as_str(), &item.conflict);
-    for value in &conflict.values {
+    let excerpts = out.is_terminal().then(|| excerpt::of(&conflict.values)).flatten();
+    for (rank, value) in conflict.values.iter().enumerate() {
         let shown = if value.shown { "shown" } else { "hidden" };
         let author = value.author_name.clone().unwrap_or_else(|| out.id(&value.author));
         let written = value.value.as_ref().map_or_else(|| "(deleted)".to_owned(), ToString::to_string);
@@ -65,8 +70,11 @@ fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
                 (None, &format!(" {}  ", conflict.pointer)),
                 (value.shown.then_some(Colour::Green).or(Some(Colour::Red)), shown),
                 (None, &format!("  by {author}  ")),
-                (None, &written),
+                (None, if excerpts.is_some() { "" } else { &written }),
             ])?;
+            for (colour, line) in excerpts.iter().flat_map(|excerpts| &excerpts[rank]) {
+                out.whole_line(&[(*colour, line)])?;
+            }
         } else {
             let cells = [doc, &conflict.pointer, shown, &written, &author].map(str::to_owned);
             out.rows(&[], [cells.to_vec()])?;

@@ -13,7 +13,7 @@ function keeping({ doc, pointer }, choice) {
   const isScalar = "value" in choice && (choice.value === null || typeof choice.value !== "object");
   if (choice.shown && !isScalar) return ["resolve", "--", doc, pointer];
   if ("value" in choice) return ["resolve", "--", doc, pointer, JSON.stringify(choice.value)];
-  return ["rm", "--", doc];
+  return pointer ? ["patch", "--", doc, JSON.stringify([{ op: "remove", path: pointer }])] : ["rm", "--", doc];
 }
 
 /** The claimed time of a change. A change that was pruned, or is too far back to load, has none. */
@@ -24,7 +24,7 @@ async function timeOf(read, doc, change) {
 
 async function side({ space, read }, conflict, choice) {
   const when = await timeOf(read, conflict.doc, choice.change);
-  const value = "value" in choice ? block(choice.value) : h("p", { class: "removed" }, "Document deleted");
+  const value = "value" in choice ? block(choice.value) : h("p", { class: "removed" }, conflict.pointer ? "Field removed" : "Document deleted");
   return card(
     h("div", { class: value.textContent.length <= SHORT_VALUE && "large" }, value),
     h("p", { class: "muted" },

@@ -106,12 +106,14 @@ impl Plan {
             }
             Json::Text(text) => {
                 let characters: Vec<char> = text.chars().collect();
-                let pieces = characters.chunks(STEP_OPERATIONS_MAX).zip((0..).step_by(STEP_OPERATIONS_MAX));
-                self.steps.extend(pieces.map(|(piece, length)| Step::Append {
-                    pointer: at.to_string(),
-                    at: length,
-                    text: piece.iter().collect(),
-                }));
+                let mut done = 0;
+                while let Some(piece) = characters[done..].chunks(STEP_OPERATIONS_MAX).next() {
+                    // Whole lines merge with those of a concurrent import.
+                    let length = piece.iter().rposition(|c| *c == '\n').map_or(piece.len(), |last| last + 1);
+                    let text = piece[..length].iter().collect();
+                    self.steps.push(Step::Append { pointer: at.to_string(), at: done as u64, text });
+                    done += length;
+                }
             }
             _ => {}
         }

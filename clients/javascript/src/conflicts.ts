@@ -4,7 +4,7 @@ import type { Json } from "./json.js";
 
 export interface ConflictValue {
   value?: Json;
-  /** True if this side deleted the document. */
+  /** True if this side removed the value at the pointer, or the document if that is empty. */
   deleted: boolean;
   /** The writer's key and node name. */
   author: string;

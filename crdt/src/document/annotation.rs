@@ -40,6 +40,8 @@ pub struct Annotation {
     token: Option<String>,
     /// True for a set that also writes the values that are already there.
     pub(crate) always: bool,
+    /// True for a splice or patch that writes part of a whole value, and so counts once.
+    declarative: bool,
     /// True for a put whose author needs a base for its next one. The change does not record this.
     pub(crate) wants_base: bool,
     pub(crate) undone: Vec<SeqRange>,
@@ -136,6 +138,13 @@ impl Annotation {
         Self { always: matches!(edit, Edit::Set { .. }), ..self }
     }
 
+    /// Makes `edit`, if it is a splice or a JSON Patch, count once beside an equal concurrent one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_declarative(self, edit: &Edit) -> Self {
+        Self { declarative: matches!(edit, Edit::Splice { .. } | Edit::Patch(_)), ..self }
+    }
+
     /// Asks for [`Action::NextBase`](crate::replica::Action::NextBase) if `edit` is a put with a base.
     #[doc(hidden)]
     #[must_use]
@@ -229,6 +238,7 @@ impl Annotation {
             self.message.as_ref().map_or_else(String::new, |message| format!("{MESSAGE_PREFIX}{message}\n"));
         text += intent;
         text.extend(self.always.then_some(" a"));
+        text.extend(self.declarative.then_some(" p"));
         text.extend(self.unit.iter().map(|unit| format!(" {unit}")));
         text.extend(self.token.iter().map(|token| format!(" t{token}")));
         text.extend(self.skipped.iter().map(|pointer| format!(" s{pointer}")));
@@ -258,8 +268,17 @@ impl Annotations {
 
 /// Returns true if a commit message is that of a set from [`Annotation::with_always`].
 pub(super) fn is_always(message: Option<&str>) -> bool {
+    has_word(message, "a")
+}
+
+/// Returns true if a commit message is that of an edit from [`Annotation::with_declarative`].
+pub(super) fn is_declarative(message: Option<&str>) -> bool {
+    has_word(message, "p")
+}
+
+fn has_word(message: Option<&str>, wanted: &str) -> bool {
     let tag = message.and_then(|message| message.lines().next_back());
-    tag.is_some_and(|tag| tag.starts_with('~') && tag.split(' ').any(|word| word == "a"))
+    tag.is_some_and(|tag| tag.starts_with('~') && tag.split(' ').any(|word| word == wanted))
 }
 
 fn is_unit(text: &str) -> bool {

@@ -1,13 +1,17 @@
 //! Conflict reporting: locations where concurrent writes left a hidden value.
 //!
-//! A conflict is a value that lost to the visible one, an edit whose target was removed, replaced or moved, or a
-//! document deletion concurrent with edits. Equal values and objects that merge into one are not conflicts. The first
+//! A conflict is a value that lost to the visible one, an edit whose target was removed, replaced or moved, a
+//! disagreement over a line, a run of elements or a field, or a document deletion concurrent with edits.
+//!
+//! Equal values and objects that merge into one are not conflicts. The first
 //! value of a conflict is always the one that a read returns at its pointer.
 //!
 //! A hidden value that equals the visible one is *dormant*: it is not listed, but would be once the visible value
 //! changed. So a write settles the dormant conflicts that it could wake.
 
 mod deletion;
+mod exchange;
+mod fields;
 mod lost;
 mod sequence;
 
@@ -69,6 +73,14 @@ impl Document {
                 .transpose()?;
             let mut walk = ConflictCollector::new(view);
             walk.found.extend(deletion_conflict);
+            let maps = view.maps_by_key(&view.root().node)?;
+            if let Some(last) = maps.last().filter(|_| walk.found.is_empty()) {
+                let shown = ConflictValue { value: Some(view.json(&view.root().node)?), ..*last };
+                walk.found.push(Conflict { pointer: Pointer::root(), values: vec![shown], omitted: 0 });
+            }
+            if let Some(conflict) = walk.found.first_mut() {
+                conflict.values.extend(maps);
+            }
             walk.members(view.root().node.objects())?;
             Ok(walk.found)
         })
@@ -156,7 +168,7 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
     fn hidden_changes(view: &'a View<'a, R>, node: &Node, maker: OpRef) -> Result<Vec<ChangeRef>, Crashed> {
         let (index, mut walk) = (view.scope.index, Self::new(view));
         let entry = Entry::new(vec![(node.clone(), bridge::object_id(index.id(maker)))], true);
-        walk.visit(String::new(), entry.as_ref(), &[])?;
+        walk.visit(String::new(), entry.as_ref(), &[], &[])?;
         let hidden = walk.found.iter().flat_map(|conflict| conflict.values.iter().skip(1));
         Ok(hidden.filter_map(|value| index.node_of(&value.change)).collect())
     }
@@ -170,8 +182,10 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
             None => return Ok(()),
         };
         members.into_iter().try_for_each(|(key, live)| {
-            let (entry, lost) = view.merge_with_lost_edits(&view.places(maps, &key), live)?;
-            self.visit(key, entry.as_ref(), &lost)
+            let places = view.places(maps, &key);
+            let (entry, lost) = view.merge_with_lost_edits(&places, live)?;
+            let removals = entry.as_ref().map(|entry| view.scope.lost_removals(&places, entry));
+            self.visit(key, entry.as_ref(), &lost, &removals.unwrap_or_default())
         })
     }
 
@@ -188,14 +202,20 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
 
     /// Reports the conflict at the field or element `step`, then those inside it. Recursion is bounded by the
     /// validator's depth limit.
-    fn visit(&mut self, step: String, entry: Option<&Entry>, lost: &[Lost]) -> VisitResult {
+    fn visit(
+        &mut self,
+        step: String,
+        entry: Option<&Entry>,
+        lost: &[Lost],
+        removals: &[ChangeRef],
+    ) -> VisitResult {
         self.place.push_step(step);
         let node = entry.map(|entry| &entry.node);
         let mut findings = node
             .map(|node| self.view.sequence_conflicts(node, self.lists_all))
             .transpose()?
             .unwrap_or_default();
-        self.report(entry, lost, &findings.alternatives)?;
+        self.report(entry, lost, removals, &findings.alternatives)?;
         if findings.has_dormant && findings.alternatives.is_empty() {
             let scope = self.view.scope;
             let maker = entry.and_then(|entry| scope.op(&entry.id));
@@ -206,7 +226,7 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
             Some(Node::List(lists)) => {
                 for (position, entry) in self.elements(lists)? {
                     let lost = findings.lost.remove(&position).unwrap_or_default();
-                    self.visit(position.to_string(), Some(&entry), &lost)?;
+                    self.visit(position.to_string(), Some(&entry), &lost, &[])?;
                 }
             }
             _ => {}
@@ -217,9 +237,19 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
 
     /// Records the conflict at the current pointer, if there is one. After the visible value it lists concurrent values
     /// that lost, removed values with lost edits, and alternative versions of a list or text.
-    fn report(&mut self, entry: Option<&Entry>, lost: &[Lost], alternatives: &[Alternative]) -> VisitResult {
+    fn report(
+        &mut self,
+        entry: Option<&Entry>,
+        lost: &[Lost],
+        removals: &[ChangeRef],
+        alternatives: &[Alternative],
+    ) -> VisitResult {
         let (view, scope) = (self.view, self.view.scope);
-        let rivals = entry.map(|entry| hidden(view, entry)).transpose()?.unwrap_or_default();
+        let mut rivals = entry.map(|entry| hidden(view, entry)).transpose()?.unwrap_or_default();
+        rivals.extend(removals.iter().map(|removal| attributed_to_change(scope, None, *removal, 0)));
+        if let Some(entry) = entry.filter(|_| self.lists_all) {
+            rivals.extend(view.maps_by_key(&entry.node)?);
+        }
         let count = rivals.len() + lost.len() + alternatives.len();
         if count == 0 {
             return Ok(());

@@ -5,13 +5,47 @@
 //! advances `x`, an insertion advances `y`, and equal elements advance both at no cost. A *diagonal* is a value of `x -
 //! y`. For example, `abc` to `axcd` gives two hunks: old `1..2` becomes new `1..2`, and old `3..3` becomes new `3..4`.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+
+use gix_imara_diff::{Algorithm, Diff, NoSliderHeuristic, Token};
 
 /// Replaces the range `old` of the old sequence with the range `new` of the new one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Hunk {
-    pub(super) old: Range<usize>,
-    pub(super) new: Range<usize>,
+pub(crate) struct Hunk {
+    pub(crate) old: Range<usize>,
+    pub(crate) new: Range<usize>,
+}
+
+/// Diffs lines as git does for a merge, so that an ambiguous edit ends up where git would put it.
+pub(crate) fn lines<T: Ord>(old: &[T], new: &[T]) -> Vec<Hunk> {
+    let mut tokens = BTreeMap::new();
+    let [before, after] = [old, new].map(|lines| {
+        Vec::from_iter(lines.iter().map(|line| {
+            let next = Token(tokens.len() as u32);
+            *tokens.entry(line).or_insert(next)
+        }))
+    });
+    let mut diff = Diff::default();
+    diff.compute_with(Algorithm::Myers, &before, &after, tokens.len() as u32);
+    diff.postprocess_with(&before, &after, NoSliderHeuristic);
+    let widen = |range: Range<u32>| range.start as usize..range.end as usize;
+    diff.hunks().map(|hunk| Hunk { old: widen(hunk.before), new: widen(hunk.after) }).collect()
+}
+
+/// Moves each insertion and deletion as far down as it goes, so that earlier edits do not affect its position.
+pub(super) fn slide_down<T: PartialEq>(old: &[T], new: &[T], hunks: &mut [Hunk]) {
+    let mut end = old.len();
+    for hunk in hunks.iter_mut().rev() {
+        while (hunk.old.is_empty() || hunk.new.is_empty())
+            && hunk.old.end < end
+            && old[hunk.old.start] == new[hunk.new.start]
+        {
+            hunk.old = hunk.old.start + 1..hunk.old.end + 1;
+            hunk.new = hunk.new.start + 1..hunk.new.end + 1;
+        }
+        end = hunk.old.start.saturating_sub(1);
+    }
 }
 
 /// Returns the hunks that turn `old` into `new`, in order and non-adjacent. If that needs more than `edits_max`

@@ -3,6 +3,9 @@
 //! They are the same on every platform and are never sent. They are not cryptographic: a writer who forges a
 //! collision hides a value that it could have deleted anyway, and every node still shows the same document.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use super::json::Json;
 use crate::chunk::{Action, Scalar};
 
@@ -44,4 +47,13 @@ pub(super) fn of_action(action: Action<'_>) -> u64 {
         Action::Put(Scalar::Bytes(bytes)) => fold(10, of_bytes(bytes)),
         Action::Put(Scalar::Time(ms)) => fold(11, ms.cast_unsigned()),
     }
+}
+
+/// The ASCII character with this [`of_action`] digest. Any other character reads as a letter.
+pub(super) fn to_ascii(digest: u64) -> u8 {
+    static BYTES: LazyLock<BTreeMap<u64, u8>> = LazyLock::new(|| {
+        let digest = |byte| of_action(Action::Put(Scalar::Text(char::from(byte).encode_utf8(&mut [0; 4]))));
+        (0..128).map(|byte: u8| (digest(byte), byte)).collect()
+    });
+    BYTES.get(&digest).copied().unwrap_or(b'x')
 }

@@ -360,6 +360,7 @@ impl Document {
         let mut start = Start {
             base,
             script,
+            whole_lines: self.writes_whole_lines,
             clears: deletion.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
         };
         let mut changes = Vec::new();

@@ -126,6 +126,7 @@ pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
     pub(super) intent: Intent,
+    pub(super) whole_lines: bool,
     pub(super) origin: Option<Origin>,
     /// Position of the change's first operation in the index.
     first_op: OpRef,
@@ -565,6 +566,7 @@ impl Index {
         let node = ChangeNode {
             hash: change.hash,
             intent: change.tag.intent,
+            whole_lines: change.tag.whole_lines,
             origin: change.origin,
             first_op: mark.ops as OpRef,
             start_op: change.start_op,

@@ -13,9 +13,12 @@
 //! ```
 //!
 //! `place` merges the values of one field or element. `replay` finds the copies in a list or text, and `layout` maps
-//! the visible positions to automerge's. See `index` for the terms *place* and *has seen*, and
+//! the visible positions to automerge's. `disputes` finds the lines and elements on which writers disagree.
+//!
+//! See `index` for the terms *place* and *has seen*, and
 //! `docs/internals/decisions/0060-merge-rules.md` for the design. Every result is a function of the set of changes.
 
+mod disputes;
 mod layout;
 mod place;
 mod repeats;
@@ -32,6 +35,7 @@ use super::index::{ChangeRef, Clock, Index, ObjectRef, OpRef, Place, ROOT};
 use super::origin::EditId;
 use super::tag::{Intent, Settlement, ShortId};
 use crate::id::ChangeHash;
+pub(super) use disputes::{Dispute, Span};
 pub(super) use layout::{Element, FullLayout, Layout, Spot};
 
 /// Clocks cached during one read. When the cache is full it is emptied.
@@ -141,6 +145,23 @@ impl<'a> Scope<'a> {
 
     pub(super) fn intent(&self, op: OpRef) -> Intent {
         self.index.node(self.change(op)).intent
+    }
+
+    pub(super) fn is_in_whole_line(&self, op: OpRef) -> bool {
+        self.index.node(self.change(op)).whole_lines
+    }
+
+    /// The operation whose value an element has after these operations on its copies; `None` if it is absent or deleted.
+    fn shown_after(&self, ops: impl Iterator<Item = OpRef> + Clone) -> Option<OpRef> {
+        let index = self.index;
+        let last = ops.clone().max_by_key(|op| index.id(*op))?;
+        // If the last operation inserted a copy, a concurrent overwrite or deletion of another copy takes precedence.
+        let concurrent = ops.filter(|op| {
+            index.op(last).insert
+                && !index.op(*op).insert
+                && !self.has_seen(self.change(last), self.change(*op))
+        });
+        concurrent.max_by_key(|op| index.id(*op)).or(Some(last)).filter(|op| index.op(*op).effect.is_value())
     }
 
     /// Returns true if an operation is declarative, and so can have copies.

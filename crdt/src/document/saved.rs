@@ -162,6 +162,9 @@ struct Hunk {
     /// Number of elements like the inserted ones that the list had. If it has more, another write has added them too.
     #[n(6)]
     similar: Option<usize>,
+    /// For a declarative edit of some words in a text, a digest of their lines. Absent before 0.5.0.
+    #[n(7)]
+    lines: Option<u64>,
 }
 
 /// Digests of a value that an edit replaced.

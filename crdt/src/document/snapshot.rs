@@ -40,7 +40,7 @@ pub(super) use restore::Aliases;
 
 /// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
 /// rules need, so one from another version is rebuilt.
-const SNAPSHOT_RULES: u32 = 1 << 16 | RULES;
+const SNAPSHOT_RULES: u32 = 2 << 16 | RULES;
 /// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;
@@ -105,6 +105,8 @@ pub(super) struct KeptChange {
     pub(super) ops: Vec<KeptOp>,
     #[n(14)]
     pub(super) origin: Option<Origin>,
+    #[n(15)]
+    pub(super) whole_lines: Option<bool>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]

@@ -14,6 +14,8 @@ use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 use crate::planted::is_planted;
 
+const WHOLE_LINES: &str = "l";
+
 /// Rule for merging a change's operations with equal concurrent ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, minicbor::Encode, minicbor::Decode)]
 #[cbor(index_only)]
@@ -28,7 +30,7 @@ pub(super) enum Intent {
     /// Like `Set`, but every element added to an existing list counts.
     #[n(2)]
     Add,
-    /// The change creates a counter by incrementing it.
+    /// Like `Explicit`, and a counter that the change creates counts as an increment.
     #[n(3)]
     Increment,
 }
@@ -90,7 +92,7 @@ pub(super) enum Settlement {
     /// Keep the document, although it was deleted concurrently with an edit.
     #[n(0)]
     Document,
-    /// Keep the list or text as it is shown.
+    /// Keep the list or text as it is shown, or else the map whose only field this operation removed.
     #[n(1)]
     Sequence(#[n(0)] ShortId),
     /// Discard the hidden value and the edits in it.
@@ -122,6 +124,8 @@ impl fmt::Display for Settlement {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Tag {
     pub(super) intent: Intent,
+    /// True if the change rewrites whole lines of a text, so that rival lines are hidden (see `merge::disputes`).
+    pub(super) whole_lines: bool,
     pub(super) settlements: BTreeSet<Settlement>,
 }
 
@@ -131,7 +135,11 @@ impl Tag {
             message.and_then(|message| message.lines().next_back()).unwrap_or_default().split(' ');
         let first = words.next().filter(|_| !is_planted("ignore-merge-tags"));
         match Intent::ALL.into_iter().find(|intent| Some(intent.word()) == first) {
-            Some(intent) => Self { intent, settlements: words.filter_map(Settlement::parse).collect() },
+            Some(intent) => Self {
+                intent,
+                whole_lines: words.clone().any(|word| word == WHOLE_LINES),
+                settlements: words.filter_map(Settlement::parse).collect(),
+            },
             None => Self::default(),
         }
     }
@@ -154,7 +162,9 @@ impl Tag {
         if is_needless || message.len() > CHANGE_MESSAGE_BYTES_MAX {
             return user_message.filter(|user_message| !user_message.is_empty()).map(str::to_owned);
         }
-        for word in self.settlements.iter().map(|settlement| format!(" {settlement}")) {
+        let mark = self.whole_lines.then(|| format!(" {WHOLE_LINES}"));
+        for word in mark.into_iter().chain(self.settlements.iter().map(|settlement| format!(" {settlement}")))
+        {
             if message.len() + word.len() <= CHANGE_MESSAGE_BYTES_MAX {
                 message.push_str(&word);
             }
@@ -173,8 +183,8 @@ mod tests {
     fn the_stored_spelling_is_fixed() {
         let id = ShortId::new((12, Actor([10; 16])));
         let settlements = [Settlement::Document, Settlement::Sequence(id), Settlement::Discard(id)].into();
-        let tag = Tag { intent: Intent::Set, settlements };
-        let text = "~set k k12@0a0a0a0a d12@0a0a0a0a";
+        let tag = Tag { intent: Intent::Set, whole_lines: true, settlements };
+        let text = "~set l k k12@0a0a0a0a d12@0a0a0a0a";
         assert_eq!(tag.message(None, &EDIT).as_deref(), Some(text));
         assert_eq!(Tag::parse(Some(&format!("why\n{text} é x1@2 d@"))), tag);
         assert_eq!(Intent::ALL.map(Intent::word), ["~op", "~set", "~add", "~inc"]);
@@ -186,7 +196,8 @@ mod tests {
     #[test]
     fn settlements_that_do_not_fit_are_left_out() {
         let settlements = (0..500).map(|n| Settlement::Discard(ShortId::new((n, Actor([1; 16]))))).collect();
-        let message = Tag { intent: Intent::Set, settlements }.message(None, &EDIT).expect("a tag");
+        let message =
+            Tag { intent: Intent::Set, whole_lines: false, settlements }.message(None, &EDIT).expect("a tag");
         assert!((CHANGE_MESSAGE_BYTES_MAX - 20..=CHANGE_MESSAGE_BYTES_MAX).contains(&message.len()));
     }
 }

@@ -11,6 +11,7 @@
 //! A *declarative* write, such as a put, states the wanted value instead of an action. Equal values from concurrent
 //! declarative writes are *copies*, which are shown once (see `merge`).
 
+mod lines;
 mod list;
 mod sequence;
 mod text;
@@ -79,6 +80,8 @@ pub(super) struct Writer<'a, 'd> {
     pub(super) resolves_conflict: bool,
     /// Set when every value other than a map is replaced, even by an equal one, so that it conflicts with concurrent writes.
     pub(super) always: bool,
+    /// Set if a changed line of a text may be rewritten whole.
+    pub(super) whole_lines: bool,
 }
 
 impl<'d> Writer<'_, 'd> {

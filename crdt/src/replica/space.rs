@@ -368,6 +368,11 @@ impl Space {
         self.presence.lacking(Feature::RELEASE_0_4).next().is_none()
     }
 
+    /// Returns true if every member merges texts by line.
+    pub(super) fn merges_whole_lines(&self) -> bool {
+        self.presence.lacking(Feature::RELEASE_0_5).next().is_none()
+    }
+
     /// The settings with which an actor writes saved edits, without serial numbers.
     pub(super) fn rewrite_as(&self, actor: Actor, now: Now) -> Rewrite {
         let time_seconds = now.wall.0.div_euclid(1_000);
@@ -377,6 +382,7 @@ impl Space {
             serial: None,
             deletion: self.deletion(),
             counts_once: self.counts_repeats_once(),
+            whole_lines: self.merges_whole_lines(),
         }
     }
 

@@ -4,6 +4,7 @@ mod always;
 mod cases;
 mod delivery;
 mod fleet;
+mod lines;
 mod manual;
 mod oracle;
 mod overdue;
@@ -65,6 +66,13 @@ struct Node {
 
 impl Node {
     fn new(actor: u8) -> Self {
+        let mut node = Self::writing_words(actor);
+        starling_crdt::internal::write_whole_lines(&mut node.document);
+        node
+    }
+
+    /// A node beside members that are older than 0.5.0.
+    fn writing_words(actor: u8) -> Self {
         Self { actor: Actor([actor; 16]), document: Document::new(), log: Vec::new() }
     }
 

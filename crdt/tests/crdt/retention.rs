@@ -434,12 +434,29 @@ fn a_store_with_a_baseline_an_erasure_and_an_overdue_edit_opens_and_serves_a_new
         wait(&mut mesh, 1);
         mesh.command(0, space, starling_crdt::replica::Command::Issue(drafts)).unwrap();
         wait(&mut mesh, 5);
-        let rows = mesh.nodes[0].backup();
-        let lines = rows
-            .iter()
-            .map(|(table, key, value)| format!("{} {} {}\n", table.name(), Hex(key), Hex(value.unwrap())));
-        std::fs::write(path, String::from_iter(lines)).unwrap();
+        save_store(&mesh, path);
     }
+    load_store(&mut mesh, path);
+    assert!(mesh.nodes[0].reader.pruned(space, &name("kept")).unwrap().is_some());
+    assert_eq!(mesh.readmit_all(0, space), 1);
+    join(&mut mesh, space, 1, 0);
+    let (kept, _) = mesh.document(1, space, "kept").unwrap();
+    assert_eq!(kept.replace(r#""w":0"#, r#""w":1"#), VALUE);
+    mesh.assert_shown(&[0, 1], space, "erased", Some(&VALUE.replace('3', "6")));
+    mesh.assert_shown(&[0, 1], space, "deleted", None);
+}
+
+/// Writes the first node's rows to a fixture.
+pub(crate) fn save_store(mesh: &Mesh, path: &str) {
+    let rows = mesh.nodes[0].backup();
+    let lines = rows
+        .iter()
+        .map(|(table, key, value)| format!("{} {} {}\n", table.name(), Hex(key), Hex(value.unwrap())));
+    std::fs::write(path, String::from_iter(lines)).unwrap();
+}
+
+/// Restarts the first node with the rows of a fixture.
+pub(crate) fn load_store(mesh: &mut Mesh, path: &str) {
     let bytes = |hex: &str| {
         Vec::from_iter((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()))
     };
@@ -455,11 +472,4 @@ fn a_store_with_a_baseline_an_erasure_and_an_overdue_edit_opens_and_serves_a_new
     mesh.nodes[0].forget();
     mesh.nodes[0].commit(&rows);
     mesh.restart(0);
-    assert!(mesh.nodes[0].reader.pruned(space, &name("kept")).unwrap().is_some());
-    assert_eq!(mesh.readmit_all(0, space), 1);
-    join(&mut mesh, space, 1, 0);
-    let (kept, _) = mesh.document(1, space, "kept").unwrap();
-    assert_eq!(kept.replace(r#""w":0"#, r#""w":1"#), VALUE);
-    mesh.assert_shown(&[0, 1], space, "erased", Some(&VALUE.replace('3', "6")));
-    mesh.assert_shown(&[0, 1], space, "deleted", None);
 }

@@ -66,6 +66,7 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Client {
     always_sets: bool,
+    declarative_edits: bool,
     annotation: Option<Box<AnnotationQuery>>,
     authorization: Option<tokens::Authorization>,
     /// Precedes every route; empty unless a proxy serves the node below a path.
@@ -80,6 +81,7 @@ impl Client {
     pub const fn new(address: NodeAddress) -> Self {
         Self {
             always_sets: false,
+            declarative_edits: false,
             annotation: None,
             authorization: None,
             base_path: String::new(),

@@ -281,7 +281,7 @@ pub enum Operation {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConflictValue {
-    /// The value; absent if it represents the deletion of the document.
+    /// The value; absent if the field was removed or, at the empty pointer, the document was deleted.
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "present")]
     pub value: Option<Value>,
     /// The actor that wrote it, hex.

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::service::{Confirm, Service, ServiceError, WriteOptions, WriteOutcome, refused, report};
 
-/// The fields of [`WriteQuery`] and `AnnotationQuery`, `always` for a set, and the TTL and holder of an expiring entry.
+/// The fields of [`WriteQuery`] and `AnnotationQuery`, two merge options, and the TTL and holder of an expiring entry.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
@@ -38,20 +38,26 @@ pub(super) struct Query {
     unit: Option<String>,
     #[serde(default)]
     always: bool,
+    #[serde(default)]
+    declarative: bool,
 }
 
 impl Query {
     /// Separates the options that [`WriteQuery`] lacks. A put must take its `ttl` first.
     fn split(self) -> Result<(WriteQuery, WriteOptions), ServiceError> {
-        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit, always } = self;
+        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit, always, declarative } = self;
         if ttl.is_some() {
             return Err(refused(Code::BadRequest, "ttl is only valid with PUT"));
         }
         if holder.is_some() {
             return Err(refused(Code::BadRequest, "holder is only valid with ttl"));
         }
-        let options =
-            WriteOptions { annotation: input::annotation(message, unit)?, always, ..WriteOptions::default() };
+        let options = WriteOptions {
+            annotation: input::annotation(message, unit)?,
+            always,
+            declarative,
+            ..WriteOptions::default()
+        };
         Ok((WriteQuery { base, if_heads, confirm, timeout }, options))
     }
 }

@@ -24,6 +24,8 @@ pub struct WriteOptions {
     /// Records an [`Edit::Set`] even if it repeats this node's value, so that it conflicts with concurrent writes. Any
     /// other edit is refused.
     pub always: bool,
+    /// Makes a splice or a JSON Patch count once beside an equal concurrent one. Any other edit is refused.
+    pub declarative: bool,
 }
 
 /// A write that is durable on this node.
@@ -49,7 +51,11 @@ impl Service {
         options: WriteOptions,
     ) -> Result<WriteOutcome, ServiceError> {
         let (node, space, document) = self.authorize_document(Role::Writer, space, name)?;
-        let WriteOptions { condition, request_id, confirm, annotation, always } = options;
+        let WriteOptions { condition, request_id, confirm, annotation, always, declarative } = options;
+        if declarative && !matches!(edit, Edit::Splice { .. } | Edit::Patch(_)) {
+            return Err(refused(Code::BadRequest, "declarative is only valid with a splice or a JSON Patch"));
+        }
+        let annotation = if declarative { annotation.with_declarative(&edit) } else { annotation };
         if always && !matches!(edit, Edit::Set { .. }) {
             return Err(refused(Code::BadRequest, "always is only valid with the set operation"));
         }

@@ -67,7 +67,23 @@ impl LargePut<'_> {
     }
 
     async fn send(&self, step: &Step, request_id: Option<String>) -> Result<Heads, ClientError> {
-        let Self { client, space, doc, .. } = self;
+        let declarative = self.client.clone().with_declarative_edits();
+        match self.send_with(&declarative, step, request_id.clone()).await {
+            // A node before 0.5.0 does not know the option.
+            Err(error) if has_code(&error, &Code::BadRequest) => {
+                self.send_with(self.client, step, request_id).await
+            }
+            written => written,
+        }
+    }
+
+    async fn send_with(
+        &self,
+        client: &Client,
+        step: &Step,
+        request_id: Option<String>,
+    ) -> Result<Heads, ClientError> {
+        let Self { space, doc, .. } = self;
         let options = WriteOptions { request_id, ..WriteOptions::default() };
         let mut tries = 0;
         loop {

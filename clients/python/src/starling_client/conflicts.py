@@ -7,7 +7,7 @@ from typing import Any
 @dataclass(frozen=True)
 class ConflictValue:
     value: Any
-    # True if this side deleted the document.
+    # True if this side removed the value at the pointer, or the document if that is empty.
     deleted: bool
     # The writer's key and node name.
     author: str

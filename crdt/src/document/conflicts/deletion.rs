@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use super::{Conflict, ConflictValue, REPORT_BYTES_MAX, attributed_to_change};
-use crate::document::index::ChangeRef;
+use crate::document::index::{ChangeRef, Index};
 use crate::document::merge::Scope;
 use crate::document::pointer::Pointer;
 use crate::document::read::{Crashed, View};
@@ -36,13 +36,46 @@ fn after_deletions(scope: &Scope<'_>, deletions: &[ChangeRef]) -> Vec<[Option<Ch
     index.changes_by_actor().filter(|_| !deletions.is_empty()).map(ends).collect()
 }
 
+/// The changes that directly follow a deletion which removed fields.
+fn successors(scope: &Scope<'_>, deletion: ChangeRef) -> Vec<ChangeRef> {
+    let index = scope.index;
+    let follows = |change: &ChangeRef| *change != deletion && scope.has_seen(*change, deletion);
+    let first =
+        |changes: &[ChangeRef]| changes.get(changes.partition_point(|change| !follows(change))).copied();
+    let firsts = index.changes_by_actor().filter(|_| !index.node(deletion).is_empty()).filter_map(first);
+    firsts.filter(|change| !index.dependencies(*change).iter().any(follows)).collect()
+}
+
+/// Returns true if a write by release 0.1.0, which has no tag, may follow the deletion directly.
+fn has_untagged_successor(scope: &Scope<'_>, deletion: ChangeRef) -> bool {
+    let index = scope.index;
+    successors(scope, deletion).into_iter().any(|change| {
+        // A snapshot from before 0.5.0 may have dropped the real successor.
+        let is_direct =
+            index.dependencies(change).iter().any(|below| index.rank(*below).0 + 1 == index.rank(change).0);
+        !is_direct || index.node(change).intent == Intent::Explicit
+    })
+}
+
 impl DeletionConflict {
+    /// Returns true if the next write would end the conflict unless it has a tag.
+    pub(in crate::document) fn needs_tagged_write(index: &Index) -> bool {
+        let mut clearing = index.deletions().map(|change| index.node(change)).filter(|node| !node.is_empty());
+        index.heads_count() > 1
+            && !index.is_deleted()
+            && clearing.any(|node| index.heads().contains(&node.hash))
+    }
+
     /// The changes, other than deletions and settlements, that decide whether the conflict is open.
     pub(in crate::document) fn deciding_changes(scope: &Scope<'_>) -> impl Iterator<Item = ChangeRef> {
-        after_deletions(scope, &scope.latest(scope.index.deletions().collect()))
+        let deletions = scope.latest(scope.index.deletions().collect());
+        let mut next = Vec::from_iter(deletions.iter().flat_map(|deletion| successors(scope, *deletion)));
+        next.extend(next.clone().into_iter().flat_map(|change| scope.index.dependencies(change)));
+        after_deletions(scope, &deletions)
             .into_iter()
             .flat_map(|[first, unaware]| [first.filter(|first| scope.index.creates(*first)), unaware])
             .flatten()
+            .chain(next)
     }
 
     /// The changes whose versions the conflict may list.
@@ -57,12 +90,11 @@ impl DeletionConflict {
         if deletions.is_empty() || index.is_deleted() {
             return None;
         }
-        let heads = index.heads();
         let mut is_cleared = deletions.iter().any(|deletion| !index.node(*deletion).is_empty());
         // Release 0.1.0 deletes by removing the fields, resolves the conflict with any later write, and tags nothing.
-        // So after such a deletion, an untagged edit is a conflict only while some deletion is still a head.
+        // So after such a deletion, an untagged edit is a conflict only until such a write follows.
         let counts_untagged_edits =
-            !is_cleared || deletions.iter().any(|deletion| heads.contains(&index.node(*deletion).hash));
+            !is_cleared || deletions.iter().any(|deletion| !has_untagged_successor(scope, *deletion));
         let is_open = |edit: &ChangeRef| {
             (counts_untagged_edits || index.node(*edit).intent != Intent::Explicit)
                 && !deletions

@@ -16,10 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use automerge::{ObjId, ReadDoc};
 
+use super::exchange::{Exchange, Shown};
 use super::lost::Lost;
+use crate::document::digest;
 use crate::document::index::{ChangeRef, Clock, Effect, OpRef};
 use crate::document::json::Json;
-use crate::document::merge::{Element, FullLayout};
+use crate::document::merge::{Dispute, Element, FullLayout};
 use crate::document::read::{Crashed, Node, View};
 use crate::document::record;
 use crate::document::tag::{Intent, Settlement};
@@ -45,6 +47,8 @@ enum Proposal {
     Replace(usize, Node),
     /// Remove an element that was concurrently removed or written elsewhere.
     Remove(usize),
+    /// Use one side of the disputed lines or runs.
+    Exchange(Exchange),
     /// Use the whole version as of the change.
     Version,
 }
@@ -85,25 +89,61 @@ impl<R: ReadDoc> View<'_, R> {
         if let Json::List(items) = &shown {
             findings = self.element_conflicts(ids, &full_layout, items, &is_open)?;
         }
-        let mut versions = full_layout.clashes.clone();
+        let elements = Shown::new(&full_layout, &shown);
+        let open = full_layout.disputes.iter().filter(|dispute| is_open(&dispute.changes.concat()));
+        let (adopted, open): (Vec<_>, Vec<_>) =
+            open.partition(|dispute| elements.has_adopted_side(scope, dispute));
+        findings.has_dormant |= !adopted.is_empty();
+        let mut candidates = self.sides_of_disputes(&open, &elements);
         if scope.may_have_copies(ids) {
-            versions.extend(self.suspect_merge(node, &makers, &full_layout, &shown)?);
+            let suspect =
+                self.suspect_merge(node, &makers, &full_layout, &shown)?.filter(|ends| is_open(ends));
+            candidates.extend(suspect.map(|[winner, change]| Alternative {
+                change,
+                winner,
+                proposal: Proposal::Version,
+            }));
         }
         let mut listed = BTreeSet::new();
-        for [winner, change] in versions.into_iter().filter(|changes| is_open(changes)) {
+        let mut bytes = 0;
+        for candidate in candidates {
             if !lists_all && !findings.alternatives.is_empty() {
                 break;
             }
-            if !listed.insert(change) {
-                continue;
+            // Past the size limit of a report, alternatives are only counted.
+            if bytes < super::REPORT_BYTES_MAX
+                && !(full_layout.is_partial && matches!(candidate.proposal, Proposal::Version))
+            {
+                let value = self.proposed(node, &shown, &candidate)?;
+                findings.has_dormant |= value == shown;
+                if value == shown
+                    || !listed.insert((scope.index.actor_of(candidate.change), digest::of_json(&value)))
+                {
+                    continue;
+                }
+                bytes += value.weight();
             }
-            if full_layout.is_partial || self.version(node, change)? != shown {
-                findings.alternatives.push(Alternative { change, winner, proposal: Proposal::Version });
-            } else {
-                findings.has_dormant = true;
-            }
+            findings.alternatives.push(candidate);
         }
         Ok(findings)
+    }
+
+    /// One alternative for each version in an open dispute, with its side of all its disputes, latest first.
+    fn sides_of_disputes(&self, disputes: &[&Dispute], shown: &Shown<'_>) -> Vec<Alternative> {
+        let mut versions = BTreeMap::new();
+        for dispute in disputes {
+            for (side, version) in dispute.versions.into_iter().enumerate() {
+                let authors =
+                    [side, 1 - side].map(|side| dispute.changes[side].last().copied().unwrap_or(version));
+                let (.., spans) =
+                    versions.entry(self.scope.index.rank(version)).or_insert((version, authors, Vec::new()));
+                spans.extend(dispute.spans.iter().map(|span| (span, span.shown[side].as_slice())));
+            }
+        }
+        let alternatives = versions.into_values().rev().map(|(version, [change, winner], spans)| {
+            Alternative { change, winner, proposal: Proposal::Exchange(shown.exchange(version, spans)) }
+        });
+        alternatives.collect()
     }
 
     /// Returns true if a raced element of a list without copies may have an unresolved edit. This avoids reading a list
@@ -351,6 +391,7 @@ impl<R: ReadDoc> View<'_, R> {
                 items[*at] = self.version(lost, alternative.change)?
             }
             (Proposal::Remove(at), Json::List(items)) => drop(items.remove(*at)),
+            (Proposal::Exchange(exchange), _) => return exchange.apply(self, node, shown),
             _ => return self.version(node, alternative.change),
         }
         Ok(value)

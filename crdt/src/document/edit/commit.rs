@@ -10,8 +10,9 @@ use automerge::{Change, ExpandedChange, ReadDoc};
 use super::made::{self, RecordedOps};
 use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, Script, steps};
 use crate::chunk::ChangeChunk;
-use crate::document::annotation::{carrier_message, is_always};
+use crate::document::annotation::{carrier_message, is_always, is_declarative};
 use crate::document::capacity::Capacity;
+use crate::document::conflicts::DeletionConflict;
 use crate::document::index::Index;
 use crate::document::merge::Scope;
 use crate::document::tag::{Intent, Tag};
@@ -37,6 +38,8 @@ pub(super) struct Start<'a> {
     pub(super) clears: bool,
     /// The writes to make in place of the edit.
     pub(super) script: Option<&'a Script>,
+    /// As [`Writer::whole_lines`].
+    pub(super) whole_lines: bool,
 }
 
 /// Result of an edit that changes the document. `change` is `None` after a dry run.
@@ -55,6 +58,23 @@ impl Document {
         start: Start<'_>,
         finish: Finish,
     ) -> Result<Option<Outcome>, EditError> {
+        match self.transact(commit, edit, start, finish) {
+            // Words take fewer operations than lines.
+            Err(EditError::TooLarge | EditError::Exhausted) if start.whole_lines && !self.damaged => {
+                self.transact(commit, edit, Start { whole_lines: false, ..start }, finish)
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn transact(
+        &mut self,
+        commit: Commit<'_>,
+        edit: &Edit,
+        start: Start<'_>,
+        finish: Finish,
+    ) -> Result<Option<Outcome>, EditError> {
+        let declared = is_declarative(commit.message).then_some(Intent::Set);
         let exists = self.exists();
         let counters_left = self.counters_left();
         let capacity = self.capacity.ops_available(&self.index, matches!(edit, Edit::Remove));
@@ -71,7 +91,8 @@ impl Document {
             base: base.as_ref(),
             value_bytes: 0,
             made: RecordedOps::default(),
-            tag: Tag { intent: Intent::of(edit, false), settlements },
+            tag: Tag { intent: declared.unwrap_or(Intent::of(edit, false)), whole_lines: false, settlements },
+            whole_lines: start.whole_lines,
             resolves_conflict: false,
             always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
         };
@@ -114,7 +135,8 @@ impl Document {
             tx.rollback();
             return Ok(Some(Outcome { change: None, created }));
         }
-        if created {
+        tag.intent = declared.unwrap_or(tag.intent);
+        if created || (tag.intent == Intent::Explicit && DeletionConflict::needs_tagged_write(&self.index)) {
             tag.intent = Intent::Increment;
         }
         let message = tag.message(commit.message, edit);

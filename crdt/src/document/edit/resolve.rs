@@ -19,6 +19,9 @@ pub(super) fn write(
     value: Option<&Json>,
 ) -> Result<(), EditError> {
     let scope = writer.scope;
+    if let Some(Node::Map(maps)) = writer.view().find(pointer.steps())?.map(|entry| entry.node) {
+        writer.view().rival_keys(&maps)?.iter().for_each(|change| writer.settle(change.settlement(scope)));
+    }
     let Some((parent, step)) = pointer.split_last() else {
         if DeletionConflict::find(scope).is_some() {
             writer.settle(Settlement::Document);
@@ -50,7 +53,11 @@ pub(super) fn write(
         let is_disputed = !view.sequence_conflicts(&entry.node, false)?.alternatives.is_empty();
         let is_partial =
             is_disputed && view.layout(entry.node.objects())?.is_some_and(|layout| layout.is_partial);
-        if is_partial || !hidden(&view, entry)?.is_empty() {
+        let was_removed = match &slot {
+            Slot::Member { maps, key } => !scope.lost_removals(&view.places(maps, key), entry).is_empty(),
+            Slot::Element { .. } => false,
+        };
+        if is_partial || was_removed || !hidden(&view, entry)?.is_empty() {
             let shown = view.json(&entry.node)?;
             return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);
         }

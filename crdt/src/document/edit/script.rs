@@ -86,7 +86,7 @@ fn splice(
     inserted: &Json,
 ) -> Result<(), EditError> {
     match (writer.find_for_write(pointer)?, inserted) {
-        (Some(Node::Text(texts)), Json::Text(text)) => writer.splice(&texts, range, text)?,
+        (Some(Node::Text(texts)), Json::Text(text)) => writer.replace_text(&texts, range, text)?,
         (Some(Node::List(lists)), Json::List(items)) => {
             writer.remove_elements(&lists, range.clone())?;
             items.iter().zip(range.start..).try_for_each(|(item, at)| writer.insert(&lists, at, item))?;

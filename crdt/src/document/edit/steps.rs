@@ -146,7 +146,7 @@ fn splice(
     if gone.end > length {
         return Err(EditError::TextTooShort { pointer: pointer.clone(), length });
     }
-    Ok(writer.splice(&text, gone, insert)?)
+    Ok(writer.replace_text(&text, gone, insert)?)
 }
 
 fn merge_patch(writer: &mut Writer<'_, '_>, pointer: &Pointer, patch: &Json) -> Result<(), EditError> {

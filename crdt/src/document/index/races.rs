@@ -253,6 +253,14 @@ impl Index {
         self.races.contested.contains(&place)
     }
 
+    pub(in crate::document) fn has_contested_field(&self, map: ObjectRef) -> bool {
+        self.races.contested.range((map, 0)..=(map, NONE)).next().is_some()
+    }
+
+    pub(in crate::document) fn is_deletion(&self, change: ChangeRef) -> bool {
+        self.node(change).deletion
+    }
+
     /// Returns true if a list or text has had both concurrent edits and a declarative write.
     pub(in crate::document) fn may_hold_copies(&self, object: ObjectRef) -> bool {
         self.races.rewritten.contains(&object) && self.races.shared.contains(&self.object(object).maker)

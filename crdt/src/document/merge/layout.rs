@@ -11,8 +11,9 @@ use std::rc::Rc;
 use automerge::{ObjId, ReadDoc};
 
 use super::Scope;
+use super::disputes::{self, Dispute};
 use super::replay::replay;
-use crate::document::index::{ChangeRef, Effect, Kind, OpRef, Place};
+use crate::document::index::{Effect, Kind, OpRef, Place};
 use crate::document::read::{Crashed, View};
 
 /// The location of a live element in automerge.
@@ -37,9 +38,9 @@ pub(in crate::document) struct Element {
 pub(in crate::document) struct FullLayout {
     /// The elements in order, each with a flag that is true if it is visible.
     pub(in crate::document) elements: Vec<(Element, bool)>,
-    /// Pairs of concurrent changes that rewrote the same characters of a text differently, the winner first.
-    pub(in crate::document) clashes: Vec<[ChangeRef; 2]>,
-    /// True if the search for copies stopped at its work limit.
+    /// The disagreements between concurrent versions. Their positions refer to `elements`.
+    pub(in crate::document) disputes: Vec<Dispute>,
+    /// True if the search for copies or disputes stopped at its work limit.
     pub(in crate::document) is_partial: bool,
     /// As [`Layout::losers`].
     losers: Vec<Spot>,
@@ -50,7 +51,7 @@ pub(in crate::document) struct FullLayout {
 #[derive(Debug, Clone)]
 pub(in crate::document) struct Layout {
     pub(in crate::document) elements: Vec<Element>,
-    /// Live characters that are hidden because they lost a clash (see `replay`). The next edit must delete them, or
+    /// Live characters that are hidden because they lost a clash or a dispute. The next edit must delete them, or
     /// they would become visible.
     pub(in crate::document) losers: Vec<Spot>,
     /// As [`FullLayout::is_partial`].
@@ -140,11 +141,11 @@ impl<R: ReadDoc> View<'_, R> {
     }
 
     /// Lists all elements, including hidden ones. The open transaction must not have edited the list or text yet.
-    /// Without `needs_clashes`, the clashes may be left out.
+    /// Without `needs_disputes`, the disputes may be left out.
     pub(in crate::document) fn full_layout(
         &self,
         copies: &[ObjId],
-        needs_clashes: bool,
+        needs_disputes: bool,
     ) -> Result<FullLayout, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         let objects: Vec<_> = copies.iter().filter_map(|id| scope.object(id)).collect();
@@ -158,12 +159,10 @@ impl<R: ReadDoc> View<'_, R> {
                 spots.extend(op.map(|op| (index.op(op).key, Spot { copy, position })));
             }
         }
-        let replayed = replay(self, &objects, is_text, needs_clashes)?;
-        let mut full_layout = FullLayout {
-            clashes: replayed.clashes,
-            is_partial: replayed.is_partial,
-            ..FullLayout::default()
-        };
+        let mut replayed = replay(self, &objects, is_text, needs_disputes)?;
+        let disputes = disputes::settle(scope, &objects, &mut replayed, needs_disputes);
+        let mut full_layout =
+            FullLayout { disputes, is_partial: replayed.is_partial, ..FullLayout::default() };
         for group in replayed.groups {
             let inserts = || group.ops.iter().copied().filter(|op| index.op(*op).insert);
             let kept = inserts()

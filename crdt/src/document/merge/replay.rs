@@ -11,8 +11,8 @@
 //! result  [a, x, y, z]    both added x in the gap between a and z
 //! ```
 //!
-//! In a text, two sides that rewrote the same characters differently *clash*. Only the winner's characters are shown,
-//! and the other version is reported as a conflict.
+//! In a text, two sides that rewrote the same words differently *clash*, and only the winner's are shown. Changes that
+//! rewrite whole lines are left to `disputes`.
 //!
 //! A change that has seen all others is compared with nothing, so a local edit never regroups the elements it read.
 
@@ -34,13 +34,14 @@ use crate::document::index::{ChangeRef, Clock, ObjectRef, OpRef};
 use crate::document::origin::EditId;
 use crate::document::read::{Crashed, View};
 use crate::id::Actor;
-use clashes::Clash;
-use order::{Group, GroupRef, Order};
+pub(super) use clashes::Clash;
+pub(super) use order::Group;
+use order::{GroupRef, Order};
 
 /// Work limit in steps for one list or text, and the extra allowance per replayed operation. Once the limit is reached,
 /// the search for copies stops and the list or text is reported as a conflict.
-const WORK_MAX: usize = 2_000_000;
-const WORK_PER_OP: usize = 256;
+pub(super) const WORK_MAX: usize = 2_000_000;
+pub(super) const WORK_PER_OP: usize = 256;
 /// Once a sixteenth of the work limit is used, a gap also ends after this many consecutive elements whose removal both
 /// sides have seen. Otherwise each rewrite of a word would scan all its earlier versions.
 const STALE_MAX: usize = 16;
@@ -49,7 +50,10 @@ const EQUAL_WRITES_MAX: usize = 16;
 
 pub(super) struct Replayed {
     pub(super) groups: Vec<Group>,
-    pub(super) clashes: Vec<[ChangeRef; 2]>,
+    pub(super) clashes: Vec<Clash>,
+    /// The operations before the first that was compared, and those from it on, in the order of their IDs.
+    pub(super) earlier: Vec<OpRef>,
+    pub(super) compared: Vec<OpRef>,
     /// True if the search for copies stopped at the work limit.
     pub(super) is_partial: bool,
 }
@@ -71,7 +75,7 @@ pub(super) fn replay<R: ReadDoc>(
         _ => 0,
     });
     let mut order = Order::new();
-    earlier.into_iter().for_each(|op| order.add(op, index.op(op)));
+    earlier.iter().for_each(|op| order.add(*op, index.op(*op)));
     if !ops.is_empty() {
         let firsts = scope.first_by_actor(&ops);
         let referenced = ops.iter().flat_map(|op| [index.op(*op).key, index.op(*op).link]).collect();
@@ -98,7 +102,7 @@ pub(super) fn replay<R: ReadDoc>(
     let is_partial = !replay.spend(0);
     let hides = replay.clashes.iter().any(|(_, hides)| *hides);
     let clashes = if is_text && (needs_clashes || hides) { replay.settle_clashes(&ops) } else { Vec::new() };
-    Ok(Replayed { is_partial, groups: replay.order.into_groups(), clashes })
+    Ok(Replayed { is_partial, groups: replay.order.into_groups(), clashes, earlier, compared: ops })
 }
 
 /// One actor's operations in the list or text, oldest first.
@@ -259,18 +263,9 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// The operation whose value a side shows for a group; `None` if the element is absent or deleted on that side.
     fn shown(&self, side: &Side, group: GroupRef) -> Option<OpRef> {
-        let (index, ops) = (self.scope.index, self.order.ops(group));
+        let ops = self.order.ops(group);
         self.spend(1 + ops.len() / 8);
-        let seen = || ops.iter().copied().filter(|op| self.side_has_seen(side, *op));
-        let last = seen().max_by_key(|op| index.id(*op))?;
-        if !index.op(last).insert {
-            return Some(last).filter(|op| index.op(*op).effect.is_value());
-        }
-        // The last operation inserted a copy. A concurrent overwrite or deletion of another copy takes precedence.
-        let concurrent = seen().filter(|op| {
-            !index.op(*op).insert && !self.scope.has_seen(self.scope.change(last), self.scope.change(*op))
-        });
-        concurrent.max_by_key(|op| index.id(*op)).or(Some(last)).filter(|op| index.op(*op).effect.is_value())
+        self.scope.shown_after(ops.iter().copied().filter(|op| self.side_has_seen(side, *op)))
     }
 
     fn both_show(&self, sides: &[Side; 2], group: GroupRef) -> bool {
@@ -326,9 +321,31 @@ impl<R: ReadDoc> Replay<'_, R> {
         })
     }
 
+    /// Returns true if a change that only one side has seen rewrote whole lines in a gap.
+    fn has_whole_lines(&self, sides: &[Side; 2], gap: &[GroupRef]) -> bool {
+        self.is_text
+            && gap.iter().flat_map(|group| self.order.ops(*group)).any(|op| {
+                self.scope.is_in_whole_line(*op)
+                    && self.side_has_seen(&sides[0], *op) != self.side_has_seen(&sides[1], *op)
+            })
+    }
+
+    /// Splits a gap with whole lines at the characters that only one side removed, so that no copy moves past them.
+    fn split_at_lines(&self, sides: &[Side; 2], gap: Vec<GroupRef>) -> Vec<Vec<GroupRef>> {
+        if !self.has_whole_lines(sides, &gap) {
+            return vec![gap];
+        }
+        let is_removed = |group: &GroupRef| {
+            sides.iter().all(|side| self.order.ops(*group).iter().any(|op| self.side_has_seen(side, *op)))
+                && sides.iter().any(|side| self.shown(side, *group).is_some())
+        };
+        gap.split(is_removed).filter(|part| !part.is_empty()).map(<[_]>::to_vec).collect()
+    }
+
     /// Joins the copies in each gap that contains a declarative operation among `differing_ops`.
     fn join_copies(&mut self, sides: &[Side; 2], differing_ops: &[OpRef]) -> Result<(), Crashed> {
-        for gap in self.gaps(sides, differing_ops) {
+        let gaps = self.gaps(sides, differing_ops).into_iter();
+        for gap in Vec::from_iter(gaps.flat_map(|gap| self.split_at_lines(sides, gap))) {
             let added = self.additions(sides, &gap);
             if added.iter().any(Vec::is_empty) {
                 continue;
@@ -366,7 +383,8 @@ impl<R: ReadDoc> Replay<'_, R> {
         let contents: [Vec<u64>; 2] =
             added.each_ref().map(|side| side.iter().map(|(_, op)| content(*op)).collect());
         if self.is_text {
-            return Ok(align::characters(&contents));
+            let is_whole = added.iter().flatten().any(|(_, op)| self.scope.is_in_whole_line(*op));
+            return Ok(if is_whole { align::lines(&contents) } else { align::characters(&contents) });
         }
         let mut pairs = align::elements(&contents);
         pairs.extend(self.pair_edited(sides, added, &pairs)?);

@@ -15,6 +15,8 @@ use crate::document::tag::Intent;
 use crate::document::{Json, diff, digest, record};
 use crate::id::Actor;
 
+const NEWLINE: Json = Json::Unsigned('\n' as u64);
+
 /// Adjacent elements.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Span {
@@ -157,6 +159,38 @@ impl<'a> Elements<'a> {
             }
             _ => Json::List(self.values()?[range].to_vec()),
         })
+    }
+
+    fn line_end(&self, from: usize) -> Result<Option<usize>, Crashed> {
+        Ok(self.values()?[from..].iter().position(|code| *code == NEWLINE).map(|offset| from + offset))
+    }
+
+    /// If replacing a range of a text changes only part of a line, returns a digest of the lines that it touches.
+    pub(super) fn partial_lines(&self, range: Range<usize>, inserted: &str) -> Result<Option<u64>, Crashed> {
+        let codes = self.values()?;
+        let start = codes[..range.start].iter().rposition(|code| *code == NEWLINE).map_or(0, |at| at + 1);
+        let ends_lines = codes[..range.end].last().is_none_or(|code| *code == NEWLINE)
+            && (inserted.is_empty() || inserted.ends_with('\n'));
+        let end = if ends_lines { range.end } else { self.line_end(range.end)?.unwrap_or(codes.len()) };
+        ((start..end) != range).then(|| Ok(value_digest(&self.slice(start..end)?))).transpose()
+    }
+
+    /// Returns true if a range of a text has a newline, but is not whole lines with the newlines before or after them.
+    pub(super) fn has_newline_without_its_line(&self, range: Range<usize>) -> Result<bool, Crashed> {
+        let codes = self.values()?;
+        let starts_line = |at: usize| codes[..at].last().is_none_or(|code| *code == NEWLINE);
+        let ends_line = |at: usize| codes.get(at).is_none_or(|code| *code == NEWLINE);
+        let is_whole = match starts_line(range.end) {
+            true => starts_line(range.start),
+            false => ends_line(range.end) && (starts_line(range.start) || ends_line(range.start)),
+        };
+        Ok(!is_whole && codes[range].contains(&NEWLINE))
+    }
+
+    /// Returns true if the line that starts here has newer content than its newline, and so was not inserted as it is.
+    pub(super) fn is_rewritten_line(&self, start: usize) -> Result<bool, Crashed> {
+        let change = |at: usize| self.version.scope.change(self.insertions[at][0]);
+        Ok(self.line_end(start)?.is_some_and(|end| change(end) != change(start)))
     }
 
     /// A digest of the first `count` values; `None` if there are fewer.

@@ -232,6 +232,7 @@ impl<'a> Locator<'a> {
         }
         match &operation.action {
             Action::Set(set) => self.set(&found, set)?,
+            Action::Remove(_) if self.has_rival_key(operation, &found)? => self.clash(&found.pointer),
             Action::Remove(seen) => self.remove(&found, seen)?,
             Action::Increment(by) => self.increment(&found, *by),
             Action::Splice(maker, hunks) => self.splice(&found, *maker, hunks)?,
@@ -240,6 +241,26 @@ impl<'a> Locator<'a> {
             self.located.parents.extend(missing);
         }
         Ok(())
+    }
+
+    /// Returns true if the edit replaces a key with another, where a third is now the map's only one.
+    fn has_rival_key(&self, removal: &Operation, found: &Found) -> Result<bool, Crashed> {
+        let is_compared = found.entry.is_none() && matches!(self.rule, Rule::Digests);
+        let Some((parent, _)) = found.pointer.split_last().filter(|_| is_compared) else { return Ok(false) };
+        let mut added = self.edit.operations().iter().filter(|other| {
+            other.parents == removal.parents
+                && matches!(other.action, Action::Set(Set { replaced: None, .. }))
+        });
+        let [Some(only), None] = [added.next(), added.next()] else { return Ok(false) };
+        let Some(Entry { node: Node::Map(maps), .. }) = self.present.find(parent.steps())? else {
+            return Ok(false);
+        };
+        let scope = self.present.scope;
+        let fields = self.present.members(&maps)?;
+        let is_rival = |(name, entry): (String, Entry)| {
+            Key::Field(name) != only.key && scope.op(&entry.id).is_some_and(|op| !scope.is_initial(op))
+        };
+        Ok(fields.len() == 1 && fields.into_iter().all(is_rival))
     }
 
     /// The list that contains a place, if it is an element.

@@ -291,11 +291,15 @@ impl Recorder<'_> {
             position: removed.start,
             previous: anchors.take(ANCHORS_MAX).map(span).collect::<Result<_, _>>()?,
             next: (removed.end < old.len()).then(|| span(removed.end)).transpose()?,
-            removed: old.spans(removed, self.matching)?,
+            removed: old.spans(removed.clone(), self.matching)?,
             seen: seen.collect::<Result<_, _>>()?,
             inserted: Value(new.slice(inserted)?),
             similar: None,
+            lines: None,
         };
+        if let Some(text) = hunk.text().filter(|_| self.intent == Intent::Set) {
+            hunk.lines = old.partial_lines(removed, text)?;
+        }
         hunk.similar = self.similar(old, hunk.items())?;
         Ok(Some(hunk))
     }

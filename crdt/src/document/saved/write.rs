@@ -33,6 +33,8 @@ pub(crate) struct Rewrite {
     pub(crate) deletion: Deletion,
     /// True if every member counts repeats once.
     pub(crate) counts_once: bool,
+    /// As [`Document::write_whole_lines`].
+    pub(crate) whole_lines: bool,
 }
 
 impl Rewrite {
@@ -43,6 +45,7 @@ impl Rewrite {
         serial: None,
         deletion: Deletion::Mark,
         counts_once: true,
+        whole_lines: true,
     };
 }
 
@@ -121,6 +124,7 @@ impl Document {
     ) -> Result<Vec<LocalChange>, EditError> {
         let (message, mut changes) = (edit.message(how), Vec::new());
         let commit = Commit { actor: how.actor, time_seconds: how.time_seconds, message: Some(&message) };
+        self.write_whole_lines(how.whole_lines);
         self.write_changes(located, commit, how.deletion, &mut changes)
             .inspect_err(|_| self.roll_back(&hashes(&changes)))?;
         Ok(changes)

@@ -176,7 +176,15 @@ impl Pruner<'_> {
     /// Prunes the maps at one path together, since they may merge into one. Recursion is bounded by the depth limit.
     fn maps(&mut self, maps: &[ObjectRef], bound: &Bound) {
         let index = self.index;
-        self.prune_places(maps.iter().flat_map(|map| index.ops_in(*map)), bound, |_, _| false);
+        let ops = || maps.iter().flat_map(|map| index.ops_in(*map));
+        let outer = self.laggards.len();
+        // The conflict over a map's only key reads each side's version.
+        for change in self.scope.key_changes(maps, ops().filter(|op| self.is_live(*op))) {
+            self.keep(change.removal, Keep::Whole);
+            self.laggards.push([change.removal; 2].map(|op| self.scope.clock(self.scope.change(op))));
+        }
+        self.prune_places(ops(), bound, |_, _| false);
+        self.laggards.truncate(outer);
     }
 
     /// Groups `ops` by key, and prunes each group and the objects in it. A group is kept whole if `must_keep` returns true.

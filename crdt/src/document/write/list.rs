@@ -257,7 +257,8 @@ fn is_tuple(old: &[u64], new: &[u64]) -> bool {
 
 /// Returns the shortest diff, preferring a position-by-position diff if that is equally short.
 fn hunks(old: &[u64], new: &[u64]) -> Vec<Hunk> {
-    let shortest = diff::hunks(old, new, SEQUENCE_DIFF_EDITS_MAX);
+    let mut shortest = diff::hunks(old, new, SEQUENCE_DIFF_EDITS_MAX);
+    diff::slide_down(old, new, &mut shortest);
     let differing = (0..old.len().min(new.len())).filter(|at| old[*at] != new[*at]);
     if old.len() == new.len() && differing.clone().count() <= shortest.iter().map(|hunk| hunk.old.len()).sum()
     {

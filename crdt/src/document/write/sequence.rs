@@ -98,6 +98,7 @@ impl Writer<'_, '_> {
 
     /// Deletes the characters of a text that lost a clash, if one change can.
     pub(in crate::document) fn remove_losers(&mut self, texts: &[ObjId]) -> WriteResult {
+        self.tag.whole_lines |= self.whole_lines;
         if self.can_apply_diff(texts, texts)? { self.remove_elements(texts, 0..0) } else { Ok(()) }
     }
 

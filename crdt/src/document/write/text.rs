@@ -1,16 +1,19 @@
-//! Text updates. Versions are diffed word by word, so that a merge never produces a word that neither side wrote.
+//! Writes a new version of a text. A changed line is rewritten whole, so that a merge shows only lines that a side wrote.
 //!
-//! For example, changing `cat` to `car` replaces the whole word. Replacing only the `t` would merge with a concurrent
-//! change from `cat` to `bat` as `bar`.
+//! Only the changed words are rewritten beside older members, in a text that users splice, and in a very long line.
+//! Concurrent edits of one line may then blend, which `merge::disputes` lists.
 
 use std::ops::Range;
 
 use automerge::ObjId;
 
-use super::{WriteResult, Writer};
+use super::{WriteError, WriteResult, Writer, lines};
 use crate::document::diff::{self, Hunk};
+use crate::document::tag::Intent;
 use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
+/// Characters of the longest line that is rewritten whole. Each takes two operations.
+const LINE_CHARS_MAX: usize = 4_096;
 /// Start of the CJK scripts, which do not put spaces between words.
 const CJK_START: char = '\u{2e80}';
 
@@ -25,7 +28,8 @@ impl Writer<'_, '_> {
         let present: Vec<char> = self.view().text(current)?.chars().collect();
         // Work backwards, so that earlier positions stay valid.
         let mut end = present.len();
-        for hunk in hunks(&old, &new).into_iter().rev() {
+        let whole_lines = self.whole_lines && !self.is_spliced(current)?;
+        for (hunk, is_whole) in hunks(&old, &new, whole_lines).into_iter().rev() {
             let gap = drift.gap(&hunk.old);
             let mut gone: Vec<usize> = drift.positions[hunk.old.clone()].iter().flatten().copied().collect();
             let declared: Vec<usize> = drift.declared.iter().copied().filter(|at| gap.contains(at)).collect();
@@ -40,6 +44,11 @@ impl Writer<'_, '_> {
             gone.retain(|at| (gap.start..end).contains(at));
             gone.sort_unstable();
             gone.dedup();
+            if is_whole && gap.end <= end && gone.len() == gap.len() {
+                end = gap.start;
+                self.replace_lines(current, &present, gap, &inserted)?;
+                continue;
+            }
             for run in gone.chunk_by(|one, next| one + 1 == *next).rev() {
                 self.splice(current, run[0]..run[0] + run.len(), "")?;
             }
@@ -48,50 +57,78 @@ impl Writer<'_, '_> {
         }
         Ok(())
     }
-}
 
-/// Diffs two texts and returns character ranges. Lines are compared first, so that a new line is not pieced together
-/// from old ones.
-fn hunks(old: &[char], new: &[char]) -> Vec<Hunk> {
-    let whole = Hunk { old: 0..old.len(), new: 0..new.len() };
-    let lines = refine(old, new, &whole, |text, at| text[at - 1] == '\n');
-    let lines: Vec<Hunk> = lines.iter().flat_map(|hunk| pair_lines(old, new, hunk)).collect();
-    let words = |hunk| refine(old, new, hunk, |text, at| !is_in_word(text, at - 1) || !is_in_word(text, at));
-    lines.iter().flat_map(words).collect()
-}
-
-/// Splits a hunk of lines, so that a line is compared with the one that starts with the same word.
-fn pair_lines(old: &[char], new: &[char], hunk: &Hunk) -> Vec<Hunk> {
-    let [(old_words, old_cuts), (new_words, new_cuts)] =
-        [(old, &hunk.old), (new, &hunk.new)].map(|(text, range)| {
-            let (mut words, mut cuts, mut end) = (Vec::new(), vec![range.start], range.start);
-            for line in text[range.clone()].split_inclusive(|c| *c == '\n') {
-                words.push(line.split(|c| c.is_whitespace() || *c == '=').find(|word| !word.is_empty()));
-                end += line.len();
-                cuts.push(end);
-            }
-            (words, cuts)
-        });
-    let last = Hunk { old: old_words.len()..old_words.len(), new: new_words.len()..new_words.len() };
-    let (mut lines, mut done) = (Vec::new(), (0, 0));
-    for unpaired in diff::hunks(&old_words, &new_words, SEQUENCE_DIFF_EDITS_MAX).into_iter().chain([last]) {
-        lines.extend(
-            (done.0..unpaired.old.start)
-                .zip(done.1..)
-                .map(|(from, to)| Hunk { old: from..from + 1, new: to..to + 1 }),
-        );
-        done = (unpaired.old.end, unpaired.new.end);
-        lines.push(unpaired);
+    /// Returns true if the text shows characters from a splice.
+    fn is_spliced(&self, texts: &[ObjId]) -> Result<bool, WriteError> {
+        let scope = self.scope;
+        let is_splice = |op| scope.intent(op) == Intent::Explicit && !scope.is_initial(op);
+        let mut ops =
+            texts.iter().filter_map(|id| scope.object(id)).flat_map(|text| scope.index.ops_in(text));
+        Ok(ops.any(is_splice) && self.view().insertions(texts)?.into_iter().flatten().any(is_splice))
     }
-    let in_characters = |Hunk { old, new }: Hunk| Hunk {
-        old: old_cuts[old.start]..old_cuts[old.end],
-        new: new_cuts[new.start]..new_cuts[new.end],
-    };
-    lines.into_iter().map(in_characters).collect()
+
+    /// Replaces exactly these characters. Unless the edit is explicit, whole lines merge like those of a new version.
+    pub(in crate::document) fn replace_text(
+        &mut self,
+        texts: &[ObjId],
+        gone: Range<usize>,
+        inserted: &str,
+    ) -> WriteResult {
+        if !self.whole_lines || !matches!(self.tag.intent, Intent::Set | Intent::Add) {
+            return self.splice(texts, gone, inserted);
+        }
+        let present = Vec::from_iter(self.view().text(texts)?.chars());
+        let is_boundary =
+            |at: usize| at == 0 || present[at - 1] == '\n' || present.get(at).is_none_or(|c| *c == '\n');
+        if !is_boundary(gone.start) || !is_boundary(gone.end) {
+            return self.splice(texts, gone, inserted);
+        }
+        // The last line may keep its newline.
+        let last = gone.clone().rfind(|at| present[*at] == '\n').map_or(gone.start, |at| at + 1);
+        let (lines, content) = inserted.split_at(inserted.rfind('\n').map_or(0, |at| at + 1));
+        if last == gone.end || content.is_empty() {
+            return self.replace_lines(texts, &present, gone, inserted);
+        }
+        self.replace_lines(texts, &present, last..gone.end, content)?;
+        self.replace_lines(texts, &present, gone.start..last, lines)
+    }
+
+    /// Inserts inside the first line that it removes, so that concurrent insertions around that line keep their order.
+    fn replace_lines(
+        &mut self,
+        texts: &[ObjId],
+        present: &[char],
+        gone: Range<usize>,
+        inserted: &str,
+    ) -> WriteResult {
+        self.tag.whole_lines = true;
+        let Some(first) = gone.clone().find(|at| present[*at] != '\n') else {
+            return self.splice(texts, gone, inserted);
+        };
+        let line_end = (first..present.len()).find(|at| present[*at] == '\n');
+        let anchor = line_end.unwrap_or(first + 1).min(gone.end);
+        self.splice(texts, anchor..gone.end, inserted)?;
+        self.splice(texts, gone.start..anchor, "")
+    }
 }
 
-/// Diffs the contents of a hunk in tokens delimited by `is_boundary`.
-fn refine(old: &[char], new: &[char], hunk: &Hunk, is_boundary: fn(&[char], usize) -> bool) -> Vec<Hunk> {
+/// Diffs two texts. Returns ranges of characters, each with true if it rewrites whole lines.
+fn hunks(old: &[char], new: &[char], whole_lines: bool) -> Vec<(Hunk, bool)> {
+    let mut found = Vec::new();
+    for hunk in lines::hunks(old, new) {
+        let is_long = old[hunk.old.clone()].split(|c| *c == '\n').any(|line| line.len() > LINE_CHARS_MAX);
+        if whole_lines && (!is_long || hunk.new.is_empty()) {
+            found.push((hunk, true));
+        } else {
+            found.extend(words(old, new, &hunk).into_iter().map(|hunk| (hunk, false)));
+        }
+    }
+    found
+}
+
+/// Diffs the contents of a hunk by word. By character, `cat` to `car` and `cat` to `bat` would merge as `bar`.
+fn words(old: &[char], new: &[char], hunk: &Hunk) -> Vec<Hunk> {
+    let is_boundary = |text: &[char], at: usize| !is_in_word(text, at - 1) || !is_in_word(text, at);
     let cuts = |text: &[char], range: &Range<usize>| -> Vec<usize> {
         (range.start..=range.end)
             .filter(|at| *at == range.start || *at == range.end || is_boundary(text, *at))

@@ -274,7 +274,11 @@ impl Core {
                 time_seconds: step.now.wall.0.div_euclid(1_000),
                 message: message.as_deref(),
             };
+            // The fast path edits no text, and so need not look at every member.
+            let whole_lines = self.loaded_view(write.space, &write.document)?.document_mut().is_some()
+                && self.space(write.space)?.merges_whole_lines();
             let view = self.loaded_view(write.space, &write.document)?;
+            view.document_mut().into_iter().for_each(|document| document.write_whole_lines(whole_lines));
             view.limit_live_size(live_size_only);
             let snapshot_changes = view.extent().changes;
             let reach = view.reach();

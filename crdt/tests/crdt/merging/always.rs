@@ -14,7 +14,7 @@ fn a_repeated_value_conflicts_with_a_concurrent_write() {
         ("false", "set /v true", Err("/v")),
         ("null", "set /v 1", Err("/v")),
         ("1", "set /v 1", Ok("1")),
-        ("1", "rm /v", Ok("1")),
+        ("1", "rm /v", Err("/v")),
         (r#"{"m":{"a":1}}"#, "set /v/m/a 2", Err("/v/m/a")),
         (r#"{"a":1}"#, "set /v/b 2", Ok(r#"{"a":1,"b":2}"#)),
         ("{}", "set /v/b 2", Ok(r#"{"b":2}"#)),

@@ -7,7 +7,11 @@ use starling_crdt::document::{Deletion, Edit, Json};
 use super::{Node, command, heal, json, pointer};
 
 fn fleet<const N: usize>(start: &str) -> [Node; N] {
-    let mut nodes = std::array::from_fn(|rank| Node::new(rank as u8 + 1));
+    fleet_of(Node::new, start)
+}
+
+fn fleet_of<const N: usize>(new: fn(u8) -> Node, start: &str) -> [Node; N] {
+    let mut nodes = std::array::from_fn(|rank| new(rank as u8 + 1));
     nodes[0].put(&json(start));
     heal(&mut nodes);
     nodes
@@ -88,8 +92,8 @@ fn listed_texts(node: &Node) -> String {
 }
 
 /// Nodes 0 and 1 replace a line, and node 2 receives both versions. Then node 0 edits another line.
-fn rivals_seen_early(lines: [&str; 2]) -> [Node; 3] {
-    let mut nodes: [Node; 3] = fleet(r#"{"t":{"$text":"hours 9\nphone 5\nfax 1\nmail a\n"}}"#);
+fn rivals_seen_early(new: fn(u8) -> Node, lines: [&str; 2]) -> [Node; 3] {
+    let mut nodes: [Node; 3] = fleet_of(new, r#"{"t":{"$text":"hours 9\nphone 5\nfax 1\nmail a\n"}}"#);
     for (rank, line) in lines.into_iter().enumerate() {
         replace_in_text(&mut nodes[rank], "hours 9\n", line);
         let log = nodes[rank].log.clone();
@@ -102,8 +106,10 @@ fn rivals_seen_early(lines: [&str; 2]) -> [Node; 3] {
 #[test]
 fn a_lost_rewrite_stays_listed_after_an_edit_that_missed_a_later_change() {
     for lines in [["hours 8\n", "hours 7\n"], ["hours 8\n", ""], ["", "hours 7\n"]] {
-        for edits_too in [false, true] {
-            let mut nodes = rivals_seen_early(lines);
+        for (new, edits_too) in
+            [Node::new, Node::writing_words].into_iter().flat_map(|new| [(new, false), (new, true)])
+        {
+            let mut nodes = rivals_seen_early(new, lines);
             replace_in_text(&mut nodes[2], "fax 1", "fax 2");
             let expected = shown_text(&nodes[2]).replace("phone 5", "phone 6");
             if edits_too {
@@ -122,7 +128,7 @@ fn a_lost_rewrite_stays_listed_after_an_edit_that_missed_a_later_change() {
 #[test]
 fn writes_that_kept_different_rewrites_conflict() {
     for resolves in [false, true] {
-        let mut nodes = rivals_seen_early(["hours 8\n", "hours 7\n"]);
+        let mut nodes = rivals_seen_early(Node::writing_words, ["hours 8\n", "hours 7\n"]);
         let log = nodes[0].log.clone();
         nodes[1].receive(&log);
         assert_ne!(shown_text(&nodes[1])[..7], shown_text(&nodes[2])[..7], "they show different winners");
@@ -179,6 +185,22 @@ fn a_deletion_that_met_an_edit_stays_listed_and_offers_the_whole_document() {
         round(&mut nodes, &["rm"]);
         round(&mut nodes, &["set /c 1"]);
         assert_clean(&nodes[0], r#"{"c":1}"#);
+    }
+}
+
+#[test]
+fn only_an_untagged_write_ends_the_conflict_of_a_deletion_that_cleared_the_fields() {
+    for edit in ["rm /a", "inc /n 1", "splice /t 0 0 x"] {
+        for (later, message) in [("set /c 1", None), ("rm /k", None), ("set /c 1", Some(""))] {
+            let mut nodes: [Node; 2] = fleet(r#"{"a":1,"n":{"$counter":1},"t":{"$text":""}}"#);
+            nodes[1].write(&Edit::Remove, None, Deletion::Clear);
+            nodes[0].run("set /k 1");
+            round(&mut nodes, &[edit]);
+            nodes[0].write(&command(later), message, Deletion::Clear);
+            round(&mut nodes, &["set /d 1"]);
+            let is_listed = nodes[1].conflicts().iter().any(|conflict| conflict.pointer.is_root());
+            assert_eq!(is_listed, message.is_none(), "{edit}, {later}");
+        }
     }
 }
 

@@ -112,6 +112,7 @@ fn every_row_holds_whichever_node_wins_ties_after_equal_puts_and_with_a_third_no
 #[test]
 fn every_row_holds_if_one_side_is_a_put_from_a_stale_base() {
     let (mut mesh, mut mismatches, mut tried) = (Mesh::new(1, 1), Vec::new(), 0);
+    mesh.restart_as(0, starling_crdt::feature::VERSION);
     let space = mesh.create_space(0);
     for row in rows() {
         for [direct, stale] in [[&row.sides[0], &row.sides[1]], [&row.sides[1], &row.sides[0]]] {

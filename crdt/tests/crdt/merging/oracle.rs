@@ -35,6 +35,22 @@ fn leaves(value: &Json) -> BTreeSet<String> {
     parts(value).iter().flat_map(|(_, part)| leaves(part)).collect()
 }
 
+/// Returns true if two sides added different lines with no old line between them.
+fn insert_at_one_place(base: &Json, sides: &[&Json]) -> bool {
+    let names = |text: &Json| Vec::from_iter(parts(text).into_iter().map(|(name, _)| name));
+    let old = names(base);
+    // For each line that only `side` added, the number of lines before it that all three have.
+    let places =
+        |side: &[String], other: &[String]| {
+            let added = (0..side.len()).filter(|at| !old.contains(&side[*at]) && !other.contains(&side[*at]));
+            BTreeSet::from_iter(added.map(|at| {
+                side[..at].iter().filter(|name| old.contains(name) && other.contains(name)).count()
+            }))
+        };
+    let sides = Vec::from_iter(sides.iter().map(|side| names(side)));
+    sides.iter().any(|one| sides.iter().any(|other| !places(one, other).is_disjoint(&places(other, one))))
+}
+
 impl<'a> Oracle<'a> {
     /// Returns why `merged` with `conflicts` is not a merge of the sides.
     pub(super) fn judge(
@@ -68,6 +84,11 @@ impl<'a> Oracle<'a> {
         if !sides.iter().all(|side| parts(side).iter().filter_map(|(name, _)| position(name)).is_sorted()) {
             return Err(format!("{at} is out of order"));
         }
+        if let Some(base @ Json::Text(_)) = base
+            && insert_at_one_place(base, sides)
+        {
+            self.disputed.push(at.clone());
+        }
         let sides: Vec<_> = sides.iter().map(|side| named(side)).collect();
         for name in sides.iter().chain([&old, &new]).flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
             let inner = match (merged, position(name)) {
@@ -97,7 +118,6 @@ impl<'a> Oracle<'a> {
         match merged {
             Some(merged) if merged.depth() > 0 && !is_removed => self.container(at, base, &written, merged),
             Some(merged) if merged.depth() > 0 || !written.contains(&merged) => wrong(),
-            Some(merged) if written.iter().all(|side| *side == merged) => Ok(()),
             None if !is_removed => wrong(),
             _ => self.listed(at, base, &written),
         }

@@ -64,7 +64,7 @@ fn saves_keep_what_a_second_writer_wrote_between_them() {
     let rows = [
         (r#"{"a":_}"#, ["0", "1", "2", "0"], "inc /v/n 1", r#"0,"n":{"$counter":3}"#),
         ("[_]", ["1", "1,2", "1,2,3", "1,3"], "insert /v/0 0", "0,0,0,1,3"),
-        (r#"{"$text":"_"}"#, ["a b", "a c", "a cd", "a e f"], "splice /v 0 0 x", "xxxa e f"),
+        (r#"{"$text":"_"}"#, [r"a\nb", r"a\nc", r"a\ncd", r"a\ne f"], "splice /v 0 0 x", r"xxxa\ne f"),
         (r#"{"$counter":_}"#, ["10", "11", "11", "5"], "inc /v 100", "305"),
     ];
     for (form, [start, saves @ ..], other, result) in rows {

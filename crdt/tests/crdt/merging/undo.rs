@@ -58,7 +58,11 @@ const STORIES: &str = r#"
 {"l":[{"id":1,"p":1}]} | 0 set /l/0/p 2; 1 set /l/0 {"id":2,"p":2}; 0 undo 1 | {"l":[{"id":2,"p":2}]} | '/l/0'
 {"l":[]} | 0 insert /l/- {"id":2}; 1 set /l/0/a 1; 0 undo 1 | {"l":[{"a":1,"id":2}]} | '/l/0'
 {"l":[{"id":1},7]} | 0 rm /l/0; 1 insert /l/- {"id":1,"a":1}; 0 undo 1 | {"l":[7,{"a":1,"id":1}]} | '/l'
-{"t":{"$text":"a b c"}} | 0 set /t {"$text":"a x y"}; 1 set /t {"$text":"a x w"}; 0 undo 1 | {"t":{"$text":"a b w"}} | '/t'
+{"t":{"$text":"a b c"}} | 0 set /t {"$text":"a x y"}; 1 set /t {"$text":"a x w"}; 0 undo 1 | {"t":{"$text":"a x w"}} | '/t'
+{"t":{"$text":"a\nb\nc"}} | 0 set /t {"$text":"a\nx\ny"}; 1 set /t {"$text":"a\nx\nw"}; 0 undo 1 | {"t":{"$text":"a\nb\nw"}} | '/t'
+{"t":{"$text":"a\nz\n"}} | 0 set /t {"$text":"a\nn 1\nz\n"}; 1 set /t {"$text":"a\nn 2\nz\n"}; 0 undo 1 | {"t":{"$text":"a\nn 2\nz\n"}} | '/t'
+{"t":{"$text":"a"}} | 0 set /t {"$text":"a\nn 1"}; 1 set /t {"$text":"a\nn 2"}; 0 undo 1 | {"t":{"$text":"a\nn 2"}} | '/t'
+{"t":{"$text":"a\nz\n"}} | 0 set /t {"$text":"a\nn\nz\n"}; 1 set /t {"$text":"b\nn\ny\n"}; 0 undo 1 | {"t":{"$text":"b\ny\n"}} |
 {"t":{"$text":"a b c"}} | 0 set /t {"$text":"a c"}; split; 0 undo 1; 1 splice /t 0 0 z; 1 undo 1 | {"t":{"$text":"za b c"}} |
 {"t":{"$text":"a b"}} | 0 set /t {"$text":"a xx"}; 0 set /t {"$text":"a y"}; 0 undo 2; 0 undo 1 | {"t":{"$text":"a b"}} |"#;
 

@@ -81,6 +81,17 @@ impl Client {
         Self { always_sets: true, ..self }
     }
 
+    /// Makes this client's splices and JSON Patches count once beside equal concurrent ones, for a value that is written
+    /// in steps. Other patches and operations are then refused, and a node before 0.5.0 refuses all.
+    #[must_use]
+    pub fn with_declarative_edits(self) -> Self {
+        Self { declarative_edits: true, ..self }
+    }
+
+    fn declarative(&self) -> (&'static str, Option<&'static str>) {
+        ("declarative", self.declarative_edits.then_some("true"))
+    }
+
     /// One page of a space's documents.
     ///
     /// # Errors
@@ -180,7 +191,7 @@ impl Client {
             PatchKind::Merge => MERGE_PATCH_MEDIA_TYPE,
             PatchKind::Json => JSON_PATCH_MEDIA_TYPE,
         };
-        let path = route::document(space, name);
+        let path = route::with_query(&route::document(space, name), &[self.declarative()]);
         let mut request = self.write_request(Method::PATCH, &path, Some(patch.into()), options)?;
         request.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(media_type));
         self.written(request, options).await
@@ -223,8 +234,10 @@ impl Client {
     ) -> Result<Written, ClientError> {
         let body = to_json(operation)?;
         let always = self.always_sets && matches!(operation, Operation::Set { .. });
-        let path =
-            route::with_query(&route::operations(space, name), &[("always", always.then_some("true"))]);
+        let path = route::with_query(
+            &route::operations(space, name),
+            &[("always", always.then_some("true")), self.declarative()],
+        );
         let request = self.write_request(Method::POST, &path, Some(body), options)?;
         self.written(request, options).await
     }

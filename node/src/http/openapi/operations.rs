@@ -353,6 +353,13 @@ fn always() -> serde_json::Value {
     })
 }
 
+fn declarative() -> serde_json::Value {
+    json!({
+        "name": "declarative", "in": "query", "required": false, "schema": { "type": "boolean" },
+        "description": "Count a splice or a JSON Patch once beside an equal concurrent one, as part of a value that is written in steps.",
+    })
+}
+
 fn writes(to: &mut Writer) {
     let ttl = json!({
         "name": "ttl", "in": "query", "required": false, "schema": { "type": "string" },
@@ -370,13 +377,13 @@ fn writes(to: &mut Writer) {
     let patch = write_of(to, "patch_document", "Apply a patch atomically.")
         .body_of(&[(MERGE_PATCH_MEDIA_TYPE, object()), (JSON_PATCH_MEDIA_TYPE, json_patch())])
         .refuses(&[BODY, VALUE, &[Code::BadPatch, Code::PatchTestFailed, Code::UnsupportedMediaType]]);
-    to.operation(route::DOCUMENT, "patch", patch);
+    to.operation(route::DOCUMENT, "patch", patch.parameters(vec![declarative()]));
     let delete = write_of(to, "delete_document", "Delete a document. Its history stays readable.")
         .refuses(&[&[Code::UnknownDocument]]);
     to.operation(route::DOCUMENT, "delete", delete);
     let body = to.schema::<DocumentOperation>();
     let operate = write_of(to, "operate", "Apply one operation to a document.")
-        .parameters(vec![always()])
+        .parameters(vec![always(), declarative()])
         .body(body)
         .refuses(&[BODY, VALUE, STATE, &[Code::UnknownDocument]]);
     to.operation(route::OPERATIONS, "post", operate);

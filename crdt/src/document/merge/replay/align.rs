@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::chunk::{Action, Scalar};
-use crate::document::digest;
+use crate::document::{diff, digest};
 
 /// Pairs the n-th occurrence of a value on one side with its n-th occurrence on the other.
 pub(super) fn elements([one, other]: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
@@ -32,4 +32,60 @@ pub(super) fn characters([one, other]: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
     (0..short.len())
         .map(|rank| if is_swapped { [offset + rank, rank] } else { [rank, offset + rank] })
         .collect()
+}
+
+/// Pairs the characters of equal lines. Different blocks must not share a header, a brace or a blank line, so lines with
+/// any structure are paired only if one side's are the first or last of the other's.
+pub(super) fn lines(sides: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
+    let bytes = sides.each_ref().map(|side| Vec::from_iter(side.iter().copied().map(digest::to_ascii)));
+    let run =
+        |[one, other]: [usize; 2], length| (0..length).map(move |offset| [one + offset, other + offset]);
+    let common = sides[0].len().min(sides[1].len());
+    if sides[0][..common] == sides[1][..common]
+        && bytes
+            .iter()
+            .all(|side| side.get(common).is_none_or(|next| *next == b'\n' || side[..common].ends_with(b"\n")))
+    {
+        return run([0; 2], common).collect();
+    }
+    // The new content of an existing line may follow the whole lines.
+    let ends =
+        bytes.each_ref().map(|side| side.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
+    let whole =
+        [0, 1].map(|side| Vec::from_iter(bytes[side][..ends[side]].split_inclusive(|byte| *byte == b'\n')));
+    let mut starts = [vec![0], vec![0]];
+    let [one, other] = [0, 1].map(|side| {
+        Vec::from_iter(whole[side].iter().enumerate().map(|(rank, line)| {
+            starts[side].push(starts[side][rank] + line.len());
+            &sides[side][starts[side][rank]..][..line.len()]
+        }))
+    });
+    let count = one.len().min(other.len());
+    let matched = if is_flat(&whole.concat()) {
+        diff::matches(&one, &other)
+    } else {
+        let fits = |(from, to): &(usize, usize)| {
+            one[*from..][..count] == other[*to..][..count]
+                && whole[0][*from..][..count].concat().iter().any(u8::is_ascii_alphanumeric)
+        };
+        let first = [(0, 0), (one.len() - count, other.len() - count)].into_iter().find(fits);
+        first.into_iter().flat_map(|(from, to)| (from..from + count).zip(to..)).collect()
+    };
+    let mut pairs = Vec::from_iter(
+        matched.into_iter().flat_map(|(from, to)| run([starts[0][from], starts[1][to]], one[from].len())),
+    );
+    if sides[0][ends[0]..] == sides[1][ends[1]..] {
+        pairs.extend(run(ends, sides[0].len() - ends[0]));
+    }
+    pairs
+}
+
+/// Returns true if the lines have the same indentation and no brackets, and each has a word.
+fn is_flat(lines: &[&[u8]]) -> bool {
+    let indentation = |line: &[u8]| line.len() - line.trim_ascii_start().len();
+    lines.iter().all(|line| {
+        indentation(line) == indentation(lines[0])
+            && line.iter().any(u8::is_ascii_alphanumeric)
+            && !line.iter().any(|byte| b"[]{}<>".contains(byte))
+    })
 }

@@ -16,10 +16,10 @@ use super::{ActorOps, Replay, Side, WORK_MAX, WORK_PER_OP};
 use crate::document::index::{ChangeRef, Effect, OpRef};
 
 /// Two sides that rewrote the same characters differently, the winner first.
-pub(super) struct Clash {
-    changes: [ChangeRef; 2],
+pub(in crate::document::merge) struct Clash {
+    pub(in crate::document::merge) changes: [ChangeRef; 2],
     /// The characters that each side inserted.
-    insertions: [Vec<OpRef>; 2],
+    pub(in crate::document::merge) insertions: [Vec<OpRef>; 2],
 }
 
 impl Clash {
@@ -46,24 +46,17 @@ impl<R: ReadDoc> Replay<'_, R> {
         self.clashes.push((clash, hides));
     }
 
-    /// Hides the losers, once all copies are joined. Returns the changes of each clash, the winner first.
+    /// Hides the losers, once all copies are joined. Returns every clash.
     ///
     /// This has a work limit of its own, so that it does not affect the search for copies.
-    pub(super) fn settle_clashes(&mut self, ops: &[OpRef]) -> Vec<[ChangeRef; 2]> {
+    pub(super) fn settle_clashes(&mut self, ops: &[OpRef]) -> Vec<Clash> {
         self.work_left.set(WORK_MAX.saturating_add(ops.len() * WORK_PER_OP));
         let mut wins = Wins::new();
-        let (mut earlier, mut deleters) = (Vec::new(), BTreeMap::<GroupRef, ChangeRef>::new());
-        for (edit, clash) in self.ended_clashes(ops) {
-            let [winner, loser] = self.ends(&clash);
-            earlier.push(clash.changes);
-            // Concurrent edits that kept different sides have deleted them all. Each edit's version is an alternative.
-            if !self.add_win(&mut wins, &winner, &loser) {
-                let rivals = winner.iter().filter_map(|group| deleters.get(group));
-                earlier.extend(rivals.flat_map(|rival| [[edit, *rival], [*rival, edit]]));
-            }
-            deleters.extend(loser.into_iter().map(|group| (group, edit)));
+        let mut settled = self.ended_clashes(ops);
+        for clash in &settled {
+            let [winner, loser] = self.ends(clash);
+            self.add_win(&mut wins, &winner, &loser);
         }
-        let mut settled = Vec::new();
         for (mut clash, hides) in std::mem::take(&mut self.clashes) {
             let [winner, loser] = self.ends(&clash);
             if !self.add_win(&mut wins, &winner, &loser) {
@@ -72,15 +65,13 @@ impl<R: ReadDoc> Replay<'_, R> {
             if hides {
                 clash.insertions[1].iter().for_each(|op| self.order.hide(self.order.group_of(*op)));
             }
-            settled.push(clash.changes);
+            settled.push(clash);
         }
-        settled.append(&mut earlier);
-        settled.dedup();
         settled
     }
 
-    /// Returns each clash whose loser an edit has deleted, with that edit. The sides are the versions that it merged.
-    fn ended_clashes(&self, ops: &[OpRef]) -> Vec<(ChangeRef, Clash)> {
+    /// Returns each clash whose loser an edit has deleted. The sides are the versions that it merged.
+    fn ended_clashes(&self, ops: &[OpRef]) -> Vec<Clash> {
         let (scope, index) = (self.scope, self.scope.index);
         let deletions = |group| self.order.ops(group).iter().filter(|op| !index.op(**op).insert).count();
         if self.order.all().all(|group| deletions(group) < 2) {
@@ -117,7 +108,7 @@ impl<R: ReadDoc> Replay<'_, R> {
                         clash.reverse();
                     }
                     if is_deleted(&clash.insertions[1]) {
-                        ended.push((edit, clash));
+                        ended.push(clash);
                     }
                 }
             }
@@ -161,7 +152,7 @@ impl<R: ReadDoc> Replay<'_, R> {
             sides.iter().all(|side| deletions(*group).any(|op| self.side_has_seen(side, op)))
                 && !deletions(*group).any(|op| sides.iter().all(|side| self.side_has_seen(side, op)))
         };
-        if !gap.iter().any(both_deleted) {
+        if !gap.iter().any(both_deleted) || self.has_whole_lines(sides, gap) {
             return None;
         }
         let added = self.additions(sides, gap);

@@ -36,6 +36,27 @@ impl Placed<'_> {
     fn is_intact(&self) -> bool {
         !self.has_missing && self.gap.as_ref().is_some_and(|gap| gap.len() == self.removed.len())
     }
+
+    /// Returns true if no other write has touched its lines of a text. Adjacent lines may have changed.
+    fn has_same_lines(&self, text: &Elements<'_>) -> Result<bool, Crashed> {
+        let Some(start) = self.anchor.filter(|_| !self.has_missing) else { return Ok(false) };
+        let range = start..start + self.removed.len();
+        if !self.removed.iter().copied().eq(range.clone()) {
+            return Ok(false);
+        }
+        let inserted = self.hunk.text().unwrap_or_default();
+        let lines = text.partial_lines(range.clone(), inserted)?;
+        if self.is_intact() {
+            return Ok(self.hunk.lines.is_none_or(|digest| lines == Some(digest)));
+        }
+        // New lines must not meet others at the same place.
+        let has_room =
+            !inserted.contains('\n') || (self.gap.is_none() && text.is_rewritten_line(range.end)?);
+        Ok(lines.is_none()
+            && self.hunk.lines.is_none()
+            && has_room
+            && (!range.is_empty() || inserted.ends_with('\n')))
+    }
 }
 
 impl<'a> Locator<'a> {
@@ -114,7 +135,9 @@ impl<'a> Locator<'a> {
             BTreeSet::from_iter(placed.iter().flat_map(|placed| &placed.lost).filter_map(|seen| seen.value));
         let (mut removed, mut inserted) = (BTreeSet::new(), BTreeMap::<usize, Vec<&Json>>::new());
         for placed in placed {
-            if self.applies(&found.pointer, &elements, &placed, &lost)? {
+            if matches!(self.rule, Rule::Digests) && self.is_disputed(&elements, &placed, hunks)? {
+                self.clash(&found.pointer);
+            } else if self.applies(&found.pointer, &elements, &placed, &lost)? {
                 let position = placed.anchor.unwrap_or(placed.hunk.position.min(elements.len()));
                 inserted
                     .entry(position)
@@ -131,6 +154,14 @@ impl<'a> Locator<'a> {
         );
         splices.extend(runs.map(|run| (run[0]..run[0] + run.len(), &empty)));
         splices.sort_by_key(|(range, _)| range.start);
+        // A line and its replacement are written together.
+        splices.dedup_by(|(removed, _), (range, _)| {
+            let replaces = is_text && range.start == removed.start && removed.end > removed.start;
+            if replaces {
+                range.end = removed.end;
+            }
+            replaces
+        });
         for (range, value) in splices.into_iter().rev() {
             self.steps.push(Step::Splice { pointer: found.pointer.clone(), range, inserted: value.clone() });
         }
@@ -179,6 +210,40 @@ impl<'a> Locator<'a> {
         Ok(placed)
     }
 
+    /// Returns true if a direct merge may list the hunk because of its neighbours: a splice in a rewritten line, or an
+    /// insertion inside a run of a list that the other side removed or reordered.
+    fn is_disputed(
+        &self,
+        elements: &Elements<'_>,
+        placed: &Placed<'_>,
+        hunks: &[Hunk],
+    ) -> Result<bool, Crashed> {
+        let scope = self.present.scope;
+        let Placed { hunk, gap, removed, anchor, .. } = placed;
+        let lacks_neighbour = gap.is_none() && hunk.removed.is_empty();
+        if elements.is_text() {
+            let mut near = anchor.iter().flat_map(|at| at.saturating_sub(1)..elements.len().min(at + 1));
+            return Ok(self.edit.intent == Intent::Explicit
+                && lacks_neighbour
+                && near.any(|at| scope.is_in_whole_line(elements.insertions[at][0])));
+        }
+        if self.edit.intent != Intent::Set || placed.is_intact() {
+            return Ok(false);
+        }
+        if let Some((previous, next)) =
+            hunk.previous.first().zip(hunk.next.as_ref()).filter(|_| lacks_neighbour)
+        {
+            let is_new = |ops: &Vec<_>| scope.is_declarative(ops[0]) && !scope.is_initial(ops[0]);
+            return Ok(elements.find_first(previous)?.or(elements.find_first(next)?).is_none()
+                || elements.insertions.iter().any(is_new));
+        }
+        let inserted =
+            BTreeSet::from_iter(hunks.iter().flat_map(Hunk::items).map(|item| Some(value_digest(item))));
+        let moves = hunk.seen.iter().any(|seen| inserted.contains(&seen.value));
+        Ok(!placed.has_missing
+            && ((moves && gap.is_some()) || removed.windows(2).any(|pair| pair[0] + 1 != pair[1])))
+    }
+
     /// Returns true if a hunk is to be written, and records its clashes. `lost` holds the digests of the elements that
     /// the edit cannot remove, and so must not insert elsewhere.
     fn applies(
@@ -196,9 +261,13 @@ impl<'a> Locator<'a> {
         if self.overwrites() {
             return Ok(true);
         }
+        if is_undo && elements.is_text() && !placed.is_intact() && self.breaks_line(elements, placed)? {
+            self.clash(pointer);
+            return Ok(false);
+        }
         placed.changed.iter().for_each(|at| self.clash(&pointer.child(at.to_string())));
         let clashes = if elements.is_text() && is_declarative {
-            !placed.is_intact()
+            !placed.has_same_lines(elements)?
         } else if hunk.inserts() {
             placed.has_missing
                 || (placed.anchor.is_none() && (elements.is_text() || !is_undo))
@@ -212,6 +281,18 @@ impl<'a> Locator<'a> {
             self.clash(pointer);
         }
         Ok(!hunk.inserts() || (!clashes && placed.changed.is_empty()))
+    }
+
+    /// Returns true if the hunk would remove a declared line's newline, but leave what a later write put in that line.
+    fn breaks_line(&self, text: &Elements<'_>, placed: &Placed<'_>) -> Result<bool, Crashed> {
+        for run in placed.removed.chunk_by(|one, next| one + 1 == *next) {
+            if self.present.scope.intent(text.insertions[run[0]][0]) != Intent::Explicit
+                && text.has_newline_without_its_line(run[0]..run[0] + run.len())?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns true if a declarative write has given the hunk's gap the contents that the hunk would.
