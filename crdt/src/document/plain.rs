@@ -15,6 +15,7 @@ use automerge::legacy::{ObjectId, OpId};
 
 use super::annotation::is_always;
 use super::capacity::Capacity;
+use super::conflicts::DeletionConflict;
 use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
 use super::json::Json;
@@ -128,7 +129,7 @@ impl PlainDocument {
     }
 
     fn change(&mut self, commit: Commit<'_>, edit: &Edit, deletion: Deletion) -> Option<Edited> {
-        if self.index.heads_count() > MERGED_HEADS_MAX {
+        if self.index.heads_count() > MERGED_HEADS_MAX || DeletionConflict::needs_tagged_write(&self.index) {
             return None;
         }
         // Counting at an old field of a deleted document takes two changes.

@@ -128,6 +128,16 @@ fn ordinary_writes_stay_on_the_fast_path() {
 }
 
 #[test]
+fn both_paths_keep_a_conflict_with_a_deletion_open() {
+    let mut twins = Twins::default();
+    twins.edit(0, &put(r#"{"a": 0}"#)).expect("both agree");
+    let mut before = twins.whole.clone();
+    twins.edit(0, &put(r#"{"a": 1}"#)).expect("both agree");
+    twins.receive_concurrent(&mut before, ACTORS, &Edit::Remove);
+    twins.edit(0, &Edit::Unset { pointer: "/a".parse().expect("a pointer") }).expect("both agree");
+}
+
+#[test]
 fn the_fast_path_declines_at_the_size_limit() {
     let capacity = Capacity { ops: 2, ..Capacity::new() };
     let mut plain = PlainDocument { capacity, ..PlainDocument::new() };
