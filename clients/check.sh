@@ -16,6 +16,9 @@ check_python() {
     "$scratch/venv/bin/pip" --quiet wheel --wheel-dir "$scratch" clients/python
     "$scratch/venv/bin/pip" --quiet install --no-index "$scratch"/starling_client-*.whl
     PYTHONPATH=tools "$scratch/venv/bin/python" -B -m unittest discover --start-directory clients/python/tests
+    "$scratch/venv/bin/pip" --quiet install pytest==8.4.2
+    "$TEST_BINARY" lab run examples/python/partition.toml --strict -- \
+        "$scratch/venv/bin/python" -B -m pytest -p no:cacheprovider examples/python/test_partition.py
 }
 
 check_javascript() {

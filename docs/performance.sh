@@ -3,7 +3,7 @@
 #
 #     docs/performance.sh [SECTION...]
 #
-# The sections are: fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator.
+# The sections are: fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator calibration.
 # Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
 # STARLING_OLD names a build of an earlier release, which the sections writes, scale and sites then run too.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
@@ -11,7 +11,7 @@
 set -uo pipefail
 old=()
 [[ -z ${STARLING_OLD:-} ]] || old=(--old "$(realpath "$STARLING_OLD")")
-(($#)) || set -- fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator
+(($#)) || set -- fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator calibration
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -74,6 +74,7 @@ for section in "$@"; do
     memory) run tools/bench/scale.py "$new" churn 1000000 ;;
     histories) run python3 tools/bench/aging.py "$new" status 1000 1000000 ;;
     revocation) run python3 tools/bench/revocation.py "$new" ;;
+    calibration) run python3 tools/bench/calibration.py "$new" ;;
     simulator)
         run "$new" sim run simulations/figures/two-hundred-shops.toml
         run "$new" sim run simulations/figures/thousand-shops.toml

@@ -40,7 +40,7 @@ simulate() { # TURN [FLAG...] FILE...
     local turn=$out/$1
     shift
     rm -rf "$turn" && mkdir "$turn"
-    timeout "$call_seconds_max" "$sim" run --out "$turn" "$@" >"$turn/summary" 2>&1
+    timeout "$call_seconds_max" "$sim" run --strict --out "$turn" "$@" >"$turn/summary" 2>&1
     echo $? >"$turn/code"
     # Members of the whole run are indented by two; there is one line of each for every run.
     grep -hsE '^  "(scenario|seed|trace_hash|verdict)": ' "$turn"/*.json >"$turn/ends"

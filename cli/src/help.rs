@@ -133,6 +133,7 @@ const EXAMPLES: &[&str] = &[
     "space leave shops --dry-run",
     "splice notes /body 0 0 Hello",
     "status --all",
+    "status --check",
     "sync config/ --to /etc/app/conf.d --exec 'systemctl reload app'",
     "sync svc/web/ --template web.j2 --to /etc/nginx/web.conf --exec 'nginx -s reload'",
     "sync sales/ --to sales.db --sqlite --index /sku",

@@ -35,8 +35,10 @@ pub enum Command {
     Shrink(ShrinkArgs),
     /// Runs a scenario on real processes.
     Processes(ProcessesArgs),
-    /// `run` with `--set`.
+    /// `run` with `--set` or `--strict`.
     Sweep(SweepArgs),
+    /// `lint --strict` of these scenarios.
+    StrictLint(Vec<PathBuf>),
 }
 
 /// [`Command`] as clap derives it, without the options that [`RunArgs`] has no field for.
@@ -56,6 +58,9 @@ impl Subcommand for Command {
         let command = Derived::augment_subcommands(command);
         command.mut_subcommands(|below| match (below.get_name(), below.get_about().cloned()) {
             ("run", Some(about)) => sweep::Options::augment_args(below).about(about),
+            ("lint", _) => {
+                below.arg(clap::arg!(--strict "Fail on warnings too, such as a fault that is cut short"))
+            }
             _ => below,
         })
     }
@@ -72,12 +77,23 @@ impl Subcommand for Command {
 impl FromArgMatches for Command {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let options = matches.subcommand_matches("run").map(sweep::Options::from_arg_matches).transpose()?;
-        Ok(match (Derived::from_arg_matches(matches)?, options.filter(|options| !options.set.is_empty())) {
-            (Derived::Base(SimCommand::Run(run)), Some(options)) => Self::Sweep(SweepArgs { run, options }),
-            (Derived::Base(command), _) => Self::Base(command),
-            (Derived::Shrink(args), _) => Self::Shrink(args),
-            (Derived::Processes(args), _) => Self::Processes(args),
-        })
+        let is_strict = matches.subcommand_matches("lint").is_some_and(|lint| lint.get_flag("strict"));
+        Ok(
+            match (
+                Derived::from_arg_matches(matches)?,
+                options.filter(|options| options.strict || !options.set.is_empty()),
+            ) {
+                (Derived::Base(SimCommand::Run(run)), Some(options)) => {
+                    Self::Sweep(SweepArgs { run, options })
+                }
+                (Derived::Base(SimCommand::Lint { scenarios, schema: false }), _) if is_strict => {
+                    Self::StrictLint(scenarios)
+                }
+                (Derived::Base(command), _) => Self::Base(command),
+                (Derived::Shrink(args), _) => Self::Shrink(args),
+                (Derived::Processes(args), _) => Self::Processes(args),
+            },
+        )
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -95,6 +111,7 @@ impl Command {
             Self::Base(command) => execute(command, console),
             Self::Processes(args) => processes::run(args, console),
             Self::Shrink(args) => shrink::shrink(args, console),
+            Self::StrictLint(scenarios) => lint::lint(scenarios, CHECK_FAILED, console),
             Self::Sweep(args) => sweep::run(args, console),
         }
     }
@@ -204,12 +221,14 @@ const CHECK_FAILED: u8 = 8;
 /// If output cannot be written.
 pub fn execute(command: &SimCommand, console: &mut Console<'_>) -> io::Result<u8> {
     match command {
-        SimCommand::Run(args) => run::run(args, console),
+        SimCommand::Run(args) => {
+            sweep::run(&SweepArgs { run: args.clone(), options: sweep::Options::default() }, console)
+        }
         SimCommand::Lint { schema: true, .. } => {
             writeln!(console.out, "{:#}", crate::scenario::schema::schema())?;
             Ok(HELD)
         }
-        SimCommand::Lint { scenarios, .. } => lint::lint(scenarios, console),
+        SimCommand::Lint { scenarios, .. } => lint::lint(scenarios, HELD, console),
         SimCommand::List => lint::list(console),
         SimCommand::New { file, from } => lint::new(file, from.as_deref(), console),
         SimCommand::Replay { run } => stored::replay(run, console),

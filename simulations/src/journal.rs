@@ -1,30 +1,30 @@
 //! Follows the user's documents through a run, in virtual time or on real processes: plans the scenario's own writes,
 //! checks its assertions, and records what happened to the data.
 
+mod writes;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use serde_json::Value;
 use starling_api::filter::Filter;
 
+use self::writes::Tallies;
+pub(crate) use self::writes::{OwnWrite, plan, write_deadline};
+use crate::record::coverage::Coverage;
 use crate::record::data::{
     Checked, Conflict, Data, Failure, Final, FullRecord, Stale, Step, Timeline, cut, display,
 };
 use crate::record::{RunRecord, Verdict, Violation};
 use crate::runner::expected::at_most;
-use crate::runner::faults::some_of;
 use crate::runner::summarise::not_as_expected;
 use crate::scenario::Scenario;
-use crate::scenario::application::{Assertion, Operation, When};
+use crate::scenario::application::{Assertion, When};
 use crate::scenario::extensions::Extensions;
-use crate::world::chance::{Chance, Purpose};
 use crate::world::founding::document_name;
 use crate::world::queue::Time;
 
 /// The start of the name of an assertion's violation.
 pub(crate) const ASSERTION: &str = "assertion ";
-/// The key of the random stream that samples the nodes of a write.
-const STREAM: u64 = 1 << 43;
 /// Most final documents, and most conflicts, that a record lists.
 const LISTED_MAX: usize = 100;
 /// Most writes that a failed assertion lists.
@@ -35,45 +35,11 @@ const TIMELINE_NODES_MAX: usize = 24;
 const TIMELINE_VALUES_MAX: usize = 2_000;
 const VALUES_MAX: usize = 200_000;
 
-/// One of the scenario's own writes.
-#[derive(Clone)]
-pub(crate) struct OwnWrite {
-    pub(crate) at: Time,
-    pub(crate) node: usize,
-    pub(crate) operation: Rc<Operation>,
-    /// The number of its `[[write]]` table, from 1.
-    table: u64,
-}
-
-/// The scenario's own writes, in time order.
-pub(crate) fn plan(scenario: &Scenario, extensions: &Extensions, seed: u64) -> Vec<OwnWrite> {
-    let (nodes, mut all) = (scenario.nodes(), Vec::new());
-    for (index, write) in (0..).zip(&extensions.application.writes) {
-        let (candidates, mut draws) =
-            (write.on.candidates(scenario), Chance::new(seed).stream(Purpose::Workload, STREAM, index));
-        // Lint has refused the operations that do not parse.
-        let on_node = |node: &usize| Some((*node, Rc::new(write.on_node(&nodes[*node]).ok()?)));
-        let operations = BTreeMap::from_iter(candidates.iter().filter_map(on_node));
-        for at in write.times(scenario.duration) {
-            let mut chosen = Vec::from_iter(operations.keys().copied());
-            some_of(&mut chosen, &write.on, &mut draws);
-            all.extend(chosen.into_iter().map(|node| OwnWrite {
-                at,
-                node,
-                operation: Rc::clone(&operations[&node]),
-                table: index + 1,
-            }));
-        }
-    }
-    all.sort_by_key(|write| write.at);
-    all
-}
-
-/// A document as one node shows it.
+/// A document or an expiring entry, as one node shows it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Version {
     pub(crate) name: String,
-    /// In hex.
+    /// In hex. An entry has none.
     pub(crate) heads: Vec<String>,
     /// `None` if it is absent or deleted.
     pub(crate) value: Option<Value>,
@@ -83,17 +49,11 @@ struct Check {
     assertion: Assertion,
     filter: Filter,
     checks: u64,
+    /// The names under its prefix that it has met.
+    documents: BTreeSet<String>,
+    entries: BTreeSet<String>,
     /// The first failure: its time and node, and what that showed.
     failure: Option<(Time, usize, Version)>,
-}
-
-/// What became of the writes of one `[[write]]` table.
-#[derive(Default)]
-struct Tally {
-    /// The result of its `if` for at least one write, if it has one.
-    has_matched: Option<bool>,
-    is_accepted: bool,
-    first_refusal: Option<String>,
 }
 
 #[derive(Default)]
@@ -108,7 +68,7 @@ pub(crate) struct Journal {
     values: usize,
     /// The acknowledged writes of each document, with their heads.
     written: BTreeMap<String, Vec<(Step, Vec<String>)>>,
-    tables: BTreeMap<u64, Tally>,
+    tables: Tallies,
     /// The number of final documents that changed. They are listed first.
     changed_listed: usize,
     /// The heads of all of the scenario's writes.
@@ -119,10 +79,17 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub(crate) fn new(scenario: &Scenario, extensions: &Extensions) -> Self {
+    pub(crate) fn new(scenario: &Scenario, extensions: &Extensions, writes: &[OwnWrite]) -> Self {
         let check = |assertion: &Assertion| {
             let filter = Filter::parse(&assertion.holds).ok()?;
-            Some(Check { assertion: assertion.clone(), filter, checks: 0, failure: None })
+            Some(Check {
+                assertion: assertion.clone(),
+                filter,
+                checks: 0,
+                documents: BTreeSet::new(),
+                entries: BTreeSet::new(),
+                failure: None,
+            })
         };
         let is_own = !extensions.application.is_empty();
         Self {
@@ -130,6 +97,7 @@ impl Journal {
             conflicts_max: extensions.expect.conflicts_max,
             unused: (is_own && scenario.workload.rate == 0.0).then(|| document_name(0).as_str().to_owned()),
             stride: scenario.nodes().len().div_ceil(TIMELINE_NODES_MAX).max(1),
+            tables: Tallies::new(extensions, writes),
             data: Data { is_own, ..Data::default() },
             ..Self::default()
         }
@@ -144,35 +112,48 @@ impl Journal {
         self.checks.iter().any(|check| name.starts_with(&check.assertion.prefix))
     }
 
+    /// Records that a write's turn has come.
+    pub(crate) fn begin(&mut self, write: &OwnWrite, now: Time) {
+        self.tables.begin(write, now);
+    }
+
     /// Returns true if a write's `if` allows it on a node that shows `value`.
-    pub(crate) fn allows(
-        &mut self,
-        OwnWrite { operation, table, .. }: &OwnWrite,
-        value: Option<&Value>,
-    ) -> bool {
+    pub(crate) fn allows(&mut self, write: &OwnWrite, value: Option<&Value>) -> bool {
+        let operation = &write.operation;
         let Some(condition) = &operation.condition else { return true };
         let (name, value) = (operation.document.as_str(), value.unwrap_or(&Value::Null));
         let result = Filter::parse(condition).and_then(|filter| filter.matches(name, value));
         let is_allowed = result.map_err(|problem| self.errors.insert(problem.detail)).unwrap_or(false);
-        self.data.skipped_writes += u64::from(!is_allowed);
-        *self.tables.entry(*table).or_default().has_matched.get_or_insert(false) |= is_allowed;
+        if !is_allowed {
+            self.data.skipped_writes += 1;
+            self.tables.answered(write).counts.unmatched += 1;
+        }
         is_allowed
     }
 
-    /// Records a write that succeeded, whether or not it changed its document.
-    pub(crate) fn accepted(&mut self, write: &OwnWrite) {
-        self.tables.entry(write.table).or_default().is_accepted = true;
+    /// Records a write that succeeded without changing its document.
+    pub(crate) fn unchanged(&mut self, write: &OwnWrite) {
+        self.tables.answered(write).counts.unchanged += 1;
     }
 
-    pub(crate) fn acknowledged(&mut self, at: Time, write: &OwnWrite, heads: Vec<String>) {
-        let step = Step { at_us: at, node: write.node as u32, text: describe(&write.operation.line) };
+    /// Records a write that changed its document, or put an entry.
+    pub(crate) fn made(&mut self, at: Time, write: &OwnWrite, heads: Vec<String>) {
+        self.tables.answered(write).counts.made += 1;
+        // An entry has no history, so its writes are told apart by time. It is shown before the reply arrives.
+        let at_us = if heads.is_empty() { write.at } else { at };
+        let step = Step { at_us, node: write.node as u32, text: describe(&write.operation.line) };
         self.own_heads.extend(heads.iter().cloned());
         self.written.entry(write.operation.document.as_str().to_owned()).or_default().push((step, heads));
     }
 
+    pub(crate) fn confirmed(&mut self, write: &OwnWrite) {
+        self.tables.confirmed(write);
+    }
+
     /// The documents that have failed an assertion.
     pub(crate) fn failed_documents(&self) -> BTreeSet<String> {
-        self.checks.iter().filter_map(|check| Some(check.failure.as_ref()?.2.name.clone())).collect()
+        let failed = self.checks.iter().filter_map(|check| Some(&check.failure.as_ref()?.2));
+        failed.filter(|version| !version.heads.is_empty()).map(|version| version.name.clone()).collect()
     }
 
     /// Adds a change to the document's writes, unless it is one of the scenario's.
@@ -186,7 +167,8 @@ impl Journal {
 
     pub(crate) fn refused(&mut self, write: &OwnWrite, why: &str) {
         let (name, what) = (write.operation.document.as_str(), describe(&write.operation.line));
-        let tally = self.tables.entry(write.table).or_default();
+        let tally = self.tables.answered(write);
+        tally.counts.refused += 1;
         let refusal = tally.first_refusal.get_or_insert_with(|| format!("{what} in {name}: {why}"));
         self.data.first_refusal.get_or_insert_with(|| refusal.clone());
     }
@@ -227,6 +209,11 @@ impl Journal {
             if check.assertion.when != when || !version.name.starts_with(&check.assertion.prefix) {
                 continue;
             }
+            let is_entry = version.heads.is_empty();
+            if is_entry { &mut check.entries } else { &mut check.documents }.insert(version.name.clone());
+            if is_entry && !check.assertion.entries {
+                continue;
+            }
             check.checks += 1;
             match check.filter.matches(&version.name, value) {
                 Ok(false) if check.failure.is_none() => check.failure = Some((at, node, version.clone())),
@@ -263,10 +250,11 @@ impl Journal {
     pub(crate) fn finish(
         mut self,
         mut record: RunRecord,
+        mut coverage: Coverage,
         dependencies: impl Fn(&str, &str) -> Vec<String>,
     ) -> FullRecord {
         let mut violations = Vec::new();
-        for Check { assertion, checks, failure, .. } in std::mem::take(&mut self.checks) {
+        for Check { assertion, checks, documents, entries, failure, .. } in std::mem::take(&mut self.checks) {
             let Assertion { name, holds, .. } = assertion;
             let failure = failure.map(|(at, node, version)| self.failure(at, node, &version, &dependencies));
             violations.extend(failure.iter().map(|failure| Violation {
@@ -277,9 +265,25 @@ impl Journal {
                 words: format!("the value {} does not match {holds}", failure.value),
                 ..Violation::default()
             }));
-            self.errors
-                .extend((checks == 0).then(|| format!("the assertion {name:?} found no document to check")));
-            self.data.assertions.push(Checked { name, holds, checks, failure });
+            let met = entries.len() as u64;
+            let entries = if assertion.entries { met } else { 0 };
+            if checks == 0 && !assertion.optional {
+                let advice =
+                    if met > 0 { "add entries = true" } else { "correct its \"prefix\" or \"when\"" };
+                self.errors.insert(format!(
+                    "the assertion {name:?} found no document to check: {advice}, or set optional = true"
+                ));
+            }
+            let documents = documents.len() as u64;
+            self.data.assertions.push(Checked {
+                name,
+                holds,
+                checks,
+                documents,
+                entries,
+                entries_skipped: met - entries,
+                failure,
+            });
         }
         violations.sort_by_key(|violation| violation.at_us);
         record.violations.splice(0..0, violations);
@@ -290,13 +294,14 @@ impl Journal {
                 .extend((!judged.held).then(|| not_as_expected(&judged, record.timings.virtual_us)));
             record.expectations.push(judged);
         }
-        for (table, tally) in &self.tables {
-            let refusal = tally.first_refusal.as_ref().filter(|_| !tally.is_accepted);
-            self.errors.extend(
-                refusal.map(|refusal| format!("every write of [[write]] {table} was refused: {refusal}")),
-            );
-            self.data.never_matched.extend((tally.has_matched == Some(false)).then_some(table));
-        }
+        let gaps = self.tables.gaps();
+        self.errors.extend(gaps.undecided);
+        coverage.warnings.extend(gaps.warnings);
+        coverage.writes = self.tables.counts();
+        let unmatched = (1..)
+            .zip(&coverage.writes)
+            .filter(|(_, it)| it.unmatched > 0 && it.unmatched + it.missed == it.planned);
+        self.data.never_matched = unmatched.map(|(table, _)| table).collect();
         (self.data.timeline, self.data.stale) = (self.timeline(), Stale::of(&record));
         record.undecided.extend(self.errors);
         if !record.violations.is_empty() {
@@ -304,7 +309,7 @@ impl Journal {
         } else if !record.undecided.is_empty() {
             record.verdict = Verdict::Undecided;
         }
-        FullRecord { data: Some(self.data), ..record.into() }
+        FullRecord { data: Some(self.data), coverage: Some(coverage), ..record.into() }
     }
 
     fn failure(
@@ -322,7 +327,9 @@ impl Journal {
             }
         }
         let had = self.written.get(name).into_iter().flatten();
-        let had = had.filter(|(_, heads)| heads.iter().all(|head| past.contains(head)));
+        let had = had.filter(|(step, heads)| {
+            (!heads.is_empty() || step.at_us <= at) && heads.iter().all(|head| past.contains(head))
+        });
         let mut writes = Vec::from_iter(had.map(|(step, _)| step.clone()));
         let writes_total = writes.len() as u64;
         writes.drain(..writes.len().saturating_sub(WRITES_LISTED_MAX));

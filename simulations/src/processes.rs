@@ -12,8 +12,10 @@ mod driver;
 mod fleet;
 mod judge;
 pub(crate) mod lab;
+mod played;
 mod proxy;
 mod sandbox;
+mod scripted;
 mod sockets;
 pub(crate) mod support;
 mod timeline;
@@ -31,6 +33,7 @@ use self::driver::Driver;
 use self::fleet::Fleet;
 use self::sandbox::Sandbox;
 use crate::record::RunRecord;
+use crate::record::coverage::Coverage;
 use crate::record::data::FullRecord;
 use crate::scenario::Loaded;
 use crate::world::queue::Time;
@@ -102,8 +105,9 @@ pub(crate) fn run(
         let contents = Contents::read(fleet.serving()).await?;
         let Recorded { journal, counts, acknowledged } = application.finish(&contents).await?;
         observed.add_writes(counts, acknowledged);
-        let record = judge::record(scenario, simulated, observed, &contents);
-        Ok(journal.finish(record, |document, change| contents.dependencies(document, change)))
+        let coverage = Coverage::new(scenario, &extensions, observed.played.finish(scenario.end().0));
+        let record = judge::record(scenario, &extensions, simulated, observed, &contents);
+        Ok(journal.finish(record, coverage, |document, change| contents.dependencies(document, change)))
     })
 }
 

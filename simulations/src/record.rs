@@ -5,6 +5,7 @@
 //! omitted optional field has no value. Nodes are identified by their index in [`RunRecord::nodes`], and faults by
 //! their index in [`RunRecord::faults`].
 
+pub(crate) mod coverage;
 mod curves;
 pub(crate) mod data;
 mod missed;

@@ -3,6 +3,7 @@
 //! `words` builds sentences and `figures` formats numbers. `terminal` prints the summary, and `page` renders a
 //! self-contained HTML file. `junit`, `stored` and `trace` are machine-readable.
 
+pub(crate) mod coverage;
 pub(crate) mod data;
 pub mod explain;
 #[doc(alias = "formatting")]

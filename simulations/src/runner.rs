@@ -27,6 +27,7 @@ mod retention;
 mod revocations;
 mod run;
 mod sample;
+mod scripted;
 mod settle;
 mod sides;
 mod signed;
@@ -125,7 +126,7 @@ impl<'a> Stage<'a> {
 
     /// Runs one seed, and repeats it with less going wrong to find the cause of each violation.
     pub(crate) fn run_and_blame(&self, seed: u64, log: Option<EventLog>) -> Result<FullRecord, RunError> {
-        let faults = faults::plan(self.scenario, seed);
+        let faults = faults::plan_with(self.scenario, &self.extensions, seed);
         let mut record = self.execute(seed, faults.clone(), log)?;
         blame::verify(&mut record, |suspect| {
             // The fault keeps its index, so the others make the same random choices.
@@ -141,16 +142,17 @@ impl<'a> Stage<'a> {
     }
 
     pub(crate) fn run_full(&self, seed: u64, turns: Turns) -> Result<FullRecord, RunError> {
-        let FullRecord { mut record, data, effects } = self.run_and_blame(seed, None)?;
+        let mut full = self.run_and_blame(seed, None)?;
         if turns == Turns::Twice {
-            record = compared(record, &self.run_once(seed)?);
+            full.record = compared(full.record, &self.run_once(seed)?);
         }
-        Ok(FullRecord { record, data, effects })
+        Ok(full)
     }
 
     /// Runs one seed without the extra runs that establish which fault caused a violation.
     pub(crate) fn run_once(&self, seed: u64) -> Result<RunRecord, RunError> {
-        self.execute(seed, faults::plan(self.scenario, seed), None).map(|full| full.record)
+        self.execute(seed, faults::plan_with(self.scenario, &self.extensions, seed), None)
+            .map(|full| full.record)
     }
 
     fn execute(

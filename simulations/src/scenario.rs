@@ -5,6 +5,7 @@
 //! as revocations and further spaces, are kept beside it in [`Loaded`].
 
 pub(crate) mod application;
+pub(crate) mod clipping;
 pub(crate) mod drill;
 pub(crate) mod extensions;
 mod format;

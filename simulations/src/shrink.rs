@@ -177,7 +177,9 @@ impl Shrinker {
         let mut file = self.file.as_table()?.clone();
         file.remove("random");
         file.insert("fault".into(), Value::try_from(all).ok()?);
-        Some(file.into())
+        let mut file = file.into();
+        crate::scenario::extensions::copy_fault_keys(&self.file, &mut file);
+        Some(file)
     }
 }
 

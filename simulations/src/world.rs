@@ -33,6 +33,7 @@ pub mod process;
 pub mod queue;
 pub(crate) mod reach;
 mod retention;
+mod retransmission;
 mod step;
 pub mod trace;
 mod traffic;
@@ -109,6 +110,7 @@ pub struct World {
     connections: Connections,
     reach: Reach,
     local: bool,
+    transport: Option<crate::scenario::extensions::Transport>,
     traffic: Traffic,
     trace: Trace,
     tickets: u64,
@@ -148,6 +150,7 @@ impl World {
             connections: Connections::default(),
             reach: Reach::new(fleet, setup.links, setup.link_of),
             local: setup.local,
+            transport: None,
             traffic: Traffic::default(),
             trace: Trace::default(),
             tickets: 0,
@@ -289,10 +292,19 @@ impl World {
 
     /// Submits a request as a local client. Returns its ticket, or `None` if the node is down.
     pub fn submit(&mut self, node: usize, request: LocalRequest) -> Option<u64> {
+        self.submit_event(node, |ticket| Input::Local { ticket, request }.into())
+    }
+
+    /// Like [`World::submit`], for any event that gets a reply.
+    pub(crate) fn submit_event(
+        &mut self,
+        node: usize,
+        event: impl FnOnce(RequestTicket) -> starling_crdt::replica::Event,
+    ) -> Option<u64> {
         self.nodes[node].process.as_ref()?;
         self.tickets += 1;
         let ticket = self.tickets;
-        self.deliver(node, Input::Local { ticket: RequestTicket(ticket), request }, 1);
+        self.deliver(node, event(RequestTicket(ticket)), 1);
         Some(ticket)
     }
 
@@ -304,6 +316,7 @@ impl World {
         self.events += 1;
         match event {
             Event::Agenda(agenda) => return Progress::Agenda(agenda),
+            Event::Retransmit { connection, way, since } => self.retransmit(connection, way, since),
             Event::Wake { node, process } => self.wake(node, process),
             Event::Step { node, process } => self.step_due(node, process),
             Event::Release { node, process, effects } => self.release(node, process, effects),

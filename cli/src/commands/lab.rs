@@ -99,7 +99,7 @@ enum Command {
     Pause(Selection),
     /// Resume paused nodes.
     Resume(Selection),
-    /// Wait until the running nodes have the same changes. Exits with 8 on timeout.
+    /// Wait until the running nodes have the same changes, entries and membership. Exits with 8 on timeout.
     Wait {
         /// How long to wait.
         #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]

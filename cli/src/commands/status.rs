@@ -2,6 +2,7 @@
 //!
 //! A terminal gets the summary in `screen`. This file has the details, for `--verbose` and for pipes.
 
+mod check;
 mod screen;
 
 use std::io;
@@ -43,6 +44,9 @@ pub(crate) struct StatusArgs {
     /// Show keys, addresses, the store and traffic, as in a pipe.
     #[arg(short, long)]
     verbose: bool,
+    /// Print one line for each cause of an outage. Exit with 8 if there is one, and with 7 if the node is stopped.
+    #[arg(long, conflicts_with_all = ["all", "verbose"])]
+    check: bool,
 }
 
 /// A space and its members, for `--all`.
@@ -57,6 +61,9 @@ struct Fleet {
 }
 
 pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> Outcome {
+    if args.check {
+        return check::run(global, out).await;
+    }
     let is_summary = out.is_terminal() && !out.is_json() && !args.verbose;
     let session = match Target::find(global)? {
         Target::Running(session) => session,
@@ -70,7 +77,11 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
             return Ok(Exit::Done);
         }
     };
-    let status = session.client.full_status().await?;
+    let mut status = session.client.full_status().await?;
+    // A node before 0.5.0 lists no hosts if it has one space.
+    if status.hosts.is_empty() && status.status.spaces.iter().any(|space| space.members > 1) {
+        status.hosts = session.client.fleet().await.map(|fleet| fleet.hosts).unwrap_or_default();
+    }
     if is_summary {
         return screen::show(&session.client, &status, args.all, out).await.map(|()| Exit::Done);
     }

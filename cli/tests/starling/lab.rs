@@ -152,6 +152,7 @@ fn the_api_applies_faults_and_writes_and_refuses_bad_requests() {
         ("POST slow", "", r#"{"a":"n","b":"n","delay_ms":18446744073709551615}"#, 400),
         ("POST wait", "", r#"{"timeout_ms":18446744073709551615}"#, 400),
         ("POST write", "", r#"{"node":"n-0","doc":"a"}"#, 400),
+        ("POST write", "", &put.replace(":1", ":123456789012345678901234567890"), 400),
         ("GET document?name=%ff", "", "", 400),
         ("POST cut", "", r#"{"a":"n-0"}"#, 200),
         ("POST write", "", put, 200),
@@ -204,6 +205,40 @@ fn run_makes_the_scenarios_writes_and_checks_its_assertions_with_the_commands_wr
     for node in ["n-0", "n-1"] {
         assert!(failed.contains(&format!("on {node}: increment /n by -1")), "{failed}");
     }
+}
+
+#[test]
+fn run_does_not_pass_without_its_faults_and_checks_entries() {
+    let home = Home::new();
+    let short = SHOP.replace("until = 'healed'", "for = '50s'");
+    let entry = "\n[[write]]\nttl = '1m'\nop = { op = 'put', doc = 'stock/{node}', value = { n = -1 } }";
+    for (scenario, code, words) in [
+        (SHOP.replace("'0s'", "'55s'"), 1, "never began"),
+        (SHOP.replace("'0s'", "'55s', optional = true") + "\nconfirm = 1", 0, "1 of 1 made, 1 confirmed"),
+        (short + "\nconfirm = 1\nconfirm_timeout = '100ms'", 1, "1 of 1 made, 0 confirmed"),
+        (SHOP.replace("holds", "entries = true, holds") + entry, 8, "1 document and 2 expiring entries"),
+    ] {
+        fs::write(home.0.path().join("own.toml"), scenario).expect("a file");
+        let printed = home.lab("run own.toml --strict -- true", code).stderr;
+        assert!(printed.contains(words), "{printed}");
+    }
+}
+
+#[test]
+fn wait_covers_entries_and_membership_and_skips_a_revoked_node() {
+    let home = Home::new();
+    home.lab("up pair.toml", 0);
+    for command in ["put web {} --ttl 10m", r#"put web {"port":1} --ttl 10m"#, "invite"] {
+        home.lab("cut n-0", 0);
+        home.lab(&format!("on n-0 {command}"), 0);
+        home.lab("wait --timeout 100ms", 8);
+        home.lab("heal", 0);
+        home.lab("wait", 0);
+    }
+    home.lab("on n-0 revoke n-1 --yes", 0);
+    let status = home.lab("wait --output json", 0).json();
+    fits("lab", &status);
+    assert_eq!(status["nodes"][1]["revoked"], true);
 }
 
 #[test]

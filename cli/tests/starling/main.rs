@@ -44,6 +44,7 @@ mod monitoring;
 mod names;
 mod nodes;
 mod operating;
+mod outages;
 mod overdue;
 mod past;
 mod refusals;

@@ -279,7 +279,11 @@ impl Core {
             }
             Command::RestoreEntries(saved) => self.entries.restore(step.now, &self.spaces, space, saved),
             Command::FormerMembers => {
-                return self.reporter().former_members(self.now, space).map(Reply::Members).map(Some);
+                return self
+                    .reporter()
+                    .former_members(&step.transaction, self.now, space)
+                    .map(Reply::Members)
+                    .map(Some);
             }
         }
         Ok(Some(Reply::Done))

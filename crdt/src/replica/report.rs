@@ -14,8 +14,11 @@ use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceR
 use super::sync::sessions::Connected;
 use super::sync::sessions::failures::SyncFailures;
 use crate::charter::{InviteState, Label, Member, StatementKind};
+use crate::codec;
 use crate::id::{AuthorKey, Position, SpaceId};
-use crate::presence::{Progress, Reason, Sighting, State};
+use crate::presence::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
+use crate::store::tables::record;
+use crate::store::{StoreRead, Table};
 use crate::time::Moment;
 
 /// Read-only references to the components that status requests describe.
@@ -139,9 +142,20 @@ impl Reporter<'_> {
         Ok(space.charter.nodes().map(|member| self.member_report(now, space, member)).collect())
     }
 
-    pub(super) fn former_members(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
+    pub(super) fn former_members(
+        &self,
+        store: &dyn StoreRead,
+        now: Moment,
+        id: SpaceId,
+    ) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.spaces.require(id)?;
-        Ok(space.charter.former_members().map(|member| self.member_report(now, space, member)).collect())
+        let mut reports = Vec::from_iter(
+            space.charter.former_members().map(|member| self.member_report(now, space, member)),
+        );
+        for report in reports.iter_mut().filter(|report| report.name.is_none()) {
+            report.name = last_name(store, space, report.member.key);
+        }
+        Ok(reports)
     }
 
     pub(super) fn select(&self, now: Moment, id: SpaceId, selection: Selection) -> Result<Selected, Refusal> {
@@ -239,6 +253,13 @@ impl Reporter<'_> {
             announced.or_else(named)
         })
     }
+}
+
+/// The name in a member's stored heartbeat, if that can be read.
+fn last_name(store: &dyn StoreRead, space: &Space, member: AuthorKey) -> Option<String> {
+    let row = store.value(Table::Sightings, &space.index.sighting(member)).ok()??;
+    let bytes = record::<SightingRecord>(&row, "sighting record").ok()?.beacon?;
+    Some(codec::decode::<Beacon>(&bytes, "heartbeat").ok()?.facts.name.as_str().to_owned())
 }
 
 /// Adds the changes that a member has written or sent since its report, so that it is not shown as lacking them.

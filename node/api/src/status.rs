@@ -197,7 +197,7 @@ pub struct FullStatus {
     /// The contents of the store, for each space.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub usage: Vec<Usage>,
-    /// The other members of all spaces, each once and worst first, if this node has several spaces.
+    /// The other members of all spaces, each once and worst first. Before 0.5.0, only with several spaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<Host>,
     /// The spaces whose first sync has not finished.

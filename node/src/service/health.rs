@@ -82,9 +82,7 @@ impl Service {
         answer.growing = growing(&node_snapshot.spaces);
         let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
         answer.usage = node_snapshot.spaces.iter().map(usage).collect();
-        if node_snapshot.spaces.len() > 1 {
-            answer.hosts = fleet::hosts(node_snapshot.spaces.iter());
-        }
+        answer.hosts = fleet::hosts(node_snapshot.spaces.iter());
         Ok(answer)
     }
 

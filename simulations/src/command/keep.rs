@@ -50,7 +50,7 @@ pub(super) fn keep(
     for place in pages {
         let record = &records[place];
         let path = stored::path_of(directory, record, "html");
-        stored::write(&path, &page::page_with(record, record.data.as_ref(), &beside(record, records)))?;
+        stored::write(&path, &page::page_with(record, &beside(record, records)))?;
         kept[place].page = Some(path.to_string_lossy().into_owned());
     }
     if let Some(path) = args.junit {

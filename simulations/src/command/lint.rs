@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{CHECK_FAILED, Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE};
 use crate::report::figures::several;
-use crate::scenario::{self, shipped};
+use crate::scenario::{self, clipping, shipped};
 
 /// The file that `new` writes without `--from`: the first example, under a name of its own.
 fn template() -> String {
@@ -15,10 +15,20 @@ fn template() -> String {
     text.replace(name, "my-first-rehearsal")
 }
 
-pub(super) fn lint(scenarios: &[PathBuf], console: &mut Console<'_>) -> io::Result<u8> {
+/// `on_warning` is the exit code for a valid scenario with a warning.
+pub(super) fn lint(scenarios: &[PathBuf], on_warning: u8, console: &mut Console<'_>) -> io::Result<u8> {
     let (mut code, mut found) = (HELD, Vec::new());
+    let mut warnings = Vec::new();
     for path in scenarios {
-        match scenario::load(path) {
+        let loaded = scenario::load(path);
+        if let Ok(loaded) = &loaded {
+            for words in clipping::warnings(&loaded.scenario, &loaded.extensions().unwrap_or_default()) {
+                writeln!(console.err, "{}: warning: {words}", loaded.label)?;
+                warnings.push(json!({ "file": loaded.label, "words": words }));
+                code = code.max(on_warning);
+            }
+        }
+        match loaded {
             Ok(loaded) if console.format == OutputFormat::Table => {
                 let nodes = several(loaded.scenario.nodes().len() as u64, "node");
                 let faults = several(loaded.scenario.faults.len() as u64, "fault");
@@ -46,7 +56,11 @@ pub(super) fn lint(scenarios: &[PathBuf], console: &mut Console<'_>) -> io::Resu
             json!({ "file": &*place.file, "line": place.line, "column": place.column, "words": complaint.words })
         });
         let complaints: Vec<_> = complaints.collect();
-        writeln!(console.out, "{:#}", json!({ "version": 1, "complaints": complaints }))?;
+        writeln!(
+            console.out,
+            "{:#}",
+            json!({ "version": 1, "complaints": complaints, "warnings": warnings })
+        )?;
     } else {
         for complaint in &found {
             writeln!(console.out, "{complaint}")?;

@@ -58,6 +58,9 @@ pub struct ProcessesArgs {
     /// Repeat the first violated drill at most N times with fewer actions, to shorten its script.
     #[arg(long, value_name = "N", default_value_t = 10)]
     shrink: u32,
+    /// Make a run with a warning undecided, such as one whose fault was cut short.
+    #[arg(long)]
+    strict: bool,
 }
 
 pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result<u8> {
@@ -92,6 +95,10 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
     records.sort_by_key(|record| record.seed);
     for record in &mut records {
         record.replay = replay(args, &loaded, record.seed, program);
+        if args.strict {
+            record.make_strict();
+            record.replay += " --strict";
+        }
     }
     print_effects(&records, console)?;
     let files = Files { out: args.out.as_deref(), report: args.report, junit: args.junit.as_deref() };

@@ -12,9 +12,9 @@ use clap::Args;
 use serde_json::json;
 
 use super::keep::{self, Files, keep};
-use super::{Console, FAILED, NOT_FOUND, OutputFormat, USAGE};
+use super::{Console, FAILED, NOT_FOUND, OutputFormat, SweepArgs, USAGE};
+use crate::record::Verdict;
 use crate::record::data::FullRecord;
-use crate::record::{RunRecord, Verdict};
 use crate::report::terminal::{self, Kept};
 use crate::report::{stored, trace};
 use crate::runner::{RunError, Stage, Turns, in_parallel};
@@ -127,13 +127,6 @@ pub(super) enum BatchError {
     Trace(#[from] io::Error),
 }
 
-pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
-    match prepare(args, console)? {
-        Ok(loaded) => run_loaded(args, &loaded, "", console),
-        Err(code) => Ok(code),
-    }
-}
-
 /// Loads the scenarios. On failure, prints the errors and returns the exit code.
 pub(super) fn prepare(args: &RunArgs, console: &mut Console<'_>) -> io::Result<Result<Vec<Loaded>, u8>> {
     if let Some(defect) = args.plant.as_deref().filter(|defect| !starling_crdt::planted::plant(defect)) {
@@ -162,12 +155,13 @@ pub(super) fn prepare(args: &RunArgs, console: &mut Console<'_>) -> io::Result<R
 
 /// Runs scenarios that `options` may have changed.
 pub(super) fn run_loaded(
-    args: &RunArgs,
+    all: &SweepArgs,
     loaded: &[Loaded],
     options: &str,
     console: &mut Console<'_>,
 ) -> io::Result<u8> {
-    let records = match run_all(args, loaded, options, console) {
+    let args = &all.run;
+    let records = match run_all(all, loaded, options, console) {
         Ok(records) => records,
         Err(why) => return console.fail(FAILED, why),
     };
@@ -218,7 +212,7 @@ fn duplicate_name(loaded: &[Loaded]) -> Option<String> {
 
 /// Runs every scenario.
 fn run_all(
-    args: &RunArgs,
+    SweepArgs { run: args, options: further }: &SweepArgs,
     loaded: &[Loaded],
     options: &str,
     console: &mut Console<'_>,
@@ -237,6 +231,7 @@ fn run_all(
             failing: Some(keep::directory(args.out.as_deref())),
             curves,
             options,
+            strict: further.strict,
         };
         let runs = batch.out(scenario, console);
         records.extend(runs.map_err(|error| format!("{}: {error}", scenario.label))?);
@@ -259,6 +254,7 @@ pub(super) struct Batch<'a> {
     pub curves: bool,
     /// The `--set` options that changed the scenario, for the command that repeats a run.
     pub options: &'a str,
+    pub strict: bool,
 }
 
 impl Batch<'_> {
@@ -287,6 +283,9 @@ impl Batch<'_> {
             }
         };
         let done = |record: &mut FullRecord| {
+            if self.strict {
+                record.make_strict();
+            }
             if record.verdict == Verdict::Held && !self.curves {
                 record.forget_details();
             }
@@ -351,9 +350,11 @@ fn traced(
 }
 
 /// Adds the command that repeats the run, which only the caller knows.
-pub(super) fn complete(record: &mut RunRecord, loaded: &Loaded, options: &str, program: &str) {
+pub(super) fn complete(record: &mut FullRecord, loaded: &Loaded, options: &str, program: &str) {
     let plant = record.planted.as_ref().map_or(String::new(), |defect| format!(" --plant {defect}"));
-    record.replay = format!("{program} run {}{options} --seed {}{plant}", quote(&loaded.label), record.seed);
+    let strict = if record.is_strict() { " --strict" } else { "" };
+    record.replay =
+        format!("{program} run {}{options} --seed {}{plant}{strict}", quote(&loaded.label), record.seed);
 }
 
 /// Prints the runs and the files written for them.
@@ -372,6 +373,7 @@ pub(super) fn show(records: &[FullRecord], kept: &[Kept], console: &mut Console<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::RunRecord;
     use crate::report::terminal::Colour;
 
     /// Runs a short scenario with this traffic limit. Returns the record and its saved copy, if any.
@@ -402,6 +404,7 @@ mod tests {
             failing,
             curves: false,
             options: "",
+            strict: false,
         };
         let run = batch.out(&loaded, &mut console).expect("it runs").remove(0).record;
         let stored = stored::read(&stored::path_of(&directory, &run, "json")).ok();

@@ -31,7 +31,7 @@ pub(super) fn explain(path: &Path, console: &mut Console<'_>) -> io::Result<u8> 
             "version": 1, "verdict": record.verdict, "cause": crate::report::words::cause(&record),
             "violations": record.violations, "missed": record.missed,
             "missed_total": record.missed_total, "waits": crate::report::words::waits(&record), "replay": record.replay,
-            "data": record.data,
+            "data": record.data, "coverage": record.coverage,
         });
         writeln!(console.out, "{explained:#}")?;
     } else {
@@ -46,7 +46,7 @@ pub(super) fn report(path: &Path, out: Option<&Path>, console: &mut Console<'_>)
         Err(code) => return Ok(code),
     };
     let target = out.map_or_else(|| path.with_extension("html"), Path::to_path_buf);
-    match stored::write(&target, &page::page_with(&record, record.data.as_ref(), &[])) {
+    match stored::write(&target, &page::page_with(&record, &[])) {
         Ok(()) => {
             writeln!(console.out, "{}", target.display())?;
             Ok(HELD)
@@ -71,8 +71,16 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
         Err(complaints) => return console.complain(USAGE, &complaints),
     };
     let (seeds, turns) = (&[before.seed], Turns::Once);
-    let batch =
-        run::Batch { seeds, turns, jobs: None, trace: None, failing: None, curves: true, options: "" };
+    let batch = run::Batch {
+        seeds,
+        turns,
+        jobs: None,
+        trace: None,
+        failing: None,
+        curves: true,
+        options: "",
+        strict: before.is_strict(),
+    };
     let mut again = match batch.out(&loaded, console) {
         Ok(records) => records,
         Err(error) => return console.fail(FAILED, error),

@@ -29,7 +29,7 @@ const RUNS_MAX: usize = 100_000;
 const BAR: usize = 30;
 
 /// The options that `run` has beyond [`RunArgs`].
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 #[command(about = None, long_about = None)]
 pub(super) struct Options {
     /// Run with each of these values for a key, such as network.loss=0,0.2 or group.west.count=3,30. Repeat it to run
@@ -39,9 +39,12 @@ pub(super) struct Options {
     /// Write the table of the combinations as CSV.
     #[arg(long, value_name = "FILE", requires = "set", conflicts_with = "trace")]
     csv: Option<PathBuf>,
+    /// Make a run with a warning undecided, such as one whose fault was cut short.
+    #[arg(long)]
+    pub(super) strict: bool,
 }
 
-/// Arguments of `run` with `--set`.
+/// Arguments of `run` with `--set` or `--strict`.
 #[derive(Clone, Debug)]
 pub struct SweepArgs {
     pub(super) run: RunArgs,
@@ -87,27 +90,29 @@ struct Combination {
     options: String,
 }
 
-pub(super) fn run(SweepArgs { run: args, options }: &SweepArgs, console: &mut Console<'_>) -> io::Result<u8> {
-    let [path] = &args.scenarios[..] else {
+pub(super) fn run(all: &SweepArgs, console: &mut Console<'_>) -> io::Result<u8> {
+    let SweepArgs { run: args, options } = all;
+    if args.scenarios.len() != 1 && !options.set.is_empty() {
         return console.fail(USAGE, "--set takes one scenario at a time");
-    };
+    }
     let base = match run::prepare(args, console)? {
+        Ok(loaded) if options.set.is_empty() => return run::run_loaded(all, &loaded, "", console),
         Ok(mut loaded) => loaded.remove(0),
         Err(code) => return Ok(code),
     };
     let combinations = match combine(&base, &options.set) {
         Ok(combinations) => combinations,
-        Err(why) => return console.fail(USAGE, harmless(&format!("{}: {why}", path.display()))),
+        Err(why) => return console.fail(USAGE, harmless(&format!("{}: {why}", args.scenarios[0].display()))),
     };
     match &combinations[..] {
         [one] if options.csv.is_none() => {
-            run::run_loaded(args, std::slice::from_ref(&one.loaded), &one.options, console)
+            run::run_loaded(all, std::slice::from_ref(&one.loaded), &one.options, console)
         }
         _ if args.trace.is_some() => console.fail(USAGE, "--trace needs one value for each --set"),
         _ if combinations.len() * args.seeds(0).len() > RUNS_MAX => {
             console.fail(USAGE, format!("that is more than {RUNS_MAX} runs: use fewer seeds or values"))
         }
-        _ => match run_all(args, &combinations, console) {
+        _ => match run_all(all, &combinations, console) {
             Ok(runs) => show(args, options, (&base, &combinations), &runs, console),
             Err(why) => console.fail(FAILED, why),
         },
@@ -168,7 +173,7 @@ fn place<'a>(file: &'a mut Value, key: &str) -> Result<&'a mut Value, String> {
 
 /// Runs every seed of every combination. Only the worst run of each keeps its time series.
 fn run_all(
-    args: &RunArgs,
+    SweepArgs { run: args, options }: &SweepArgs,
     combinations: &[Combination],
     console: &mut Console<'_>,
 ) -> Result<Vec<Vec<FullRecord>>, String> {
@@ -182,6 +187,9 @@ fn run_all(
     let shared = Mutex::new((&mut *console.err, vec![Vec::<FullRecord>::new(); combinations.len()]));
     let results = in_parallel(&tasks, run::jobs(args.jobs), |&(index, seed)| {
         let mut record = stages[index].run_full(seed, args.turns())?;
+        if options.strict {
+            record.make_strict();
+        }
         run::complete(&mut record, &combinations[index].loaded, &combinations[index].options, program);
         let (err, runs) = &mut *shared.lock().unwrap_or_else(PoisonError::into_inner);
         keep_worst_first(&mut runs[index], record);
@@ -247,6 +255,11 @@ fn show(
         Ok(kept) => kept,
         Err(error) => return console.fail(FAILED, error),
     };
+    for (one, row) in combinations.iter().zip(&rows) {
+        for warning in &row.warnings {
+            writeln!(console.err, "{}", harmless(&format!("warning: with{}: {warning}", one.options)))?;
+        }
+    }
     writeln!(console.err, "\nchart: {}", chart.display())?;
     for (one, kept) in combinations.iter().zip(kept) {
         for file in kept.explain.iter().chain(&kept.page) {

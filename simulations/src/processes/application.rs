@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use starling_api::client::WriteOptions;
-use starling_api::document::BatchLine;
+use starling_api::client::{REQUEST_TIME_MAX, WriteOptions};
 use starling_api::feed::{FeedQuery, Update};
 use starling_api::listing::ListingQuery;
 use starling_api::past::{ChangeItem, HistoryQuery};
@@ -17,8 +16,9 @@ use tokio::time::{sleep, timeout};
 use super::arrivals::Graph;
 use super::fleet::Fleet;
 use super::judge::Acknowledged;
+use super::scripted::Script;
 use super::{Clock, POLL, ProcessError, SPACE};
-use crate::journal::{self, Journal, OwnWrite, Version};
+use crate::journal::{self, Journal, Version};
 use crate::record::Writes;
 use crate::record::data::{Authored, Conflict, display_conflicting};
 use crate::scenario::extensions::Extensions;
@@ -82,15 +82,20 @@ impl Application {
         seed: u64,
         clock: Clock,
     ) -> Self {
-        let recorded = Recorded { journal: Journal::new(scenario, extensions), ..Recorded::default() };
+        let planned = journal::plan(scenario, extensions, seed);
+        let recorded =
+            Recorded { journal: Journal::new(scenario, extensions, &planned), ..Recorded::default() };
         let recorded = Rc::new(RefCell::new(recorded));
         let (mut writers, mut followers, mut writes) =
             (JoinSet::new(), JoinSet::new(), BTreeMap::<_, Vec<_>>::new());
-        for write in journal::plan(scenario, extensions, seed) {
+        for write in planned {
             writes.entry(write.node).or_default().push(write);
         }
         for (node, writes) in writes {
-            writers.spawn_local(write_all(Rc::clone(&recorded), fleet.client(node), writes, clock));
+            let timeout = REQUEST_TIME_MAX + Duration::from_micros(scenario.duration.0);
+            let client = Client::clone(&fleet.client(node)).with_request_time_max(timeout);
+            let script = Script { recorded: Rc::clone(&recorded), client, clock };
+            writers.spawn_local(script.run(writes, journal::write_deadline(scenario)));
         }
         for node in (0..fleet.size()).filter(|_| !extensions.application.is_empty()) {
             followers.spawn_local(follow(Rc::clone(&recorded), fleet.client(node), node, clock));
@@ -114,7 +119,11 @@ impl Application {
         tokio::join!(self.writers.shutdown(), self.followers.shutdown());
         let (mut recorded, now) = (self.recorded.take(), self.clock.now());
         for (node, versions) in versions.iter().filter(|_| recorded.journal.is_own()).collect::<Vec<_>>() {
-            versions.iter().for_each(|version| recorded.journal.shown_last(now, *node, version));
+            let entries = entries(&contents.clients[node]).await?;
+            versions
+                .iter()
+                .chain(&entries)
+                .for_each(|version| recorded.journal.shown_last(now, *node, version));
         }
         let Some((client, versions)) = contents.client().zip(versions.values().next()) else {
             return Ok(recorded);
@@ -136,51 +145,11 @@ impl Application {
     }
 }
 
-/// Makes one node's writes, one after the other.
-async fn write_all(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, writes: Vec<OwnWrite>, clock: Clock) {
-    for write in writes {
-        clock.sleep_until(write.at).await;
-        let name = write.operation.document.as_str();
-        if write.operation.condition.is_some() {
-            let value = match client.document(SPACE, name).await {
-                Ok(document) => Some(document.value),
-                Err(ClientError::Refused(_)) => None,
-                Err(_) => {
-                    recorded.borrow_mut().counts.asked += 1;
-                    continue;
-                }
-            };
-            if !recorded.borrow_mut().journal.allows(&write, value.as_ref()) {
-                continue;
-            }
-        }
-        recorded.borrow_mut().counts.asked += 1;
-        let Ok(line) = serde_json::from_str::<BatchLine>(&write.operation.line) else { continue };
-        let mut outcome = None;
-        // A node that is down gives no result, and the write counts as unanswered.
-        client.batch_all(SPACE, [line], |result| outcome = Some(result.outcome)).await.ok();
-        let (recorded, at) = (&mut *recorded.borrow_mut(), clock.now());
-        match outcome {
-            Some(Ok(heads)) => {
-                recorded.counts.acknowledged += 1;
-                recorded.journal.accepted(&write);
-                recorded.journal.acknowledged(at, &write, heads.hashes().to_vec());
-                let (node, document, heads) = (write.node, name.to_owned(), heads.into());
-                recorded.acknowledged.push(Acknowledged { node, at, document, heads });
-            }
-            Some(Err(problem)) => {
-                recorded.counts.refused += 1;
-                recorded.journal.refused(&write, &problem.detail);
-            }
-            None => {}
-        }
-    }
-}
-
 /// Tells the journal every value that a node shows, across restarts.
 async fn follow(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, node: usize, clock: Clock) {
     let mut query = FeedQuery::default();
     query.initial = true;
+    query.entries = true;
     loop {
         if let Ok(mut watch) = client.follow(SPACE, query.clone()).await {
             watch.set_patience(Duration::ZERO);
@@ -203,14 +172,13 @@ pub(super) struct Contents {
     /// Every document, for each node that serves.
     pub(super) nodes: BTreeMap<usize, Vec<Version>>,
     pub(super) graph: Graph,
-    /// The client of the first of `nodes`.
-    pub(super) first: Option<Rc<Client>>,
+    pub(super) clients: BTreeMap<usize, Rc<Client>>,
 }
 
 impl Contents {
     /// Reads every document at each of the nodes, and the history behind each distinct version.
     pub(super) async fn read(nodes: BTreeMap<usize, Rc<Client>>) -> Result<Self, ClientError> {
-        let mut contents = Self { first: nodes.values().next().cloned(), ..Self::default() };
+        let mut contents = Self { clients: nodes.clone(), ..Self::default() };
         for (node, client) in nodes {
             let versions = versions(&client).await?;
             for Version { name, heads, .. } in &versions {
@@ -226,7 +194,7 @@ impl Contents {
     }
 
     pub(super) fn client(&self) -> Option<&Client> {
-        self.first.as_deref()
+        self.clients.values().next().map(Rc::as_ref)
     }
 
     pub(super) fn dependencies(&self, document: &str, change: &str) -> Vec<String> {
@@ -264,6 +232,30 @@ async fn versions(client: &Client) -> Result<Vec<Version>, ClientError> {
         query.after = page.next;
         if query.after.is_none() {
             return Ok(versions);
+        }
+    }
+}
+
+/// The expiring entries that a node shows, by name.
+pub(super) async fn entries(client: &Client) -> Result<Vec<Version>, ClientError> {
+    let mut entries = Vec::new();
+    let mut query = ListingQuery::default();
+    query.entries = true;
+    loop {
+        let mut page = client.list(SPACE, &query).await?;
+        page.items.retain(|item| item.ttl_ms.is_some());
+        // Values are read only for a page that has an entry.
+        query.values = !query.values && !page.items.is_empty();
+        if !query.values {
+            entries.extend(page.items.into_iter().map(|item| Version {
+                name: item.document.name,
+                heads: Vec::new(),
+                value: item.value,
+            }));
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(entries);
+            }
         }
     }
 }

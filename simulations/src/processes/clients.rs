@@ -4,9 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::json;
+use starling_api::client::Confirm;
 use starling_api::client::WriteOptions;
 use starling_api::document::{Operation, WatchQuery, Written};
 use starling_api::member::MemberState;
+use starling_api::member::{Nodes, Wait};
 use starling_api::{Client, ClientError};
 use tokio::sync::mpsc::Sender;
 
@@ -68,4 +70,10 @@ pub(super) async fn probe(client: &Client) -> Result<Report, ClientError> {
     let counters = metrics.lines().filter(|line| line.starts_with("starling_offences_total"));
     let offences = counters.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum();
     Ok(Report { absent: absent.map(|member| member.name).collect(), offences })
+}
+
+/// The wait that confirms a write. Unlike `--confirm`, a wait counts its own node.
+pub(super) fn confirmation(document: &str, Confirm { nodes, timeout }: Confirm) -> Wait {
+    let nodes = if let Nodes::AtLeast(others) = nodes { Nodes::AtLeast(others + 1) } else { nodes };
+    Wait { doc: Some(document.to_owned()), nodes, timeout_ms: timeout.as_millis() as u64 }
 }

@@ -44,6 +44,7 @@ use super::sandbox::Sandbox;
 use super::{Binaries, ProcessError, timeline};
 use crate::properties::Finding;
 use crate::record::RunRecord;
+use crate::record::coverage::Coverage;
 use crate::record::data::FullRecord;
 use crate::runner::Stage;
 use crate::scenario::drill::Step;
@@ -161,7 +162,7 @@ impl Drill<'_> {
                 return Err(ProcessError::Setup(reasons.join("; ")));
             }
         };
-        let schedule = timeline::plan(scenario, simulated);
+        let schedule = timeline::plan(scenario, extensions, simulated);
         let ledger = Ledger::new(scenario, simulated, &schedule);
         let clients: Vec<_> = (0..site.fleet.size()).map(|node| site.fleet.client(node)).collect();
         for (node, client) in clients.iter().enumerate() {
@@ -179,8 +180,11 @@ impl Drill<'_> {
             Err(Halt::Failed(error)) => return Err(error),
         }
         let (taken, observed) = operator.finish_script(steps.len());
-        let record = record::record(scenario, simulated, observed, &actions, &mut ledger.borrow_mut());
-        let record = FullRecord { effects: ledger.borrow().effects.0.clone(), ..record.into() };
+        let record =
+            record::record(scenario, extensions, simulated, observed, &actions, &mut ledger.borrow_mut());
+        let played = ledger.borrow_mut().played.finish(record.timings.virtual_us);
+        let coverage = Some(Coverage::new(scenario, extensions, played));
+        let record = FullRecord { coverage, effects: ledger.borrow().effects.0.clone(), ..record.into() };
         Ok(Drilled { record, script: script.borrow().render(), steps: steps[..taken].to_vec() })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use starling_api::ClientError;
 use starling_api::document::{WatchQuery, Written};
-use starling_api::member::{Nodes, Wait, Waited};
+use starling_api::member::{Nodes, Waited};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local};
 
@@ -93,7 +93,8 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
 
     /// Runs to the end of the drain.
     pub(super) async fn run(mut self) -> Result<(Observed, Application), ProcessError> {
-        let mut actions = timeline::plan(self.scenario, self.simulated).into_iter().peekable();
+        let mut actions =
+            timeline::plan(self.scenario, self.extensions, self.simulated).into_iter().peekable();
         let mut sightings = self.start_watches().await?;
         let application =
             Application::start(self.fleet, self.scenario, self.extensions, self.simulated.seed, self.clock);
@@ -156,6 +157,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     fn act(&mut self, action: Action) {
+        self.observed.played.note(&action, self.clock.now());
         match action {
             Action::Write(write) => return self.write(write),
             Action::Down { fault, node, outage } => {
@@ -163,7 +165,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
                 *self.observed.fired.entry(fault).or_default() +=
                     u64::from(self.fleet.take_down(node, outage));
             }
-            Action::Up { node, outage } => self.fleet.bring_up(node, outage),
+            Action::Up { node, outage, .. } => self.fleet.bring_up(node, outage),
             fault => fault.change_links(self.fleet.network(), &mut self.handles),
         }
         self.health.disturb();
@@ -235,7 +237,9 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
             Reply::Written(write, result) => self.written(at, &write, result),
             Reply::Confirmed { write, asked, result } if is_healthy => {
                 let finding = match result {
-                    Ok(waited) => confirmation::check(node, write, waited.holders.len(), asked),
+                    Ok(waited) => {
+                        confirmation::check(node, write, waited.holders.len().saturating_sub(1), asked)
+                    }
                     Err(error) => Some(Finding::at(
                         confirmation::NUMBER,
                         node,
@@ -283,11 +287,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
             Nodes::All => self.fleet.size() - 1,
             Nodes::AtLeast(count) => count as usize,
         };
-        let wait = Wait {
-            doc: Some(document.to_owned()),
-            nodes: confirm.nodes,
-            timeout_ms: confirm.timeout.as_millis() as u64,
-        };
+        let wait = clients::confirmation(document, confirm);
         let client = self.fleet.client(node);
         self.request(node, async move {
             Reply::Confirmed { write, asked, result: client.wait(SPACE, &wait).await }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::application::Contents;
 use super::arrivals::{Arrivals, Sighting};
+use super::played::Played;
 use super::support;
 use crate::properties::{Finding, durability, firing, liveness};
 use crate::record::{Divergence, Judged, MISSED_MAX, Missed, RunRecord, Timings, Writes};
@@ -12,6 +13,7 @@ use crate::report::words;
 use crate::runner::expected::{at_least, at_most};
 use crate::runner::findings::{Findings, cut_between};
 use crate::runner::summarise::{distribution, not_as_expected};
+use crate::scenario::extensions::Extensions;
 use crate::scenario::{Expect, Scenario, Span};
 use crate::world::queue::{SECOND, Time};
 
@@ -30,6 +32,7 @@ pub(super) struct Observed {
     pub(super) sightings: Vec<Sighting>,
     /// The running state of each node at each sample time.
     pub(super) running: Vec<(Time, Vec<bool>)>,
+    pub(super) played: Played,
     /// Effects of each fault.
     pub(super) fired: BTreeMap<usize, u64>,
     /// Protocol violations seen, by node and start.
@@ -72,6 +75,7 @@ pub(super) struct Delivery {
 /// The record of a real run. Only the scenario and its schedule come from `simulated`.
 pub(super) fn record(
     scenario: &Scenario,
+    extensions: &Extensions,
     simulated: &RunRecord,
     mut observed: Observed,
     contents: &Contents,
@@ -99,7 +103,7 @@ pub(super) fn record(
     if scenario.workload.rate > 0.0 && deliveries.is_empty() {
         findings.undecided.push("no write was acknowledged".into());
     }
-    conclude(scenario, record, findings)
+    conclude(scenario, extensions, record, findings)
 }
 
 /// Sets the convergence time of a run in which every write arrived.
@@ -111,10 +115,19 @@ pub(super) fn add_convergence(record: &mut RunRecord, deliveries: &[Delivery]) {
 }
 
 /// Adds the faults that never fired and the failed expectations to the findings, and gives the verdict.
-pub(super) fn conclude(scenario: &Scenario, record: RunRecord, mut findings: Findings) -> RunRecord {
+pub(super) fn conclude(
+    scenario: &Scenario,
+    extensions: &Extensions,
+    record: RunRecord,
+    mut findings: Findings,
+) -> RunRecord {
     let end = record.timings.virtual_us;
-    let requested =
-        record.faults.iter().filter(|fault| !fault.drawn).map(|fault| (fault.kind.as_str(), fault.fired));
+    let requested = record
+        .faults
+        .iter()
+        .zip(0..)
+        .filter(|(fault, index)| !fault.drawn && !extensions.is_optional(*index));
+    let requested = requested.map(|(fault, _)| (fault.kind.as_str(), fault.fired));
     findings.count_checks(18, scenario.faults.len() as u64);
     findings
         .undecided
@@ -379,6 +392,7 @@ mod tests {
         });
         record(
             &scenario,
+            &Extensions::default(),
             &simulated,
             observed,
             &Contents { nodes: (0..).zip(ends).collect(), ..Contents::default() },

@@ -3,14 +3,16 @@
 //! A lab has a scenario's groups, links and data, and none of its random workload. Its stages are [`Lab::open`],
 //! [`Lab::play`], [`Lab::finish`] and [`Lab::judge`]. It has no user interface: the `starling` program serves the API and the page.
 
+mod agreement;
 mod judgement;
 mod links;
 mod nodes;
 mod plan;
+mod schedule;
 mod status;
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -25,9 +27,11 @@ use self::judgement::Origin;
 use self::links::{Links, Pair};
 use self::nodes::Nodes;
 pub use self::plan::Plan;
+use self::schedule::Schedule;
 pub use self::status::{LinkState, LinkStatus, NodeState, NodeStatus, Status};
 use super::application::{self, Application, Contents};
 use super::fleet::Fleet;
+use super::played::Target;
 use super::sandbox::Sandbox;
 use super::timeline::Action;
 use super::{Clock, POLL, ProcessError, SPACE, block_on};
@@ -114,8 +118,7 @@ pub struct Lab<'a> {
     sandbox: &'a Sandbox,
     nodes: RefCell<Nodes<'a>>,
     links: RefCell<Links>,
-    /// The actions that have not been played yet.
-    schedule: RefCell<VecDeque<(Time, Action)>>,
+    schedule: RefCell<Schedule>,
     /// The changes that loaded the scenario's data.
     loads: Vec<String>,
     /// The scenario's writes and assertions, once they have started.
@@ -166,7 +169,7 @@ impl<'a> Lab<'a> {
             sandbox,
             links: RefCell::new(Links::new(Rc::clone(fleet.network()))),
             nodes: RefCell::new(Nodes::new(fleet)),
-            schedule: RefCell::new(schedule.into()),
+            schedule: RefCell::new(Schedule::new(schedule)),
         };
         lab.wait_until_agreed(START_TIMEOUT).await.map_err(|error| ProcessError::Setup(error.to_string()))?;
         Ok(lab)
@@ -185,42 +188,43 @@ impl<'a> Lab<'a> {
     /// Starts the scenario's writes and assertions, and returns a future that plays its faults until it is dropped. Times
     /// count from this call.
     pub fn play(&self) -> impl Future<Output = Infallible> {
-        let (clock, scenario) = (Clock::start(), &self.loaded.scenario);
+        let clock = self.schedule.borrow_mut().start();
+        let scenario = &self.loaded.scenario;
         let origin = Origin { time: Timestamp::now(), changes: self.loads.clone() };
         let application =
             Application::start(&self.nodes.borrow().fleet, scenario, &self.extensions, scenario.seed, clock);
         self.application.replace(Some((application, origin)));
+        // A fault at 0 s precedes the command.
+        self.play_due();
         self.play_faults(clock)
     }
 
     async fn play_faults(&self, clock: Clock) -> Infallible {
-        while let Some(at) = self.next_action_time() {
+        while let Some(at) = self.play_due() {
             clock.sleep_until(at).await;
-            let due = self.schedule.borrow_mut().pop_front();
-            due.into_iter().for_each(|(_, action)| self.act(action));
         }
         std::future::pending().await
     }
 
-    fn next_action_time(&self) -> Option<Time> {
-        self.schedule.borrow().front().map(|(at, _)| *at)
-    }
-
-    fn act(&self, action: Action) {
+    /// Returns the time of the next action.
+    fn play_due(&self) -> Option<Time> {
+        let mut schedule = self.schedule.borrow_mut();
         let fleet = &mut self.nodes.borrow_mut().fleet;
-        match action {
-            Action::Down { node, outage, .. } => _ = fleet.take_down(node, outage),
-            Action::Up { node, outage } => fleet.bring_up(node, outage),
-            fault => self.links.borrow_mut().play(fault),
+        while let Some(action) = schedule.take_due() {
+            match action {
+                Action::Down { fault, node, outage } => {
+                    schedule.fired.extend(fleet.take_down(node, outage).then_some(fault))
+                }
+                Action::Up { node, outage, .. } => fleet.bring_up(node, outage),
+                fault => self.links.borrow_mut().play(fault),
+            }
         }
+        schedule.next_time()
     }
 
-    /// The number of scheduled faults that have not begun.
-    pub fn faults_not_played(&self) -> usize {
-        let begins = |action: &Action| {
-            matches!(action, Action::Cut { .. } | Action::Degrade { .. } | Action::Down { .. })
-        };
-        self.schedule.borrow().iter().filter(|(_, action)| begins(action)).count()
+    /// Records that the command under test has ended, so that later faults do not test it.
+    pub fn note_command_end(&self) {
+        self.schedule.borrow_mut().note_command_end();
     }
 
     /// Returns true if one of the scenario's writes is still to be made.
@@ -241,6 +245,7 @@ impl<'a> Lab<'a> {
     /// If they do not agree within `timeout`, or the proxies have failed.
     pub async fn finish(&self, timeout: Duration) -> Result<(), LabError> {
         self.application.borrow_mut().iter_mut().for_each(|(application, _)| application.stop_writing());
+        self.schedule.borrow_mut().stop();
         self.links.borrow_mut().heal_all();
         self.change("all", NodeChange::Start).await?;
         let status = self.wait_until_agreed(timeout.min(WAIT_MAX)).await?;
@@ -253,13 +258,15 @@ impl<'a> Lab<'a> {
     /// If a running node does not answer.
     pub async fn judge(&self) -> Result<Judgement, LabError> {
         let Some((application, origin)) = self.application.take() else { return Ok(Judgement::default()) };
-        let serving = self.nodes.borrow().fleet.serving();
+        let nodes = self.status().await.nodes;
+        let mut serving = self.nodes.borrow().fleet.serving();
+        serving.retain(|node, _| !nodes[*node].revoked);
         let contents = Contents::read(serving).await.map_err(ProcessError::from)?;
-        let judgement = judgement::judge(&self.loaded.scenario, application, &contents, &origin).await;
+        let judgement = judgement::judge(self, application, &contents, &origin).await;
         Ok(judgement.map_err(ProcessError::from)?)
     }
 
-    /// Waits until all nodes that are not stopped or paused have the same changes.
+    /// Waits until all nodes that are not stopped, paused or revoked have the same changes, entries and membership.
     ///
     /// # Errors
     /// If they do not within `timeout`, or that is over an hour.
@@ -308,6 +315,7 @@ impl<'a> Lab<'a> {
     /// As for [`Lab::cut`].
     pub fn heal(&self, a: &str, b: &str) -> Result<(), LabError> {
         if [a, b] == ["all"; 2] {
+            self.schedule.borrow_mut().interrupt(|target| matches!(target, Target::Links(_)));
             self.links.borrow_mut().heal_all();
         } else {
             self.pairs(a, b)?.into_iter().for_each(|pair| self.links.borrow_mut().heal(pair));
@@ -322,6 +330,8 @@ impl<'a> Lab<'a> {
     pub async fn change(&self, selection: &str, change: NodeChange) -> Result<(), LabError> {
         let nodes = self.select(selection)?;
         self.nodes.borrow_mut().change(&nodes, change)?;
+        let is_freed = |target| matches!(target, Target::Node(node) if self.nodes.borrow().fleet.outages(node).is_empty());
+        self.schedule.borrow_mut().interrupt(is_freed);
         if change == NodeChange::Start {
             for node in nodes {
                 self.wait_until_started(node).await?;

@@ -6,8 +6,9 @@ use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 /// The largest fleet: about 5 GiB of memory.
 const NODES_MAX: usize = 100;
 
-/// The added scenario keys that real runs implement.
-const KEYS: [&str; 11] = [
+/// The added scenario keys that real runs accept. Their report says that `transport` has no effect.
+const KEYS: [&str; 12] = [
+    "transport",
     "expect.conflicts_max",
     "profile",
     "group.nat",
@@ -39,7 +40,7 @@ pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
     found.extend(settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()));
     found.extend(extensions::keys_in(&loaded.toml).into_iter().filter(|key| {
         !KEYS.contains(&key.as_str())
-            && !["action.", "data.", "write.", "assert."].iter().any(|table| key.starts_with(table))
+            && !["action.", "data.", "write.", "fault.", "assert."].iter().any(|table| key.starts_with(table))
     }));
     if scenario.nodes().len() > NODES_MAX {
         found.push(format!("more than {NODES_MAX} nodes"));

@@ -5,34 +5,45 @@ use std::collections::BTreeMap;
 use super::fleet::Outage;
 use super::proxy::Network;
 use crate::record::{Band, FaultSpan, RunRecord};
-use crate::runner::faults::{self, PlannedFault};
+use crate::runner::faults::{self, PlannedFault, PlannedOccurrence};
 use crate::runner::workload::{self, PlannedWrite};
+use crate::scenario::extensions::Extensions;
 use crate::scenario::{FaultKind, Scenario};
 use crate::world::chance::Chance;
 use crate::world::cut::Cut;
 use crate::world::link::Added;
 use crate::world::queue::Time;
+use crate::world::reach::Scope;
 
 /// A scheduled action. An `id` pairs the start of a network fault with its end.
 pub(super) enum Action {
     Write(PlannedWrite),
     Cut { id: usize, cut: Cut },
-    Degrade { id: usize, fault: usize, nodes: Vec<usize>, added: Added },
+    Degrade { id: usize, fault: usize, links: Scope, added: Added },
     Release { id: usize, node: usize },
     Restore { id: usize },
     Down { fault: usize, node: usize, outage: Outage },
-    Up { node: usize, outage: Outage },
+    Up { fault: usize, node: usize, outage: Outage },
 }
 
 impl Action {
+    /// The index of the fault that it starts.
+    pub(super) fn begins(&self) -> Option<usize> {
+        match self {
+            Self::Cut { cut, .. } => Some(cut.fault),
+            Self::Degrade { fault, .. } | Self::Down { fault, .. } => Some(*fault),
+            _ => None,
+        }
+    }
+
     /// Starts or ends a network fault, and ignores other actions. `handles` holds the active faults by ID.
     pub(super) fn change_links(self, network: &Network, handles: &mut BTreeMap<usize, u64>) {
         match self {
             Self::Cut { id, cut } => {
                 handles.insert(id, network.change(|reach| reach.cut(cut)));
             }
-            Self::Degrade { id, fault, nodes, added } => {
-                handles.insert(id, network.change(|reach| reach.add(fault, nodes, added)));
+            Self::Degrade { id, fault, links, added } => {
+                handles.insert(id, network.change(|reach| reach.add(fault, links, added)));
             }
             Self::Release { id, node } => {
                 if let Some(handle) = handles.get(&id) {
@@ -53,15 +64,19 @@ impl Action {
 }
 
 /// Every action of a run, in time order.
-pub(super) fn plan(scenario: &Scenario, simulated: &RunRecord) -> Vec<(Time, Action)> {
-    let faults = faults::plan(scenario, simulated.seed);
+pub(super) fn plan(
+    scenario: &Scenario,
+    extensions: &Extensions,
+    simulated: &RunRecord,
+) -> Vec<(Time, Action)> {
+    let faults = faults::plan_with(scenario, extensions, simulated.seed);
     let mut timeline = Timeline { actions: Vec::new(), chance: Chance::new(simulated.seed) };
     for band in &simulated.bands {
         timeline.partition(band, &faults[band.fault as usize]);
     }
     for (index, (fault, record)) in faults.iter().zip(&simulated.faults).enumerate() {
         for (span, occurrence) in record.spans.iter().zip(&fault.occurrences) {
-            timeline.fault(index, &fault.kind, span, occurrence.when.to.0);
+            timeline.fault(index, &fault.kind, span, occurrence);
         }
     }
     let mut actions = timeline.actions;
@@ -94,12 +109,12 @@ impl Timeline {
         }
     }
 
-    /// One occurrence of a fault, which starts no new outage after `until`.
-    fn fault(&mut self, fault: usize, kind: &FaultKind, span: &FaultSpan, until: Time) {
+    /// One occurrence of a fault, which starts no new outage after its planned end.
+    fn fault(&mut self, fault: usize, kind: &FaultKind, span: &FaultSpan, occurrence: &PlannedOccurrence) {
         let (id, nodes, whole) = (self.actions.len(), indexes(&span.nodes), (span.from_us, span.to_us));
         if let Some(added) = faults::added(kind) {
             return self.actions.extend([
-                (span.from_us, Action::Degrade { id, fault, nodes, added }),
+                (span.from_us, Action::Degrade { id, fault, links: occurrence.links(), added }),
                 (span.to_us, Action::Restore { id }),
             ]);
         }
@@ -112,7 +127,7 @@ impl Timeline {
                     let mut back = span.from_us;
                     for round in (0..).step_by(2) {
                         let dies = back + faults::churn_delay(&self.chance, fault, node, round, up.0);
-                        if dies >= until {
+                        if dies >= occurrence.when.to.0 {
                             break;
                         }
                         back = dies + faults::churn_delay(&self.chance, fault, node, round + 1, down.0);
@@ -126,7 +141,7 @@ impl Timeline {
 
     fn outage(&mut self, fault: usize, node: usize, outage: Outage, (from, to): (Time, Time)) {
         self.actions
-            .extend([(from, Action::Down { fault, node, outage }), (to, Action::Up { node, outage })]);
+            .extend([(from, Action::Down { fault, node, outage }), (to, Action::Up { fault, node, outage })]);
     }
 }
 
@@ -147,7 +162,7 @@ mod tests {
                      { kind = 'partition', shape = 'halves', heal_over = '4s', at = '2s', for = '3s' }]";
         let scenario = load_text("s", text, None).expect("it loads").scenario;
         let simulated = crate::runner::run(&scenario, 1).expect("it runs");
-        let actions = plan(&scenario, &simulated);
+        let actions = plan(&scenario, &Extensions::default(), &simulated);
         let seconds = |is: fn(&Action) -> bool| -> Vec<u64> {
             actions.iter().filter(|(_, action)| is(action)).map(|(at, _)| at / 1_000_000).collect()
         };

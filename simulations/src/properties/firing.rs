@@ -5,7 +5,11 @@ pub fn check<'a>(requested: impl IntoIterator<Item = (&'a str, u64)>) -> Vec<Str
     requested
         .into_iter()
         .filter(|(_, fired)| *fired == 0)
-        .map(|(name, _)| format!("the fault {name} was asked for and never did anything"))
+        .map(|(name, _)| {
+            format!(
+                "the fault {name} was asked for and never did anything: lengthen it, or set optional = true"
+            )
+        })
         .collect()
 }
 

@@ -8,6 +8,7 @@ use std::ops::{Deref, DerefMut};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::coverage::Coverage;
 use super::{RunRecord, Verdict};
 
 /// Longest value, in characters.
@@ -24,6 +25,9 @@ pub(crate) struct FullRecord {
     /// Absent for a drill, and in runs that were saved before 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<Data>,
+    /// Absent in runs that were saved before 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) coverage: Option<Coverage>,
     /// For a drill, how often each action and outcome took effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) effects: BTreeMap<String, u64>,
@@ -92,6 +96,13 @@ pub(crate) struct Checked {
     pub(crate) name: String,
     pub(crate) holds: String,
     pub(crate) checks: u64,
+    /// The distinct names that it checked, and the expiring entries under its prefix that it did not.
+    #[serde(default)]
+    pub(crate) documents: u64,
+    #[serde(default)]
+    pub(crate) entries: u64,
+    #[serde(default)]
+    pub(crate) entries_skipped: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<Failure>,
 }
@@ -130,6 +141,24 @@ impl FullRecord {
     /// As [`crate::report::verdict`].
     pub(crate) fn verdict_of(records: &[Self]) -> Verdict {
         records.iter().map(|record| record.verdict).max().unwrap_or_default()
+    }
+
+    pub(crate) fn warnings(&self) -> &[String] {
+        self.coverage.as_ref().map_or(&[], |coverage| &coverage.warnings)
+    }
+
+    /// Applies `--strict`: a run with a warning does not hold.
+    pub(crate) fn make_strict(&mut self) {
+        let Some(coverage) = &mut self.coverage else { return };
+        coverage.strict = true;
+        self.record.undecided.extend_from_slice(&coverage.warnings);
+        if !coverage.warnings.is_empty() {
+            self.record.verdict = self.record.verdict.max(Verdict::Undecided);
+        }
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.coverage.as_ref().is_some_and(|coverage| coverage.strict)
     }
 
     /// Drops what only the report of this one run would show, so that thousands of runs fit in memory.
@@ -195,7 +224,7 @@ fn plain(value: &Value) -> Value {
 
 impl From<RunRecord> for FullRecord {
     fn from(record: RunRecord) -> Self {
-        Self { record, data: None, effects: BTreeMap::new() }
+        Self { record, data: None, coverage: None, effects: BTreeMap::new() }
     }
 }
 

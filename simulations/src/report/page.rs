@@ -18,7 +18,7 @@ use std::fmt::Write as _;
 use super::figures;
 use super::junit::escape;
 use super::words;
-use crate::record::data::Data;
+use crate::record::data::FullRecord;
 use crate::record::{RunRecord, Verdict};
 use crate::scenario::application::DEFAULTS;
 
@@ -34,16 +34,18 @@ pub struct Beside {
 
 /// Renders the report for `record`. `beside` lists all runs of the same scenario, for the count in the header.
 pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
-    page_with(record, None, beside)
+    page_with(&record.clone().into(), beside)
 }
 
 /// Like [`page`], starting with what happened to the data. Starling's own measurements then fold away below.
-pub(crate) fn page_with(record: &RunRecord, data: Option<&Data>, beside: &[Beside]) -> String {
+pub(crate) fn page_with(record: &FullRecord, beside: &[Beside]) -> String {
+    let data = record.data.as_ref();
     document(&format!("{}: {}", record.verdict.word(), record.scenario), |out| {
         head(record, beside, out);
         if let Some(data) = data {
             data::section(record, data, out);
         }
+        coverage(record, out);
         timeline::pictures(record, out);
         let is_folded =
             data.is_some() && record.violations.iter().all(|violation| violation.property.is_none());
@@ -63,6 +65,19 @@ pub(crate) fn page_with(record: &RunRecord, data: Option<&Data>, beside: &[Besid
         );
         foot(record, out);
     })
+}
+
+fn coverage(record: &FullRecord, out: &mut String) {
+    let lines = super::coverage::lines(record, usize::MAX);
+    let rows = String::from_iter(
+        lines.iter().map(|(label, text)| format!("<tr><th>{label}</th><td>{}</td></tr>", escape(text))),
+    );
+    if !rows.is_empty() {
+        let _ = write!(
+            out,
+            "<section class=\"data\"><h2>What the run exercised</h2><table>{rows}</table></section>"
+        );
+    }
 }
 
 /// Renders the chart of a sweep.

@@ -1,5 +1,7 @@
 //! The table of a sweep: one row for each combination of settings.
 
+use std::collections::BTreeSet;
+
 use serde::{Serialize, Serializer};
 
 use super::figures;
@@ -20,6 +22,8 @@ pub(crate) struct Row {
     pub(super) bytes: u64,
     /// The number of runs in which an assertion failed.
     pub(super) failed_assertions: u64,
+    /// The distinct warnings of the runs, and the reasons why some are undecided.
+    pub(crate) warnings: BTreeSet<String>,
 }
 
 fn as_map<S: Serializer>(pairs: &[(String, String)], serializer: S) -> Result<S::Ok, S::Error> {
@@ -47,6 +51,11 @@ impl Row {
                 run.bytes.last().map_or(0, |sent| sent.useful + sent.redundant + sent.control)
             })),
             failed_assertions: failed.count() as u64,
+            warnings: runs
+                .iter()
+                .flat_map(|run| run.warnings().iter().chain(&run.undecided))
+                .cloned()
+                .collect(),
         }
     }
 }

@@ -1,8 +1,9 @@
 //! The terminal summary of runs, starting with the verdict.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{data, figures, words};
+use super::{coverage, data, figures, words};
 use crate::record::data::{FullRecord, SUMMARY_ITEMS_MAX};
 use crate::record::{RunRecord, Verdict};
 
@@ -148,6 +149,9 @@ fn run(record: &FullRecord, colour: Colour, out: &mut String) {
         let at = figures::time(action.spans.first().map_or(0, |span| span.from_us));
         line(out, "action", &format!("{at}: {}{}", action.words, if action.drawn { ", drawn" } else { "" }));
     }
+    coverage::lines(record, SUMMARY_ITEMS_MAX)
+        .iter()
+        .for_each(|(label, text)| line(out, label, &text.replace('\n', " ")));
     let unchecked = record.properties.iter().filter(|property| !property.was_checked());
     let unchecked: Vec<&str> = unchecked.map(|property| property.name.as_str()).collect();
     if colour == Colour::On || is_own {
@@ -233,6 +237,8 @@ fn table(records: &[FullRecord], out: &mut String) {
             .unwrap_or_default();
         let _ =
             writeln!(out, "  {:<width$}  {held} of {} held, {spread}{conflicts}", harmless(name), runs.len());
+        let caveats = BTreeSet::from_iter(runs.iter().flat_map(|record| coverage::caveats(record)));
+        caveats.iter().for_each(|(label, text)| line(out, label, text));
     }
 }
 

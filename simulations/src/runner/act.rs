@@ -139,7 +139,7 @@ impl Run<'_> {
         if let FaultKind::Partition(partition) = &kind {
             self.begin_partition(fault, time, partition);
         } else if let Some(added) = added(&kind) {
-            let handle = self.world.add_to_links(fault, nodes, added);
+            let handle = self.world.impair(fault, self.faults[fault].occurrences[time].links(), added);
             self.handles.insert((fault, time, usize::MAX), handle);
         } else {
             for node in nodes {

@@ -1,29 +1,26 @@
-//! Makes the scenario's own writes in virtual time, and reads the documents for the journal.
+//! Reads the documents and expiring entries of simulated nodes for the journal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 use starling_crdt::document::{Document, Json};
 use starling_crdt::id::{ChangeHash, DocumentName};
-use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write};
 
-use super::run::{Agenda, Run};
-use crate::journal::{self, Journal, OwnWrite, Version};
+use super::run::Run;
+use super::scripted::Scripts;
+use crate::journal::{self, Journal, Version};
 use crate::record::data::{Authored, Conflict, display_conflicting};
+use crate::scenario::Scenario;
 use crate::scenario::extensions::Extensions;
 use crate::scenario::layout::SHARED;
-use crate::scenario::{FaultKind, Scenario};
-use crate::world::queue::Time;
 
 pub(super) struct Application {
     pub(super) journal: Journal,
-    writes: Vec<OwnWrite>,
+    pub(super) scripts: Scripts,
     /// The initial documents, and those that a write names.
     pub(super) names: BTreeSet<DocumentName>,
     /// The most that the initial documents add to a store, or to a sync from nothing.
     pub(super) initial_bytes: u64,
-    /// The writes that wait for a reply, by ticket.
-    pending: BTreeMap<u64, usize>,
 }
 
 impl Application {
@@ -34,20 +31,18 @@ impl Application {
         seed: u64,
     ) -> Self {
         let writes = journal::plan(scenario, extensions, seed);
-        let written = writes.iter().map(|write| &write.operation.document);
+        let written = writes
+            .iter()
+            .filter(|write| write.operation.entry.is_none())
+            .map(|write| &write.operation.document);
         let bytes =
             |(name, value): &(DocumentName, Json)| 2_000 + 8 * (name.as_str().len() + value.to_text().len());
         Self {
-            journal: Journal::new(scenario, extensions),
+            journal: Journal::new(scenario, extensions, &writes),
             names: initial.iter().map(|(name, _)| name).chain(written).cloned().collect(),
             initial_bytes: initial.iter().map(bytes).sum::<usize>() as u64,
-            writes,
-            pending: BTreeMap::new(),
+            scripts: Scripts::new(writes),
         }
-    }
-
-    pub(super) fn unanswered(&self) -> u64 {
-        self.pending.len() as u64
     }
 }
 
@@ -55,61 +50,26 @@ fn json(value: &Json) -> Value {
     serde_json::from_str(&value.to_text()).unwrap_or_default()
 }
 
+fn entry(name: &str, value: Option<&str>) -> Version {
+    Version {
+        name: name.to_owned(),
+        heads: Vec::new(),
+        value: value.and_then(|text| serde_json::from_str(text).ok()),
+    }
+}
+
 impl Run<'_> {
-    pub(super) fn plan_own_writes(&mut self) {
-        for index in 0..self.application.writes.len() {
-            self.put(self.application.writes[index].at, Agenda::OwnWrite(index));
-        }
+    /// The value that a `get` would return.
+    pub(super) fn read_value(&self, node: usize, name: &DocumentName) -> Option<Value> {
+        let document = self.version(node, name).and_then(|version| version.value);
+        document.or_else(|| entry(name.as_str(), self.world.entry(node, name.as_str())).value)
     }
 
-    pub(super) fn write_own(&mut self, index: usize) {
-        let own = self.application.writes[index].clone();
-        let (node, operation) = (own.node, &own.operation);
-        // A crash waits for a step of a commit, but a real process would be gone at once.
-        let has_crashed = self
-            .faults
-            .iter()
-            .any(|fault| fault.kind == FaultKind::Crash && fault.holds_down(node, self.world.now()));
-        if !self.is_honest(node) || has_crashed {
-            return;
-        }
-        if operation.condition.is_some() && self.world.node(node).runs() {
-            let value = self.version(node, &operation.document).and_then(|version| version.value);
-            if !self.application.journal.allows(&own, value.as_ref()) {
-                return;
-            }
-        }
-        let (space, document, edit) =
-            (self.founding.space, operation.document.clone(), operation.edit.clone());
-        let write = Write { space, document, edit, condition: Condition::default(), request_id: None };
-        self.clients.counts.asked += 1;
-        match self.world.submit(node, LocalRequest::Write(Box::new(write))) {
-            Some(ticket) => drop(self.application.pending.insert(ticket, index)),
-            None => self.clients.counts.unanswered += 1,
-        }
-    }
-
-    pub(super) fn own_write_replied(&mut self, at: Time, ticket: u64, reply: &Result<Reply, Refusal>) {
-        let Some(index) = self.application.pending.remove(&ticket) else { return };
-        let write = self.application.writes[index].clone();
-        self.clients.fair.0 += u64::from(!self.is_harmed(write.node));
-        match reply {
-            Ok(Reply::Written(written)) => {
-                self.clients.counts.acknowledged += 1;
-                self.clients.fair.1 += u64::from(!self.is_harmed(write.node));
-                self.application.journal.accepted(&write);
-                if written.changed {
-                    for head in &written.heads {
-                        self.oracle.ledger.acknowledge(write.operation.document.as_str(), &head.0, at);
-                    }
-                    let heads = written.heads.iter().map(ToString::to_string).collect();
-                    self.application.journal.acknowledged(at, &write, heads);
-                }
-            }
-            Ok(_) => {}
-            Err(refusal) => {
-                self.clients.counts.refused += 1;
-                self.application.journal.refused(&write, &refusal.to_string());
+    /// Tells the journal which entries a node's last step has changed.
+    pub(super) fn note_entries(&mut self, node: usize) {
+        for (name, value) in self.world.take_entry_changes(node) {
+            if self.application.journal.is_own() && self.is_honest(node) {
+                self.application.journal.shown(self.world.now(), node, &entry(&name, value.as_deref()));
             }
         }
     }
@@ -143,6 +103,17 @@ impl Run<'_> {
     /// Gives the journal the final documents and their conflicts.
     pub(super) fn note_final_values(&mut self) {
         let mut sound = self.sound();
+        for &node in &sound {
+            for name in self.world.entry_names(node) {
+                if self.application.journal.asserts(name) {
+                    self.application.journal.shown_last(
+                        self.world.now(),
+                        node,
+                        &entry(name, self.world.entry(node, name)),
+                    );
+                }
+            }
+        }
         sound.retain(|node| !self.has_bit_rot(*node));
         let workload = self.layout.spaces.iter().flat_map(|space| space.documents());
         let workload = workload.map(|number| self.layout.name(number).clone());

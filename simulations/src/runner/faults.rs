@@ -3,6 +3,7 @@
 //! All random choices are made before the run, from streams keyed by the fault's position in the file and its
 //! occurrence. Removing the last fault therefore changes no other.
 
+use crate::scenario::extensions::Extensions;
 use crate::scenario::fault::{DISK_KINDS, Occurrence, Partition, Shape};
 use crate::scenario::fleet::{DiskKind, Hostility};
 use crate::scenario::{Fault, FaultKind, Scenario, Selector, Span, word};
@@ -10,6 +11,7 @@ use crate::world::chance::{Chance, Draws, Purpose};
 use crate::world::cut::{Cut, Hearing, SIDES_MAX};
 use crate::world::link::{Added, ppm};
 use crate::world::queue::SECOND;
+use crate::world::reach::Scope;
 
 /// Default fault kinds for `[random]`. None of them may lose an acknowledged write.
 const DRAWN: [&str; 16] = [
@@ -49,8 +51,29 @@ pub struct PlannedOccurrence {
     pub when: Occurrence,
     /// The affected nodes, in fleet order.
     pub nodes: Vec<usize>,
-    /// The sides, if the fault is a partition.
+    /// The sides, if the fault is a partition or a loss between two sides.
     pub sides: Vec<Vec<usize>>,
+}
+
+impl PlannedOccurrence {
+    /// The links that it impairs, if the fault is of such a kind.
+    pub(crate) fn links(&self) -> Scope {
+        self.sides.clone().try_into().map_or_else(|_| Scope::Nodes(self.nodes.clone()), Scope::Between)
+    }
+}
+
+/// Like [`plan`], with the `sides` of each loss.
+pub(crate) fn plan_with(scenario: &Scenario, extensions: &Extensions, seed: u64) -> Vec<PlannedFault> {
+    let mut all = plan(scenario, seed);
+    for (number, (fault, keys)) in (0..).zip(all.iter_mut().zip(&extensions.faults)) {
+        let Some(sides) = keys.sides.as_ref().filter(|_| added(&fault.kind).is_some()) else { continue };
+        for (time, occurrence) in (0..).zip(&mut fault.occurrences) {
+            occurrence.sides =
+                selected(scenario, sides, &mut Chance::new(seed).stream(Purpose::Fault, number, time));
+            occurrence.nodes.retain(|node| occurrence.sides.iter().any(|side| side.contains(node)));
+        }
+    }
+    all
 }
 
 /// Plans every fault of a run.
@@ -97,14 +120,18 @@ pub(crate) fn some_of(nodes: &mut Vec<usize>, selector: &Selector, draws: &mut D
     }
 }
 
+fn selected(scenario: &Scenario, sides: &[Selector], draws: &mut Draws) -> Vec<Vec<usize>> {
+    let select = |side: &Selector| {
+        let mut nodes = side.candidates(scenario);
+        some_of(&mut nodes, side, draws);
+        nodes
+    };
+    sides.iter().map(select).collect()
+}
+
 fn sides(scenario: &Scenario, partition: &Partition, nodes: &[usize], draws: &mut Draws) -> Vec<Vec<usize>> {
     if !partition.sides.is_empty() {
-        let sides = partition.sides.iter().map(|side| {
-            let mut nodes = side.candidates(scenario);
-            some_of(&mut nodes, side, draws);
-            nodes
-        });
-        return sides.collect();
+        return selected(scenario, &partition.sides, draws);
     }
     let mut order = nodes.to_vec();
     draws.shuffle(&mut order);

@@ -114,8 +114,13 @@ impl Run<'_> {
         self.idle(sound.len() as u64);
         self.storm(&sound);
         self.count_check(16);
-        let requested = self.faults.iter().filter(|fault| !fault.drawn);
-        let requested: Vec<(&str, u64)> = requested.map(|fault| (fault.kind.name(), fault.fired)).collect();
+        let requested = self
+            .faults
+            .iter()
+            .zip(0..)
+            .filter(|(fault, index)| !fault.drawn && !self.extensions.is_optional(*index));
+        let requested: Vec<(&str, u64)> =
+            requested.map(|(fault, _)| (fault.kind.name(), fault.fired)).collect();
         self.findings.count_checks(18, (requested.len() + self.acts.len()) as u64);
         let mut never = properties::firing::check(requested);
         let behaved =
@@ -190,7 +195,7 @@ impl Run<'_> {
 
     fn answers(&mut self) {
         let now = self.world.now();
-        self.clients.counts.unanswered += self.application.unanswered();
+        self.clients.counts.unanswered += self.application.scripts.unanswered();
         let open: Vec<(usize, u64, u64, bool)> = self
             .clients
             .asked

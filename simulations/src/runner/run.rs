@@ -210,6 +210,7 @@ impl<'a> Run<'a> {
         let mut world = World::new(fleet::setup_with(scenario, extensions, founding, further, seed)?);
         spaces.iter().for_each(|space| world.add_space(space.id, space.ticket.epoch_key.clone()));
         world.put_behind_nat(extensions.behind_nat(scenario));
+        world.set_transport(extensions.transport);
         world.set_leaves(extensions.leaves(scenario));
         if let Some(log) = log {
             world.log_to(log);
@@ -370,7 +371,10 @@ impl<'a> Run<'a> {
             Agenda::Retention(due) => self.retention_due(due),
             Agenda::Entries => self.entries_due(),
             Agenda::Sample => self.sample(),
-            Agenda::Healed => self.heal(),
+            Agenda::Healed => {
+                self.heal();
+                self.resume_scripts();
+            }
             Agenda::Idle => self.idle_from = Some((self.world.now(), self.world.traffic().total())),
             Agenda::Over => {}
             fault => {
@@ -378,6 +382,7 @@ impl<'a> Run<'a> {
                 // Record deaths first, while the observers still count as able to reach the dead node.
                 self.watch();
                 self.update_reachability();
+                self.resume_scripts();
             }
         }
     }

@@ -9,6 +9,7 @@ use super::missed::MissedSummary;
 use super::naming;
 use super::planted;
 use super::run::Run;
+use crate::record::coverage::{Coverage, Period};
 use crate::record::data::FullRecord;
 use crate::record::{
     FaultRecord, Judged, NodeRecord, Propagation, Quantile, RECORD_VERSION, RunRecord, Timings, Violation,
@@ -58,6 +59,7 @@ impl Run<'_> {
         let expectations = self.expectations(caught_up, &propagation);
         let not_met = expectations.iter().filter(|judged| !judged.held);
         self.findings.violations.extend(not_met.map(|judged| not_as_expected(judged, now)));
+        let coverage = self.coverage();
         let record = RunRecord {
             version: RECORD_VERSION,
             scenario: self.scenario.name.clone(),
@@ -98,11 +100,27 @@ impl Run<'_> {
             waits,
         };
         let ledger = &self.oracle.ledger;
-        self.application.journal.finish(record, |document, hash| {
+        self.application.journal.finish(record, coverage, |document, hash| {
             let change = hash.parse().ok().and_then(|ChangeHash(hash)| ledger.change(document, &hash));
             let dependencies = change.into_iter().flat_map(|(.., entry)| &entry.dependencies);
             dependencies.map(|hash| ChangeHash(*hash).to_string()).collect()
         })
+    }
+
+    fn coverage(&self) -> Coverage {
+        let period = |from_us, to_us: Time| Period { from_us, to_us: to_us.min(self.world.now()) };
+        let mut played = Vec::from_iter(
+            self.bands.iter().map(|band| (band.fault as usize, period(band.from_us, band.to_us))),
+        );
+        for (index, fault) in self.faults.iter().enumerate() {
+            if !matches!(fault.kind, FaultKind::Partition(_)) {
+                played.extend(fault.spans.iter().map(|span| (index, period(span.from_us, span.to_us))));
+            }
+        }
+        Coverage {
+            transport: self.extensions.transport,
+            ..Coverage::new(self.scenario, self.extensions, played)
+        }
     }
 
     /// Adds each clone to its original's side in the recorded partitions.
@@ -170,6 +188,11 @@ impl Run<'_> {
         let struck = fault.occurrences.iter().flat_map(|occurrence| occurrence.nodes.iter().copied());
         let struck: BTreeSet<usize> = struck.collect();
         let is_cut = matches!(fault.kind, FaultKind::Partition(_));
+        if let Some([one, other]) =
+            fault.occurrences.first().map(|first| &first.sides[..]).filter(|_| !is_cut)
+        {
+            return format!(" between {} and {}", self.named(one), self.named(other));
+        }
         if is_cut || struck.is_empty() || struck.len() == self.plans.len() {
             return String::new();
         }

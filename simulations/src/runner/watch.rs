@@ -199,7 +199,10 @@ impl Run<'_> {
                 }
             }
             Observation::Member { node, change } => self.member_changed(at, node, &change),
-            Observation::Ended { node } => self.ended(at, node),
+            Observation::Ended { node } => {
+                self.ended(at, node);
+                self.abandon_own_write(node);
+            }
             Observation::Noted { node, note: Note::Fork { document, author, seq, .. } } => {
                 let Some(author) = self.world.nodes_of(author).next() else { return };
                 let wrong =
@@ -208,6 +211,7 @@ impl Run<'_> {
             }
             Observation::Stepped { node, inputs, effects } => {
                 self.note_freshness(node);
+                self.note_entries(node);
                 self.count_check(11);
                 if self.is_honest(node)
                     && let Some(found) = properties::bounds::check_step(node, inputs, effects)

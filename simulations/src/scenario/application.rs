@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value;
+use starling_api::client::Confirm;
+use starling_api::member::Nodes;
 use starling_crdt::document::{Edit, Json, body};
+use starling_crdt::entry::Put;
 use starling_crdt::id::DocumentName;
 
 use super::layout::NODE;
@@ -52,6 +56,13 @@ pub(crate) struct Write {
     op: Value,
     #[serde(rename = "if")]
     condition: Option<String>,
+    #[serde(default)]
+    always: bool,
+    pub(super) confirm: Option<Nodes>,
+    pub(super) confirm_timeout: Option<Span>,
+    ttl: Option<Span>,
+    #[serde(default)]
+    pub(crate) optional: bool,
 }
 
 /// An `[[assert]]`.
@@ -63,6 +74,10 @@ pub(crate) struct Assertion {
     pub(crate) holds: String,
     #[serde(default)]
     pub(crate) when: When,
+    #[serde(default)]
+    pub(crate) entries: bool,
+    #[serde(default)]
+    pub(crate) optional: bool,
 }
 
 /// The states that an assertion checks.
@@ -81,6 +96,10 @@ pub(crate) struct Operation {
     pub(crate) document: DocumentName,
     pub(crate) edit: Edit,
     pub(crate) condition: Option<String>,
+    pub(crate) always: bool,
+    pub(crate) confirm: Option<Confirm>,
+    /// For an expiring entry, its put and its TTL.
+    pub(crate) entry: Option<(Put, Duration)>,
 }
 
 impl Application {
@@ -142,7 +161,31 @@ impl Write {
         };
         let line = fill(&self.op.as_str().map_or_else(|| self.op.to_string(), str::to_owned));
         let (document, edit) = body::batch_line(line.as_bytes()).1.map_err(|error| error.to_string())?;
-        Ok(Operation { line, document, edit, condition: self.condition.as_deref().map(fill) })
+        if self.always && !matches!(edit, Edit::Set { .. }) {
+            return Err("\"always\" needs op = \"set\"".to_owned());
+        }
+        Ok(Operation {
+            entry: self.entry(&document, &edit)?,
+            line,
+            document,
+            edit,
+            condition: self.condition.as_deref().map(fill),
+            always: self.always,
+            confirm: self.confirm.map(|nodes| super::extensions::confirm(nodes, self.confirm_timeout)),
+        })
+    }
+
+    fn entry(&self, name: &DocumentName, edit: &Edit) -> Result<Option<(Put, Duration)>, String> {
+        let Some(ttl) = self.ttl.map(|ttl| Duration::from_micros(ttl.0)) else { return Ok(None) };
+        match edit {
+            _ if self.confirm.is_some() => {
+                Err("an expiring entry cannot be confirmed: remove \"confirm\"".to_owned())
+            }
+            Edit::Put { value, base: None } => {
+                Ok(Some((Put::new(name.clone(), value, ttl).map_err(|error| error.to_string())?, ttl)))
+            }
+            _ => Err("\"ttl\" needs op = \"put\"".to_owned()),
+        }
     }
 }
 

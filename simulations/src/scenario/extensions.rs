@@ -23,6 +23,9 @@ use starling_crdt::id::AuthorKey;
 #[serde(default)]
 pub(crate) struct Extensions {
     profile: Option<Profile>,
+    pub(crate) transport: Option<Transport>,
+    #[serde(rename = "fault")]
+    pub(crate) faults: Vec<Fault>,
     #[serde(rename = "group")]
     groups: Vec<Group>,
     pub(crate) workload: Workload,
@@ -47,6 +50,23 @@ pub(crate) struct Extensions {
     pub(crate) expect: Expect,
     #[serde(flatten)]
     pub(crate) application: Application,
+}
+
+/// Added keys of a `[[fault]]`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Fault {
+    optional: bool,
+    /// Those of a loss. A partition's are here too, but are read from the scenario.
+    pub(crate) sides: Option<Vec<Selector>>,
+}
+
+/// The transport whose retransmissions are simulated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Transport {
+    Tcp,
+    Quic,
 }
 
 /// Added keys of `[expect]`.
@@ -178,7 +198,17 @@ pub(crate) enum Profile {
     Wan,
 }
 
+/// A confirmation with the default timeout of a scenario.
+pub(super) fn confirm(nodes: Nodes, timeout: Option<Span>) -> Confirm {
+    Confirm { nodes, timeout: Duration::from_micros(timeout.unwrap_or(Span::seconds(5)).0) }
+}
+
 impl Extensions {
+    /// Returns true if the run may pass without the fault that has this index.
+    pub(crate) fn is_optional(&self, fault: usize) -> bool {
+        self.faults.get(fault).is_some_and(|fault| fault.optional)
+    }
+
     /// Returns true if the scenario prunes or erases.
     pub(crate) fn forgets(&self) -> bool {
         self.retention.is_some() || !self.erase.is_empty()
@@ -187,9 +217,9 @@ impl Extensions {
     /// The confirmation that the write with this number, counted from 1, asks for. Such writes are evenly spaced.
     pub(crate) fn confirmation(&self, write: u64) -> Option<Confirm> {
         let (nodes, share) = (self.workload.confirm?, self.workload.confirm_share.unwrap_or(1.0));
-        let timeout = Duration::from_micros(self.workload.confirm_timeout.unwrap_or(Span::seconds(5)).0);
         let chosen_among = |writes: u64| (writes as f64 * share) as u64;
-        (chosen_among(write) > chosen_among(write.saturating_sub(1))).then_some(Confirm { nodes, timeout })
+        (chosen_among(write) > chosen_among(write.saturating_sub(1)))
+            .then(|| confirm(nodes, self.workload.confirm_timeout))
     }
 
     /// The chosen profile, or the one that suits the network preset.
@@ -269,6 +299,16 @@ pub(crate) fn keys_in(file: &str) -> Vec<String> {
     }
     let added = toml::from_str(file).ok().and_then(|mut file| split_off(&mut file, &super::format::SCENARIO));
     added.map_or_else(Vec::new, |added| paths(&added, ""))
+}
+
+/// Copies the added keys of the faults in `old` to those of `new`.
+pub(crate) fn copy_fault_keys(old: &Value, new: &mut Value) {
+    let added = split_off(&mut old.clone(), &super::format::SCENARIO);
+    if let Some((faults, added)) =
+        new.get_mut("fault").zip(added.as_ref().and_then(|added| added.get("fault")))
+    {
+        merge(faults, added.clone());
+    }
 }
 
 /// Puts back what [`split_off`] removed.

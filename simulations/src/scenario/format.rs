@@ -53,6 +53,11 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         "The nodes' --profile. Default: lan with the lan preset, otherwise wan.",
     ),
     added(
+        "transport",
+        Shape::Choice(&["tcp", "quic"]),
+        "Simulate this transport's retransmission delay after a partition. Default: no delay.",
+    ),
+    added(
         "bootstrap",
         Shape::Flag,
         "Run a drill: found the fleet with `space init` and allow actions. Needs `sim processes`. Default false.",

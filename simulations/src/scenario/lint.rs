@@ -229,12 +229,14 @@ impl Lint<'_> {
     }
 
     fn fault(&mut self, index: usize, fault: &Fault) {
+        let sides = self.extensions.faults.get(index).and_then(|added| added.sides.as_ref());
         let index = index.to_string();
         let path = |key| ["fault", index.as_str(), key];
         self.selector(&fault.on, &path("on"));
         self.times(fault, &index);
         match &fault.kind {
             FaultKind::Partition(partition) => self.partition(fault, partition, &index),
+            _ if sides.is_some() => self.loss_sides(fault, sides.map_or(&[], Vec::as_slice), &path("sides")),
             FaultKind::Slow { latency } => self.latency(*latency, &path("latency")),
             FaultKind::Restore { age } if *age > fault.at => {
                 self.complain(
@@ -250,6 +252,17 @@ impl Lint<'_> {
                 self.complain(&path("kind"), "this fault can never fire: one node has no links");
             }
             _ => {}
+        }
+    }
+
+    fn loss_sides(&mut self, fault: &Fault, sides: &[Selector], path: &[&str]) {
+        sides.iter().for_each(|side| self.selector(side, path));
+        if sides.len() != 2
+            || overlap(&Vec::from_iter(sides.iter().map(|side| side.candidates(self.scenario))))
+        {
+            self.complain(path, "give two sides that share no node");
+        } else if fault.on != Selector::all() {
+            self.complain(path, "set either \"sides\" or \"on\"");
         }
     }
 

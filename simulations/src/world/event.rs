@@ -29,6 +29,8 @@ pub(super) enum Event {
     AskTimeout { node: usize, process: u64, peer: AuthorKey, id: u64, sent_at: super::queue::Time },
     /// A gossipsub heartbeat, which maintains the mesh.
     Heartbeat { node: usize, process: u64 },
+    /// One end of a connection retransmits what a partition has dropped.
+    Retransmit { connection: u64, way: usize, since: Time },
     /// A blocked connection times out.
     Silence { connection: u64, cut: u64 },
     /// A process learns that its connection is gone.

@@ -15,9 +15,10 @@ use super::chance::Purpose;
 use super::connections::Connection;
 use super::cut::Cut;
 use super::event::{Dial, Event};
-use super::link::{Added, Carriage, DIAL_RETRANSMITS, Way};
+use super::link::{Added, Way};
 use super::node::{address, place};
 use super::queue::{MILLISECOND, SECOND, Time};
+use super::reach::Scope;
 
 /// Timeout of an unanswered dial.
 const DIAL_TIMEOUT: Time = 10 * SECOND;
@@ -82,8 +83,13 @@ impl World {
     }
 
     /// Applies an impairment to every link of these nodes, and returns its handle.
-    pub fn add_to_links(&mut self, fault: usize, nodes: Vec<usize>, added: Added) -> u64 {
-        self.reach.add(fault, nodes, added)
+    pub fn add_to_links(&mut self, fault: usize, mut nodes: Vec<usize>, added: Added) -> u64 {
+        nodes.sort_unstable();
+        self.impair(fault, Scope::Nodes(nodes), added)
+    }
+
+    pub(crate) fn impair(&mut self, fault: usize, scope: Scope, added: Added) -> u64 {
+        self.reach.add(fault, scope, added)
     }
 
     /// Removes a link impairment.
@@ -98,7 +104,10 @@ impl World {
 
     /// Pairs of running nodes that are connected over a healthy link.
     pub(crate) fn healthy_connections(&self) -> impl Iterator<Item = (usize, usize)> + '_ {
-        let open = self.connections.iter().filter(|(number, _)| !self.is_half_open(*number));
+        let open = self
+            .connections
+            .iter()
+            .filter(|(number, held)| !self.is_half_open(*number) && !self.awaits_retransmission(held));
         open.map(|(_, connection)| (connection.ends[0], connection.ends[1]))
             .filter(|(one, other)| self.reach.is_healthy(*one, *other))
     }
@@ -139,7 +148,7 @@ impl World {
     /// A dial retransmits until it times out, so one that starts during a partition can succeed after the heal.
     fn unanswered(&mut self, node: usize, process: u64, dial: Box<Dial>, cutting: &[usize]) {
         self.fired(cutting);
-        match DIAL_RETRANSMITS.iter().map(|after| dial.started + after).find(|at| *at > self.now) {
+        match self.dial_retransmits().iter().map(|after| dial.started + after).find(|at| *at > self.now) {
             Some(at) => self.queue.schedule(at, Event::DialRetransmit { node, process, dial }),
             None => self.time_out(node, process, *dial),
         }
@@ -316,9 +325,7 @@ impl World {
         let mut dead = Vec::new();
         let mut alive = Vec::new();
         for (number, connection) in self.connections.iter() {
-            let [a, b] = connection.ends;
-            let cut = self.reach.are_parted(a, b) || self.nodes[a].paused || self.nodes[b].paused;
-            match (cut, connection.cut) {
+            match (self.is_blocked(connection), connection.cut) {
                 (true, None) => dead.push(number),
                 (false, Some(_)) => alive.push(number),
                 _ => {}
@@ -339,16 +346,19 @@ impl World {
         if self.local { SILENCE_LOCAL } else { SILENCE }
     }
 
-    fn revive(&mut self, number: u64) {
+    /// Returns true if pings cannot cross a connection.
+    pub(super) fn is_blocked(&self, connection: &Connection) -> bool {
+        let [a, b] = connection.ends;
+        self.reach.are_parted(a, b)
+            || self.nodes[a].paused
+            || self.nodes[b].paused
+            || self.awaits_retransmission(connection)
+    }
+
+    pub(super) fn revive(&mut self, number: u64) {
         let Some(connection) = self.connections.get_mut(number) else { return };
         connection.cut = None;
-        let stalled = std::mem::take(&mut connection.stalled);
-        let ends = connection.ends;
-        for (way, parcels) in stalled.into_iter().enumerate() {
-            for parcel in parcels {
-                self.send_parcel(ends[way], number, parcel, Carriage::Stream);
-            }
-        }
+        (0..2).for_each(|way| self.resend(number, way));
     }
 
     /// Closes a timed-out connection, unless the outage numbered `cut` has ended.

@@ -76,7 +76,7 @@ pub struct Node {
     /// With a bootstrap secret, what `sync.json` would record about the shared space.
     pub(crate) copy: Option<FreshnessReport>,
     pub(super) process: Option<Process>,
-    pub(super) paused: bool,
+    pub(crate) paused: bool,
     /// True if its machine is off, so that dials time out instead of being refused.
     pub(super) powered_off: bool,
     pub(super) trouble: Trouble,

@@ -80,12 +80,15 @@ impl World {
         let (from, to) = (connection.ends[way], connection.ends[1 - way]);
         let expected = connection.processes[1 - way];
         let faults = self.reach.cutting(from, to);
-        if !faults.is_empty() {
+        let is_first = connection.stalled[way].is_empty();
+        if !faults.is_empty() || (self.transport.is_some() && !is_first) {
             connection.stalled[way].push(parcel);
             let breaks = connection.stalled[way].len() > STALLED_MAX;
             self.fired(&faults);
             if breaks {
                 self.drop_connection(number);
+            } else if is_first {
+                self.back_off(number, way, self.now);
             }
             return;
         }

@@ -28,18 +28,20 @@ struct Overlay {
 }
 
 /// The links that an impairment applies to.
-enum Scope {
+pub(crate) enum Scope {
     /// Every link of these nodes, which are sorted.
     Nodes(Vec<usize>),
-    /// The link between two nodes, in both directions.
-    Pair(usize, usize),
+    /// The links between two sorted sides, in both directions.
+    Between([Vec<usize>; 2]),
 }
 
 impl Scope {
     fn covers(&self, from: usize, to: usize) -> bool {
         match self {
             Self::Nodes(nodes) => nodes.binary_search(&from).is_ok() || nodes.binary_search(&to).is_ok(),
-            Self::Pair(one, other) => [(from, to), (to, from)].contains(&(*one, *other)),
+            Self::Between([one, other]) => [(from, to), (to, from)]
+                .iter()
+                .any(|(a, b)| one.binary_search(a).is_ok() && other.binary_search(b).is_ok()),
         }
     }
 }
@@ -149,18 +151,10 @@ impl Reach {
         self.cuts.retain(|(held, _)| *held != handle);
     }
 
-    /// Applies an impairment to every link of these nodes, and returns its handle.
-    pub(crate) fn add(&mut self, fault: usize, mut nodes: Vec<usize>, added: Added) -> u64 {
+    /// Applies an impairment, and returns its handle.
+    pub(crate) fn add(&mut self, fault: usize, scope: Scope, added: Added) -> u64 {
         self.handles += 1;
-        nodes.sort_unstable();
-        self.overlays.push(Overlay { handle: self.handles, fault, scope: Scope::Nodes(nodes), added });
-        self.handles
-    }
-
-    /// Applies an impairment to the link between two nodes, and returns its handle.
-    pub(crate) fn add_between(&mut self, fault: usize, (one, other): (usize, usize), added: Added) -> u64 {
-        self.handles += 1;
-        self.overlays.push(Overlay { handle: self.handles, fault, scope: Scope::Pair(one, other), added });
+        self.overlays.push(Overlay { handle: self.handles, fault, scope, added });
         self.handles
     }
 

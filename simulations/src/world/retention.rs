@@ -2,7 +2,7 @@
 
 use starling_crdt::admin::{Plan, PlanError, Planner};
 use starling_crdt::id::{DocumentName, SpaceId, StatementId};
-use starling_crdt::replica::{Action, Command, Event, Incident, RequestTicket};
+use starling_crdt::replica::{Action, Command, Event, Incident};
 
 use super::World;
 
@@ -42,11 +42,7 @@ impl World {
     }
 
     pub(crate) fn command_in(&mut self, space: SpaceId, node: usize, command: Command) -> Option<u64> {
-        self.nodes[node].process.as_ref()?;
-        self.tickets += 1;
-        let ticket = RequestTicket(self.tickets);
-        self.deliver(node, Event::Command { ticket, space, command }, 1);
-        Some(ticket.0)
+        self.submit_event(node, |ticket| Event::Command { ticket, space, command })
     }
 
     /// Makes a plan on an admin's node and issues it. Returns its last statement, unless the node is down or refuses.

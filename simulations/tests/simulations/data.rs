@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::command::Place;
 
 /// Two shops that are apart from 5 s to 15 s.
-const FLEET: &str = r#"version = 1
+pub const FLEET: &str = r#"version = 1
 name = "own"
 duration = "20s"
 drain = "30s"
@@ -19,7 +19,7 @@ write = [{ at = "8s", op = { op = "increment", doc = "tea", pointer = "/n", by =
 assert = [{ name = "never negative", holds = "@.n >= 0" }]
 "#;
 
-fn run(place: &Place, code: i32, scenario: &str) -> Value {
+pub fn run(place: &Place, code: i32, scenario: &str) -> Value {
     place.write("own.toml", scenario);
     let printed = place.expect(code, &["run", "own.toml", "--output", "json"]).out;
     serde_json::from_str::<Value>(&printed).expect("JSON")["runs"][0].take()
@@ -34,7 +34,8 @@ fn the_examples_print_what_the_guide_shows() {
         ("stock-per-site", 0),
         ("registry-during-a-split", 0),
     ];
-    let printed = examples.map(|(name, code)| place.expect(code, &["run", name, "--report"]).out).concat();
+    let printed =
+        examples.map(|(name, code)| place.expect(code, &["run", name, "--report", "--strict"]).out).concat();
     let blocks = guide.split("```text\n").skip(1).filter_map(|rest| rest.split("```").next());
     let lines = Vec::from_iter(blocks.flat_map(str::lines));
     assert!(lines.len() > 4 && lines.iter().all(|line| printed.contains(line)), "{printed}");
@@ -117,6 +118,9 @@ fn mistakes_are_refused_with_their_line() {
         ("write = [{ at = '1h', op = { op = 'delete', doc = 'd' } }]", "before the end of the duration"),
         ("write = [{ every = '1us', op = { op = 'delete', doc = 'd' } }]", "more than 100000 writes"),
         ("write = [{ if = 'n > 0', op = { op = 'delete', doc = 'd' } }]", "invalid filter at position"),
+        ("write = [{ always = true, op = { op = 'delete', doc = 'd' } }]", "needs op = \"set\""),
+        ("write = [{ ttl = '9s', op = { op = 'delete', doc = 'd' } }]", "needs op = \"put\""),
+        ("write = [{ confirm = 2, op = { op = 'delete', doc = 'd' } }]", "at most 1 other"),
         ("assert = [{ name = 'x', holds = '@.n >' }]", "invalid filter at position"),
     ] {
         place.write("own.toml", &[FLEET, line].concat());

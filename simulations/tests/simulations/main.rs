@@ -4,6 +4,7 @@ mod charter_conformance;
 mod charter_model;
 mod charter_model_random;
 mod command;
+mod coverage;
 mod data;
 mod faults;
 mod fleets;

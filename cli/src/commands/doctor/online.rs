@@ -12,6 +12,7 @@ use starling_api::warning::NOT_JOINED;
 use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, PORTS, SEED, STORE, State, VERSIONS};
 use super::reach::Target;
 use super::targets::join_targets;
+use crate::commands::members::health::is_written_off;
 use crate::commands::{age, bytes, counted};
 
 /// A node's target number of connections.
@@ -212,17 +213,19 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
 }
 
 fn check_members(place: &str, list: &MemberList) -> Vec<Check> {
-    let away: Vec<_> = others(list).filter(|member| member.state == MemberState::Away).collect();
     let apart: Vec<_> = others(list)
         .filter(|member| member.state == MemberState::Alive && member.in_sync == Some(false))
         .collect();
     let mut checks = Vec::new();
-    if !away.is_empty() {
-        let named = named(away.iter().map(|member| match member.since_ms {
+    for (state, words) in
+        [(MemberState::Away, "away"), (MemberState::Suspect, "suspect"), (MemberState::Left, "shut down")]
+    {
+        let absent = others(list).filter(|member| member.state == state && !is_written_off(member));
+        let named = named(absent.map(|member| match member.since_ms {
             Some(since) => format!("{} for {}", member.name, age(since)),
             None => member.name.clone(),
         }));
-        checks.push(MEMBERS.warning(format!("{place}: away: {named}")));
+        checks.extend((!named.is_empty()).then(|| MEMBERS.warning(format!("{place}: {words}: {named}"))));
     }
     if !apart.is_empty() {
         let named = named(apart.iter().map(|member| match member.age_ms {

@@ -189,6 +189,9 @@ async fn body<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T, Refu
         return Err(Refusal::bad_request(format!("the body is incomplete or over {BODY_BYTES_MAX} bytes")));
     };
     let bytes = received.to_bytes();
-    serde_json::from_slice(if bytes.is_empty() { b"{}" } else { &bytes })
-        .map_err(|error| Refusal::bad_request(format!("invalid body: {error}")))
+    let invalid = |error: &dyn std::fmt::Display| Refusal::bad_request(format!("invalid body: {error}"));
+    let text =
+        str::from_utf8(if bytes.is_empty() { b"{}" } else { &bytes }).map_err(|error| invalid(&error))?;
+    serde_json::from_value(crate::import::strict_json(text).map_err(|error| invalid(&error))?)
+        .map_err(|error| invalid(&error))
 }

@@ -17,7 +17,6 @@ use super::api::Api;
 use super::directory::{Claim, Directory};
 use super::{environment, program};
 use crate::args::duration;
-use crate::commands::counted;
 use crate::commands::watch::hook;
 use crate::failure::{Failure, Outcome};
 use crate::output::{hint, labelled_note, note};
@@ -27,7 +26,8 @@ use crate::signals::Signals;
 ///
 /// The command gets the variables of `lab env`, and the scenario's clock starts with it. When it and the scenario's own
 /// writes have ended, the lab ends every fault, waits until the nodes agree, checks the assertions and stops. The exit
-/// code is the command's, or 8 if that is 0 and a check fails.
+/// code is the command's, or 8 if that is 0 and a check fails. It is 1 if a fault never began, so the command must
+/// wait for the faults that it tests.
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
     /// A scenario file, or a name from `starling sim list`. Default: five nodes and no faults.
@@ -35,6 +35,9 @@ pub(super) struct RunArgs {
     /// How long the nodes may take to agree after the command, up to an hour.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
     timeout: Duration,
+    /// Exit with 1 after a warning, such as a fault that began after the command had ended.
+    #[arg(long)]
+    strict: bool,
     /// The program and its arguments.
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -82,6 +85,7 @@ async fn session(
         never = &mut faults => match never {},
         () = &mut serving => None,
     };
+    lab.note_command_end();
     job.end().await;
     let interrupted = Exit::Interrupted.number().into();
     let Some(code) = code.transpose()? else {
@@ -97,20 +101,17 @@ async fn session(
         }
     }
     tokio::select! {
-        code = finish(lab, code, args.timeout) => code,
+        code = finish(lab, code, args) => code,
         () = serving => Ok(interrupted),
     }
 }
 
 /// Heals the lab and checks it. A failed command's code takes precedence over a failed check.
-async fn finish(lab: &Lab<'_>, code: i32, timeout: Duration) -> Result<i32, Failure> {
-    if let faults @ 1.. = lab.faults_not_played() {
-        note(&format!("the run ended before {} began", counted(faults as u64, "scheduled fault")));
-    }
+async fn finish(lab: &Lab<'_>, code: i32, args: &RunArgs) -> Result<i32, Failure> {
     lab.nodes()
         .iter()
         .for_each(|node| node.error.iter().for_each(|error| note(&format!("{} {error}", node.name))));
-    match check(lab, timeout).await {
+    match check(lab, args).await {
         Err(failure) if code == 0 => return Err(failure),
         Err(failure) => note(&failure.summary()),
         Ok(()) => {}
@@ -119,15 +120,16 @@ async fn finish(lab: &Lab<'_>, code: i32, timeout: Duration) -> Result<i32, Fail
 }
 
 /// The summary goes to standard error, because standard output is the command's.
-async fn check(lab: &Lab<'_>, timeout: Duration) -> Result<(), Failure> {
-    let healed = lab.finish(timeout).await;
+async fn check(lab: &Lab<'_>, args: &RunArgs) -> Result<(), Failure> {
+    let healed = lab.finish(args.timeout).await;
     let judged = lab.judge().await;
     note("after the run:");
     for (label, text) in judged.iter().flat_map(|judgement| &judgement.lines) {
         labelled_note(&format!("  {label:<9} "), text);
     }
     healed?;
-    let Judgement { failed, undecided, .. } = judged?;
+    let Judgement { failed, mut undecided, warnings, .. } = judged?;
+    undecided.extend(warnings.into_iter().filter(|_| args.strict));
     if !failed.is_empty() {
         return Err(Failure::new(
             Exit::CheckFailed,

@@ -158,13 +158,13 @@ fn space_section(
 }
 
 /// A leaf hears only from its neighbours.
-fn follows(full: &FullStatus, state: MemberState) -> bool {
+pub(super) fn follows(full: &FullStatus, state: MemberState) -> bool {
     state != MemberState::Unknown
         || !full.network.as_ref().is_some_and(|network| network.leaf || network.metered)
 }
 
 /// The reason that this node's copy cannot be relied on, if there is one.
-fn own_state(full: &FullStatus, space: &Space) -> Option<Finding> {
+pub(super) fn own_state(full: &FullStatus, space: &Space) -> Option<Finding> {
     let first_sync = full.first_syncs.iter().find(|progress| progress.space == space.id);
     let freshness = full.freshness.iter().find(|freshness| freshness.space == space.id);
     Some(match (space.state, first_sync) {

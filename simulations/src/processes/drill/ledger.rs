@@ -7,6 +7,7 @@ use std::rc::Rc;
 use super::effects::Effects;
 use super::traffic::SALES;
 use crate::processes::Clock;
+use crate::processes::played::Played;
 use crate::processes::timeline::Action;
 use crate::properties::Finding;
 use crate::properties::recovery::{self, EXCLUDED, KEPT, View, Write, Writes};
@@ -25,6 +26,7 @@ pub(super) struct Ledger {
     pub(super) hosts: Vec<Host>,
     pub(super) findings: Findings,
     pub(super) effects: Effects,
+    pub(super) played: Played,
     /// True while the operator decides about conflicts and overdue edits. No application writes then.
     pub(super) is_paused: bool,
     /// True once edits can become overdue. Readings can then miss one that moves between a document and a quarantine.
@@ -90,6 +92,7 @@ impl Ledger {
             writes: Writes::new(),
             hosts: simulated.nodes.iter().map(|_| Host::default()).collect(),
             findings: Findings::default(),
+            played: Played::default(),
             effects: Effects::default(),
             is_paused: false,
             has_short_grace: false,

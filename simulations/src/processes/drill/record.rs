@@ -5,6 +5,7 @@ use crate::processes::judge::{self, Acknowledged, Delivery, Observed};
 use crate::properties::recovery::Write;
 use crate::record::{FaultRecord, FaultSpan, RunRecord, SAMPLES_MAX};
 use crate::scenario::drill::{Arrival, Kind, Step};
+use crate::scenario::extensions::Extensions;
 use crate::scenario::{Scenario, word};
 use crate::world::queue::Time;
 
@@ -17,6 +18,7 @@ pub(super) struct Taken {
 
 pub(super) fn record(
     scenario: &Scenario,
+    extensions: &Extensions,
     simulated: &RunRecord,
     mut observed: Observed,
     actions: &[Taken],
@@ -50,7 +52,7 @@ pub(super) fn record(
         findings.undecided.push("no write was confirmed".into());
     }
     record.expectations = judge::expectations(&scenario.expect, &record, &observed, &deliveries);
-    judge::conclude(scenario, record, findings)
+    judge::conclude(scenario, extensions, record, findings)
 }
 
 /// The arrivals of a write. `None` if it was never confirmed and no member has it.

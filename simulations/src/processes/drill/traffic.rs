@@ -44,6 +44,7 @@ pub(super) async fn play(
     let (clock, mut handles) = (ledger.borrow().clock, BTreeMap::new());
     for (at, action) in schedule {
         clock.sleep_until(at).await;
+        ledger.borrow_mut().played.note(&action, clock.now());
         match action {
             Action::Write(write)
                 if ledger.borrow().is_paused || ledger.borrow().hosts[write.node].is_in_maintenance => {}

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use starling_api::ClientError;
 use starling_api::past::{ChangeItem, Deed, DeedKind};
 
+use super::Lab;
 use crate::journal::ASSERTION;
 use crate::processes::application::{Application, Contents, history};
 use crate::record::data::{SUMMARY_ITEMS_MAX, Step, cut, display};
@@ -13,6 +14,8 @@ use crate::scenario::Scenario;
 
 /// Longest description of a write, in characters.
 const WRITE_CHARS_MAX: usize = 120;
+/// Most tables of each kind in the summary, which is a lab's only report.
+const TABLES_LISTED_MAX: usize = 50;
 
 /// What happened to the data in a lab.
 #[derive(Debug, Default)]
@@ -23,6 +26,8 @@ pub struct Judgement {
     pub failed: Vec<String>,
     /// The reasons that the run proves nothing.
     pub undecided: Vec<String>,
+    /// The parts of the scenario that were exercised only in part.
+    pub warnings: Vec<String>,
 }
 
 /// The point from which a lab's times count.
@@ -33,11 +38,12 @@ pub(super) struct Origin {
 }
 
 pub(super) async fn judge(
-    scenario: &Scenario,
+    lab: &Lab<'_>,
     application: Application,
     contents: &Contents,
     origin: &Origin,
 ) -> Result<Judgement, ClientError> {
+    let scenario = &lab.loaded.scenario;
     let mut journal = application.finish(contents).await?.journal;
     let names = Vec::from_iter(scenario.nodes().into_iter().map(|node| node.name));
     // The command writes too, and only the history shows those writes.
@@ -50,16 +56,31 @@ pub(super) async fn judge(
         }
     }
     let nodes = names.into_iter().map(|name| NodeRecord { name, ..NodeRecord::default() }).collect();
-    let record = RunRecord { nodes, ..RunRecord::default() };
-    let full = journal.finish(record, |document, change| contents.dependencies(document, change));
+    lab.schedule.borrow_mut().fired.extend(lab.nodes.borrow().fleet.network().counts().fired.keys());
+    let (coverage, undecided) = lab.schedule.borrow_mut().judge(scenario, &lab.extensions);
+    let record = RunRecord { nodes, undecided, ..RunRecord::default() };
+    let full = journal.finish(record, coverage, |document, change| contents.dependencies(document, change));
     let mut lines =
         full.data.as_ref().map_or_else(Vec::new, |data| report::data::lines(&full, data, SUMMARY_ITEMS_MAX));
     // A lab does not measure when writes arrive.
     lines.retain(|(label, _)| *label != report::data::STALE);
+    lines.extend(report::coverage::lines(&full, TABLES_LISTED_MAX));
+    lines.extend(ignored(scenario).map(|names| ("ignored", names)));
+    let warnings = full.warnings().to_vec();
     let RunRecord { violations, undecided, .. } = full.record;
     let failed =
         violations.into_iter().map(|it| if it.name.starts_with(ASSERTION) { it.name } else { it.words });
-    Ok(Judgement { lines, failed: failed.collect(), undecided })
+    Ok(Judgement { lines, failed: failed.collect(), undecided, warnings })
+}
+
+/// Names the parts of a scenario that a lab neither runs nor checks.
+fn ignored(scenario: &Scenario) -> Option<String> {
+    let expectations =
+        toml::Table::try_from(&scenario.expect).unwrap_or_default().into_iter().map(|(name, _)| name);
+    let names = Vec::from_iter(
+        (scenario.workload.rate > 0.0).then(|| "[workload]".to_owned()).into_iter().chain(expectations),
+    );
+    (!names.is_empty()).then(|| format!("{}; use `starling sim` for these", names.join(", ")))
 }
 
 /// A change has its time in whole seconds.

@@ -11,6 +11,7 @@ use crate::scenario::Span;
 use crate::scenario::network::Latency;
 use crate::world::cut::{Cut, Hearing};
 use crate::world::link::Added;
+use crate::world::reach::Scope;
 
 /// The fault index of a fault that is not in the scenario.
 const REQUESTED: usize = usize::MAX;
@@ -44,7 +45,9 @@ impl Links {
         }
         if !delay.is_zero() {
             let added = Added::Slow(Latency::Constant { mean: Span(delay.as_micros() as u64) });
-            let handle = self.network.change(|reach| reach.add_between(REQUESTED, pair, added));
+            let handle = self
+                .network
+                .change(|reach| reach.add(REQUESTED, Scope::Between([vec![pair.0], vec![pair.1]]), added));
             self.delays.insert(pair, (handle, delay));
         }
     }

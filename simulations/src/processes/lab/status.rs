@@ -1,18 +1,12 @@
 //! The state of a lab, as its API reports it.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::Lab;
+use super::agreement::Agreement;
 use crate::processes::SPACE;
-
-/// Timeout for a node to report its fingerprint. A node that misses it agrees with no other.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The nodes and links of a lab.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,9 +19,9 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// Every pair of nodes that can connect.
     pub links: Vec<LinkStatus>,
-    /// Sets of running nodes that have the same changes.
+    /// Sets of running nodes that have the same changes, entries and membership.
     pub agreement: Vec<Vec<String>>,
-    /// True if a node runs, and all that are not stopped or paused have the same changes.
+    /// True if a node runs, and all that are not stopped, paused or revoked agree.
     pub agreed: bool,
     /// The first failure of the proxies, after which faults may have no effect.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -47,6 +41,9 @@ pub struct NodeStatus {
     pub api: String,
     /// Its data directory.
     pub data_dir: PathBuf,
+    /// True if it runs, but is no longer a member.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub revoked: bool,
     /// The reason that it has failed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<String>,
@@ -121,6 +118,7 @@ impl Status {
         let absent =
             self.nodes.iter().filter(|node| !self.agreement.iter().any(|set| set.contains(&node.name)));
         let absent = absent.map(|node| match node.state {
+            _ if node.revoked => format!("{} is revoked", node.name),
             NodeState::Running => format!("{} does not answer", node.name),
             NodeState::Failed => format!("{} {}", node.name, node.error.as_deref().unwrap_or("has failed")),
             state => format!("{} is {}", node.name, state.word()),
@@ -130,12 +128,18 @@ impl Status {
 }
 
 impl Lab<'_> {
-    /// Asks the running nodes for their fingerprints, and reports the state of the lab.
+    /// Asks the running nodes what they hold, and reports the state of the lab.
     pub async fn status(&self) -> Status {
-        let mut sets = self.agreeing_sets().await;
-        sets.sort();
-        let nodes = self.nodes();
-        let is_excused = |node: &NodeStatus| matches!(node.state, NodeState::Stopped | NodeState::Paused);
+        let running = self
+            .nodes()
+            .into_iter()
+            .enumerate()
+            .filter_map(|(index, node)| Some((index, self.client(&node.name).ok()?)));
+        let Agreement { sets, revoked } = Agreement::read(running).await;
+        let mut nodes = self.nodes();
+        revoked.into_iter().for_each(|node| nodes[node].revoked = true);
+        let is_excused =
+            |node: &NodeStatus| node.revoked || matches!(node.state, NodeState::Stopped | NodeState::Paused);
         let agreed = matches!(&sets[..], [set]
             if nodes.iter().enumerate().all(|(index, node)| is_excused(node) || set.contains(&index)));
         let names = |set: Vec<usize>| set.into_iter().map(|node| nodes[node].name.clone()).collect();
@@ -161,6 +165,7 @@ impl Lab<'_> {
                 state: nodes.state(node),
                 api: nodes.fleet.client(node).address().to_string(),
                 data_dir: self.sandbox.directory(node),
+                revoked: false,
                 error: nodes.exit(node),
             })
             .collect()
@@ -179,22 +184,5 @@ impl Lab<'_> {
                 })
             })
             .collect()
-    }
-
-    /// Groups the nodes that answer by the fingerprint of their changes.
-    async fn agreeing_sets(&self) -> Vec<Vec<usize>> {
-        let mut probes = JoinSet::new();
-        for (index, node) in self.nodes().iter().enumerate() {
-            let Ok(client) = self.client(&node.name) else { continue };
-            probes.spawn_local(async move {
-                Some((index, timeout(PROBE_TIMEOUT, client.space(SPACE)).await.ok()?.ok()?.fingerprint))
-            });
-        }
-        let answers: BTreeMap<_, _> = probes.join_all().await.into_iter().flatten().collect();
-        let mut sets: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-        for (node, fingerprint) in answers {
-            sets.entry(fingerprint).or_default().push(node);
-        }
-        sets.into_values().collect()
     }
 }

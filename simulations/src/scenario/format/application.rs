@@ -14,6 +14,15 @@ pub(super) const WRITE: Shape = Shape::Table(&[
     may("until", Shape::Span, "When repeating stops. Default: the end of the duration."),
     must("op", Shape::Json, "A line of `starling batch`. {node} and {group} are the node's name and group."),
     may("if", Shape::Text, "A --where filter. A node writes only if its copy of the document matches."),
+    may("always", Shape::Flag, "Record a set even if it repeats the node's value, like --always."),
+    may(
+        "confirm",
+        Shape::CountOrAll,
+        "Wait for this many other nodes before the node's next write, like --confirm.",
+    ),
+    may("confirm_timeout", Shape::Span, "How long to wait for confirmation. Default 5s."),
+    may("ttl", Shape::Span, "Put an expiring entry, like --ttl. 0s removes it."),
+    may("optional", Shape::Flag, "The run may pass without these writes."),
 ]);
 
 pub(super) const ASSERT: Shape = Shape::Table(&[
@@ -25,4 +34,6 @@ pub(super) const ASSERT: Shape = Shape::Table(&[
         Shape::Choice(&["always", "end"]),
         "Check every value that any node shows, or only the final ones. Default always.",
     ),
+    may("entries", Shape::Flag, "Check expiring entries too."),
+    may("optional", Shape::Flag, "The run may pass without anything to check."),
 ]);

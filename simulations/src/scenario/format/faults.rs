@@ -2,7 +2,7 @@
 
 use super::network::LATENCY;
 use super::{BEHAVIOURS, NODES};
-use crate::scenario::shape::{Field, Shape, Variant, may, must};
+use crate::scenario::shape::{Field, Shape, Variant, added, may, must};
 
 /// A non-zero fraction. With zero, the fault would never fire.
 const NONZERO_SHARE: Shape = Shape::Number(0.000_001, 1.0);
@@ -21,6 +21,11 @@ const FLAP: Shape = Shape::Table(&[
 const SHAPES: &[&str] = &["halves", "ways", "isolate", "bridge", "one-way", "non-transitive", "swizzle-clog"];
 
 const RATE: Field = must("rate", NONZERO_SHARE, "Fraction of frames, above 0 to 1.");
+const SIDES: Field = added(
+    "sides",
+    Shape::List(&Shape::Selector),
+    "Affect only the links between these two sides, in place of `on`.",
+);
 
 /// One fault.
 pub(super) const FAULT: Shape = Shape::Tagged {
@@ -35,6 +40,7 @@ pub(super) const FAULT: Shape = Shape::Tagged {
             "When it stops, or stops repeating; \"healed\" is the end of the duration.",
         ),
         may("on", Shape::Selector, "The affected nodes. Default all."),
+        added("optional", Shape::Flag, "The run may pass if this fault has no effect, or is cut short."),
     ],
     variants: &KINDS,
 };
@@ -64,11 +70,15 @@ const KINDS: [Variant; 25] = [
             may("heal_over", Shape::Span, "Links come back one after the other over this time."),
         ],
     },
-    Variant { name: "loss", words: "Links lose frames independently.", fields: &[RATE] },
+    Variant { name: "loss", words: "Links lose frames independently.", fields: &[RATE, SIDES] },
     Variant {
         name: "burst",
         words: "Links lose frames in bursts.",
-        fields: &[RATE, must("length", Shape::Number(1.0, 10_000.0), "Mean length of a burst, in frames.")],
+        fields: &[
+            RATE,
+            SIDES,
+            must("length", Shape::Number(1.0, 10_000.0), "Mean length of a burst, in frames."),
+        ],
     },
     Variant { name: "duplicate", words: "Links deliver frames twice.", fields: &[RATE] },
     Variant { name: "reorder", words: "Frames overtake others.", fields: &[RATE] },

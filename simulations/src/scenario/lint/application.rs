@@ -3,12 +3,16 @@
 use std::collections::BTreeSet;
 
 use starling_api::filter::Filter;
+use starling_api::member::Nodes;
 
 use super::Lint;
+use crate::scenario::Span;
 use crate::scenario::application::Write;
 
 /// Maximum writes of all `[[write]]` tables in one run.
 const WRITES_MAX: usize = 100_000;
+/// Longest wait for the confirmation of one write.
+const CONFIRM_TIMEOUT_MAX: Span = Span::seconds(600);
 
 impl Lint<'_> {
     pub(super) fn application(&mut self) {
@@ -22,6 +26,7 @@ impl Lint<'_> {
                 Err(words) => self.complain(&["data", &index.to_string(), "json"], words),
             }
         }
+        let mut entries = BTreeSet::new();
         let mut writes = 0;
         for (index, write) in application.writes.iter().enumerate() {
             let index = index.to_string();
@@ -34,7 +39,8 @@ impl Lint<'_> {
                             .condition
                             .iter()
                             .for_each(|text| self.filter(text, &["write", &index, "if"]));
-                        names.insert(operation.document);
+                        if operation.entry.is_some() { &mut entries } else { &mut names }
+                            .insert(operation.document);
                     }
                     Err(words) => self.complain(&["write", &index, "op"], words),
                 }
@@ -42,6 +48,14 @@ impl Lint<'_> {
             writes +=
                 write.times(self.scenario.duration).take(WRITES_MAX + 1).count() * write.on.take(on.len());
         }
+        if let Some(name) = entries.intersection(&names).next() {
+            let advice = "use two names, or remove the entry with a put that has ttl = \"0s\"";
+            self.complain(
+                &["write"],
+                format!("{:?} is both a document and an expiring entry: {advice}", name.as_str()),
+            );
+        }
+        names.append(&mut entries);
         if writes > WRITES_MAX {
             self.complain(
                 &["write"],
@@ -78,6 +92,17 @@ impl Lint<'_> {
     fn write(&mut self, write: &Write, index: &str) {
         let path = |key| ["write", index, key];
         self.selector(&write.on, &path("on"));
+        let others = self.scenario.nodes().len().saturating_sub(1);
+        if matches!(write.confirm, Some(Nodes::AtLeast(count)) if count as usize > others) {
+            self.complain(&path("confirm"), format!("at most {others} other nodes can confirm a write"));
+        } else if write.confirm_timeout.is_some_and(|timeout| {
+            write.confirm.is_none() || !(1..=CONFIRM_TIMEOUT_MAX.0).contains(&timeout.0)
+        }) {
+            self.complain(
+                &path("confirm_timeout"),
+                format!("this needs \"confirm\", and must be above zero and at most {CONFIRM_TIMEOUT_MAX}"),
+            );
+        }
         if write.at >= self.scenario.duration {
             self.complain(&path("at"), "this must happen before the end of the duration");
         } else if write.until.is_some_and(|until| until <= write.at || write.every.is_none()) {

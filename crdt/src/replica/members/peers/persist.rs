@@ -123,6 +123,8 @@ fn store_members(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody)
             let key = space.index.sighting(member);
             match seen {
                 Some(seen) => step.transaction.put(Table::Sightings, key, &seen),
+                // Only its last heartbeat names a former member that did not join with a ticket, such as a founder.
+                None if space.charter.node_or_former(member).is_some_and(|former| former.name.is_none()) => {}
                 None => step.transaction.remove(Table::Sightings, key),
             }
         }

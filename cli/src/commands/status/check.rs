@@ -1,0 +1,129 @@
+//! `starling status --check`: the verdict of the status screen as an exit code, for monitoring and deployment gates.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use serde::Serialize;
+use starling_api::member::{Member, MemberState};
+use starling_api::space::JoinState;
+use starling_api::status::FullStatus;
+use starling_api::{Client, ClientError, Code, ExitCode as Exit, route, warning};
+
+use super::screen::{follows, own_state};
+use crate::across::{self, SPACES_AT_ONCE_MAX};
+use crate::args::Global;
+use crate::commands::members::health;
+use crate::commands::reader::Target;
+use crate::commands::{about, counted};
+use crate::failure::Outcome;
+use crate::output::Output;
+
+/// A suspicion is usually refuted or confirmed within ten seconds. One that lasts this long is an outage.
+const SUSPICION_MS_MAX: u64 = 30_000;
+
+#[derive(Serialize)]
+struct Cause {
+    code: &'static str,
+    message: String,
+}
+
+pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
+    let (causes, failed) = match Target::find(global)? {
+        Target::Stopped(_) => (
+            vec![Cause { code: "stopped", message: "this node is not running".to_owned() }],
+            Exit::Unreachable,
+        ),
+        Target::Running(session) => {
+            let mut full = session.client.full_status().await?;
+            if let Some(matching) = across::matching(global).await? {
+                full.status.spaces.retain(|space| matching.iter().any(|label| label.id == space.id));
+            } else if let Some(name) = &global.space {
+                let id = session.client.space(name).await?.id;
+                full.status.spaces.retain(|space| space.id == id);
+            }
+            let mut causes = own_causes(&session.client, &full).await?;
+            causes.extend(absences(&session.client, &full).await?);
+            (causes, Exit::CheckFailed)
+        }
+    };
+    let printed = if out.is_json() {
+        out.json(&serde_json::json!({ "ok": causes.is_empty(), "causes": causes }))
+    } else if causes.is_empty() {
+        out.line("ok")
+    } else {
+        causes.iter().try_for_each(|cause| out.fields([(cause.code, Some(cause.message.clone()))]))
+    };
+    // A closed pipe must not turn an outage into a success.
+    if causes.is_empty() { Ok(printed.map(|()| Exit::Done)?) } else { Ok(failed) }
+}
+
+async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, ClientError> {
+    let spaces = &full.status.spaces;
+    let mut causes = Vec::from_iter(spaces.iter().filter_map(|space| {
+        let code = match space.state {
+            JoinState::Joining if space.is_revoked() => "revoked",
+            JoinState::Joining => "not-joined",
+            JoinState::Joined => "not-synced",
+        };
+        Some(Cause { code, message: format!("{}: {}", space.name, own_state(full, space)?.1) })
+    }));
+    causes.extend(
+        spaces
+            .is_empty()
+            .then(|| Cause { code: "not-joined", message: "this node is in no space".to_owned() }),
+    );
+    // Only this probe shows failing commits, and the freshness of a node before 0.4.0.
+    if causes.is_empty() {
+        match client.get_bytes(&format!("{}?synced", route::READY)).await {
+            Err(ClientError::Refused(problem)) if problem.code == Code::BadRequest => {}
+            Err(ClientError::Refused(problem)) => {
+                causes.push(Cause { code: "not-ready", message: problem.detail })
+            }
+            answer => _ = answer?,
+        }
+    }
+    for code in [warning::NO_ROOM.code, warning::SPACE_FULL.code] {
+        let raised = full.status.warnings.iter().filter(|it| it.code == code);
+        causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
+    }
+    Ok(causes)
+}
+
+/// One cause for each absent host, however many spaces it is in.
+async fn absences(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, ClientError> {
+    let joined = Vec::from_iter(full.status.spaces.iter().filter(|space| space.state == JoinState::Joined));
+    let mut absent = BTreeMap::new();
+    for spaces in joined.chunks(SPACES_AT_ONCE_MAX) {
+        for (space, members) in
+            spaces.iter().zip(try_join_all(spaces.iter().map(|space| client.members(&space.id))).await?)
+        {
+            for member in members.items {
+                if let Some(kind) = absence(full, &member) {
+                    let (_, names) = absent
+                        .entry((kind, member.name, member.key))
+                        .or_insert((member.since_ms, Vec::new()));
+                    names.push(space.name.as_str());
+                }
+            }
+        }
+    }
+    let causes = absent.into_iter().map(|(((code, state), name, key), (since_ms, spaces))| {
+        let since = since_ms.map(|ms| format!(" for {}", about(ms))).unwrap_or_default();
+        let place =
+            if let [only] = spaces[..] { only.to_owned() } else { counted(spaces.len() as u64, "space") };
+        Cause { code, message: format!("{place}: {name} ({key:.8}) has been {state}{since}") }
+    });
+    Ok(causes.collect())
+}
+
+/// The code and the words for a member that counts as absent.
+fn absence(full: &FullStatus, member: &Member) -> Option<(&'static str, &'static str)> {
+    match member.state {
+        _ if health::is_written_off(member) || !follows(full, member.state) => None,
+        MemberState::Own | MemberState::Alive => None,
+        // A node without a peer, as after a restart in a partition, would hear no refutation.
+        MemberState::Suspect if member.since_ms < Some(SUSPICION_MS_MAX) && full.status.peers > 0 => None,
+        MemberState::Suspect | MemberState::Away | MemberState::Unknown => Some(("away", "unreachable")),
+        MemberState::Left => Some(("shut-down", "shut down")),
+    }
+}

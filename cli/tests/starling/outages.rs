@@ -1,0 +1,42 @@
+//! An outage as scripts see it: `status --check`, piped `status` and `doctor`.
+
+use std::time::Duration;
+
+use crate::schema::fits;
+use crate::support::{Node, run, until};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[test]
+fn a_lost_founder_fails_the_check_until_it_is_revoked_and_keeps_its_name() {
+    let (first, founder) = crate::node_with_shop("east-1");
+    let second = tempfile::tempdir().expect("a directory");
+    let node = Node::start(second.path(), &["--name", "west-1"]);
+    assert!(node.run(&["status", "--check"]).expect(8).stdout.starts_with("not-joined\t"));
+    founder.run(&["put", "flags", "{}"]).expect(0);
+    node.run(&["join", "--wait", founder.run(&["invite"]).expect(0).line()]).expect(0);
+    until("the name arrives", TIMEOUT, || node.run(&["history", "flags"]).stdout.contains("east-1"));
+    assert_eq!(node.run(&["status", "--check"]).expect(0).line(), "ok");
+    node.run(&["--space", "other", "status", "--check"]).expect(3);
+
+    founder.kill();
+    let directory = first.path().to_str().expect("UTF-8");
+    run(["--data-dir", directory, "status", "--check"]).expect(7);
+    until("the outage shows", TIMEOUT, || node.run(&["status", "--check"]).code == Some(8));
+    let check = node.run(&["status", "--check", "--output", "json"]).expect(8).json();
+    fits("status-check", &check);
+    assert_eq!(check["causes"][0]["code"], "away");
+    assert!(node.run(&["status"]).expect(0).stdout.contains("host\teast-1: "));
+    let doctor = node.run(&["doctor"]).stdout;
+    assert!(doctor.lines().any(|line| line.contains("\tmembers\t") && line.contains("east-1")), "{doctor}");
+
+    let key = format!("{directory}/identity.pem");
+    node.run(&["grant", "west-1", "--role", "admin", "--admin-key", &key]).expect(0);
+    node.run(&["revoke", "east-1", "--keep-invite", "--yes", "--allow-stale", "--admin-key", &key]).expect(0);
+    node.kill();
+    let node = Node::start(second.path(), &[]);
+    node.run(&["status", "--check"]).expect(0);
+    for command in ["history", "charter"] {
+        assert!(node.run(&[command]).expect(0).stdout.contains("east-1"), "{command}");
+    }
+}

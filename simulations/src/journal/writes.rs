@@ -1,0 +1,146 @@
+//! Plans the writes of a scenario's `[[write]]` tables, counts their outcomes, and judges whether they tested anything.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::record::coverage::WriteTable;
+use crate::runner::faults::some_of;
+use crate::scenario::Scenario;
+use crate::scenario::application::Operation;
+use crate::scenario::extensions::Extensions;
+use crate::world::chance::{Chance, Purpose};
+use crate::world::queue::Time;
+
+/// The key of the random stream that samples the nodes of a write.
+const STREAM: u64 = 1 << 43;
+
+/// One of the scenario's own writes.
+#[derive(Clone)]
+pub(crate) struct OwnWrite {
+    pub(crate) at: Time,
+    pub(crate) node: usize,
+    pub(crate) operation: Rc<Operation>,
+    /// The index of its `[[write]]` table.
+    table: usize,
+}
+
+/// The scenario's own writes, in time order.
+pub(crate) fn plan(scenario: &Scenario, extensions: &Extensions, seed: u64) -> Vec<OwnWrite> {
+    let nodes = scenario.nodes();
+    let mut all = Vec::new();
+    for (table, write) in extensions.application.writes.iter().enumerate() {
+        let mut draws = Chance::new(seed).stream(Purpose::Workload, STREAM, table as u64);
+        // Lint has refused the operations that do not parse.
+        let on_node = |node: usize| Some((node, Rc::new(write.on_node(&nodes[node]).ok()?)));
+        let operations = BTreeMap::from_iter(write.on.candidates(scenario).into_iter().filter_map(on_node));
+        for at in write.times(scenario.duration) {
+            let mut chosen = Vec::from_iter(operations.keys().copied());
+            some_of(&mut chosen, &write.on, &mut draws);
+            all.extend(chosen.into_iter().map(|node| OwnWrite {
+                at,
+                node,
+                operation: Rc::clone(&operations[&node]),
+                table,
+            }));
+        }
+    }
+    all.sort_by_key(|write| write.at);
+    all
+}
+
+/// The time after which a delayed write is given up, so that the fleet can still converge.
+pub(crate) fn write_deadline(scenario: &Scenario) -> Time {
+    scenario.duration.0.saturating_add(scenario.drain.0 / 2)
+}
+
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) counts: WriteTable,
+    pub(super) first_refusal: Option<String>,
+    begun: u64,
+    is_optional: bool,
+}
+
+/// One tally for each table.
+#[derive(Default)]
+pub(super) struct Tallies(Vec<Tally>);
+
+/// Sentences about the tables that did not do what they declare.
+#[derive(Default)]
+pub(super) struct Gaps {
+    pub(super) undecided: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Tallies {
+    pub(super) fn new(extensions: &Extensions, writes: &[OwnWrite]) -> Self {
+        let tables = extensions.application.writes.iter();
+        let mut tallies =
+            Self(tables.map(|table| Tally { is_optional: table.optional, ..Tally::default() }).collect());
+        for write in writes {
+            let counts = &mut tallies.0[write.table].counts;
+            counts.planned += 1;
+            counts.missed += 1;
+            counts.confirmed = write.operation.confirm.map(|_| 0);
+        }
+        tallies
+    }
+
+    pub(super) fn begin(&mut self, write: &OwnWrite, now: Time) {
+        let tally = &mut self.0[write.table];
+        tally.begun += 1;
+        tally.counts.delay_max_us = tally.counts.delay_max_us.max(now.saturating_sub(write.at));
+    }
+
+    /// Returns the tally in which to count a write's outcome. Call it at most once for each write.
+    pub(super) fn answered(&mut self, write: &OwnWrite) -> &mut Tally {
+        let tally = &mut self.0[write.table];
+        tally.counts.missed -= 1;
+        tally
+    }
+
+    pub(super) fn confirmed(&mut self, write: &OwnWrite) {
+        *self.0[write.table].counts.confirmed.get_or_insert(0) += 1;
+    }
+
+    pub(super) fn counts(&self) -> Vec<WriteTable> {
+        self.0.iter().map(|tally| tally.counts).collect()
+    }
+
+    pub(super) fn gaps(&self) -> Gaps {
+        let has_written = self.0.iter().any(|tally| tally.counts.made > 0);
+        let mut gaps = Gaps::default();
+        for (tally, table) in self.0.iter().zip(1..).filter(|(tally, _)| !tally.is_optional) {
+            let (is_fatal, gap) = if tally.counts.made > 0 {
+                if tally.begun == tally.counts.planned {
+                    continue;
+                }
+                (
+                    false,
+                    format!("[[write]] {table} fell behind, and was cut short: raise \"every\" or \"drain\""),
+                )
+            } else if tally.counts.unchanged > 0 {
+                (
+                    !has_written,
+                    format!(
+                        "[[write]] {table} changed nothing: write another value, use a set with \"always\""
+                    ),
+                )
+            } else if let Some(refusal) = &tally.first_refusal {
+                (true, format!("every write of [[write]] {table} was refused: {refusal}; correct it"))
+            } else if tally.counts.unmatched > 0 {
+                (!has_written, format!("the \"if\" of [[write]] {table} never matched: correct it"))
+            } else {
+                (
+                    true,
+                    format!(
+                        "[[write]] {table} made no write, because its nodes were down or busy: change \"at\" or \"on\""
+                    ),
+                )
+            };
+            let list = if is_fatal { &mut gaps.undecided } else { &mut gaps.warnings };
+            list.push(format!("{gap}, or set optional = true"));
+        }
+        gaps
+    }
+}

@@ -1,0 +1,120 @@
+//! Makes the writes of a scenario's `[[write]]` tables on a real node, one after the other.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use serde_json::Value;
+use starling_api::client::{PatchKind, WriteOptions};
+use starling_api::document::Written;
+use starling_api::{Client, ClientError, Code, Problem};
+
+use super::application::Recorded;
+use super::judge::Acknowledged;
+use super::{Clock, SPACE, clients};
+use crate::journal::OwnWrite;
+use crate::scenario::application::Operation;
+use crate::world::queue::Time;
+
+pub(super) struct Script {
+    pub(super) recorded: Rc<RefCell<Recorded>>,
+    /// Its requests must outlast any pause, or a later write could overtake an earlier one.
+    pub(super) client: Client,
+    pub(super) clock: Clock,
+}
+
+impl Script {
+    /// Makes the writes that can begin by the deadline.
+    pub(super) async fn run(self, writes: Vec<OwnWrite>, deadline: Time) {
+        for write in writes.iter().take_while(|_| self.clock.now() <= deadline) {
+            self.clock.sleep_until(write.at).await;
+            self.recorded.borrow_mut().journal.begin(write, self.clock.now());
+            let allowed = self.is_allowed(write).await;
+            self.recorded.borrow_mut().counts.asked += u64::from(allowed != Some(false));
+            if allowed == Some(true) {
+                self.write(write).await;
+            }
+        }
+    }
+
+    /// `None` if the node does not answer.
+    async fn is_allowed(&self, write: &OwnWrite) -> Option<bool> {
+        if write.operation.condition.is_none() {
+            return Some(true);
+        }
+        let value = match self.client.document(SPACE, write.operation.document.as_str()).await {
+            Ok(document) => Some(document.value),
+            Err(error) if error.problem()?.code == Code::UnknownDocument => None,
+            Err(_) => return None,
+        };
+        Some(self.recorded.borrow_mut().journal.allows(write, value.as_ref()))
+    }
+
+    async fn write(&self, write: &OwnWrite) {
+        let result = self.send(&write.operation).await;
+        let confirm = write.operation.confirm.filter(|_| result.is_ok());
+        self.record(write, result);
+        let Some(confirm) = confirm else { return };
+        let wait = clients::confirmation(write.operation.document.as_str(), confirm);
+        if self.client.wait(SPACE, &wait).await.is_ok_and(|waited| waited.satisfied) {
+            self.recorded.borrow_mut().journal.confirmed(write);
+        }
+    }
+
+    /// A batch would not tell whether the write changed anything.
+    async fn send(&self, operation: &Operation) -> Result<Written, ClientError> {
+        let invalid = |error: serde_json::Error| {
+            ClientError::Refused(Problem::new(Code::BadRequest, error.to_string()).into())
+        };
+        let client = if operation.always { &self.client.clone().with_always_set() } else { &self.client };
+        let name = operation.document.as_str();
+        let mut line: Value = serde_json::from_str(&operation.line).map_err(invalid)?;
+        line.as_object_mut().and_then(|members| members.remove("doc"));
+        let options = &WriteOptions::default();
+        match (line["op"].as_str(), &operation.entry) {
+            (_, Some((_, ttl))) => client.put_entry(SPACE, name, line["value"].to_string(), *ttl).await,
+            (Some("put"), _) => client.put(SPACE, name, line["value"].to_string(), options).await,
+            (Some("delete"), _) => client.delete(SPACE, name, options).await,
+            (Some("patch"), _) => {
+                client.patch(SPACE, name, line["patch"].to_string(), PatchKind::Json, options).await
+            }
+            (Some("merge"), _) => {
+                client.patch(SPACE, name, line["patch"].to_string(), PatchKind::Merge, options).await
+            }
+            _ => client.operate(SPACE, name, &serde_json::from_value(line).map_err(invalid)?, options).await,
+        }
+    }
+
+    fn record(&self, write: &OwnWrite, result: Result<Written, ClientError>) {
+        let recorded = &mut *self.recorded.borrow_mut();
+        let at = self.clock.now();
+        recorded.counts.acknowledged += u64::from(result.is_ok());
+        match result {
+            Ok(written)
+                if write
+                    .operation
+                    .entry
+                    .as_ref()
+                    .is_some_and(|(_, ttl)| written.changed || !ttl.is_zero()) =>
+            {
+                recorded.journal.made(at, write, Vec::new())
+            }
+            Ok(Written { changed: false, .. }) => recorded.journal.unchanged(write),
+            Ok(Written { heads, .. }) => {
+                recorded.journal.made(at, write, heads.hashes().to_vec());
+                let document = write.operation.document.as_str().to_owned();
+                recorded.acknowledged.push(Acknowledged {
+                    node: write.node,
+                    at,
+                    document,
+                    heads: heads.into(),
+                });
+            }
+            Err(ClientError::Refused(problem)) => {
+                recorded.counts.refused += 1;
+                recorded.journal.refused(write, &problem.detail);
+            }
+            // The node is down, and the write stays missed.
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Makes the writes of a scenario's `[[write]]` tables in virtual time.
+//!
+//! Each node runs one script, as an application would: a write begins, and its `if` is read, only when the node runs and
+//! the previous write has its reply and its confirmation.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use starling_api::member::Nodes;
+use starling_crdt::document::Annotation;
+use starling_crdt::replica::{self, Command, Condition, Event, LocalRequest, Refusal, Reply, Write};
+
+use super::run::{Agenda, Run};
+use crate::journal::{self, OwnWrite};
+use crate::scenario::FaultKind;
+use crate::world::queue::Time;
+
+pub(super) struct Scripts {
+    writes: Vec<OwnWrite>,
+    /// The indexes of the writes that are due, by node.
+    due: BTreeMap<usize, VecDeque<usize>>,
+    /// The request whose reply each node waits for.
+    pending: BTreeMap<usize, Request>,
+    /// The writes that were attempted and have no reply.
+    unanswered: u64,
+}
+
+struct Request {
+    ticket: u64,
+    write: OwnWrite,
+    is_confirmation: bool,
+}
+
+impl Scripts {
+    pub(super) fn new(writes: Vec<OwnWrite>) -> Self {
+        Self { writes, due: BTreeMap::new(), pending: BTreeMap::new(), unanswered: 0 }
+    }
+
+    pub(super) fn unanswered(&self) -> u64 {
+        self.unanswered
+    }
+
+    fn next(&mut self, node: usize) -> Option<OwnWrite> {
+        let due = self.due.get_mut(&node).filter(|_| !self.pending.contains_key(&node))?;
+        Some(self.writes[due.pop_front()?].clone())
+    }
+
+    fn take_request(&mut self, node: usize, ticket: u64) -> Option<Request> {
+        self.pending.get(&node).filter(|request| request.ticket == ticket)?;
+        self.pending.remove(&node)
+    }
+}
+
+impl Run<'_> {
+    pub(super) fn plan_own_writes(&mut self) {
+        for index in 0..self.application.scripts.writes.len() {
+            self.put(self.application.scripts.writes[index].at, Agenda::OwnWrite(index));
+        }
+    }
+
+    pub(super) fn write_own(&mut self, index: usize) {
+        let node = self.application.scripts.writes[index].node;
+        self.application.scripts.due.entry(node).or_default().push_back(index);
+        self.run_script(node);
+    }
+
+    /// Continues the scripts after a change of the faults, which may have ended a pause.
+    pub(super) fn resume_scripts(&mut self) {
+        Vec::from_iter(self.application.scripts.due.keys().copied())
+            .into_iter()
+            .for_each(|node| self.run_script(node));
+    }
+
+    /// Gives up the request of a node that has died.
+    pub(super) fn abandon_own_write(&mut self, node: usize) {
+        self.application.scripts.pending.remove(&node);
+        self.run_script(node);
+    }
+
+    fn run_script(&mut self, node: usize) {
+        let now = self.world.now();
+        // A crash waits for a step of a commit, but a real process would be gone at once.
+        let is_up = self.world.node(node).runs()
+            && !self.faults.iter().any(|fault| fault.kind == FaultKind::Crash && fault.holds_down(node, now));
+        if (is_up && self.world.node(node).paused) || now > journal::write_deadline(self.scenario) {
+            return;
+        }
+        while let Some(write) = self.application.scripts.next(node) {
+            self.application.journal.begin(&write, now);
+            // A delayed write is no idle traffic.
+            self.idle_from = self.idle_from.map(|_| (now, self.world.traffic().total()));
+            if self.is_honest(node) && (!is_up || self.is_allowed(&write)) {
+                self.clients.counts.asked += 1;
+                let removes_entry = write.operation.entry.as_ref().is_some_and(|(_, ttl)| ttl.is_zero());
+                if is_up && removes_entry && self.read_value(node, &write.operation.document).is_none() {
+                    self.clients.counts.acknowledged += 1;
+                    self.application.journal.unchanged(&write);
+                    continue;
+                }
+                self.application.scripts.unanswered += 1;
+                if is_up && let Some(ticket) = self.submit_own(&write) {
+                    self.application
+                        .scripts
+                        .pending
+                        .insert(node, Request { ticket, write, is_confirmation: false });
+                }
+            }
+        }
+    }
+
+    fn is_allowed(&mut self, write: &OwnWrite) -> bool {
+        let value = write
+            .operation
+            .condition
+            .as_ref()
+            .and_then(|_| self.read_value(write.node, &write.operation.document));
+        self.application.journal.allows(write, value.as_ref())
+    }
+
+    fn submit_own(&mut self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<u64> {
+        if let Some((put, _)) = &operation.entry {
+            return self.world.command(*node, Command::PutEntry(put.clone()));
+        }
+        let write = Box::new(Write {
+            space: self.founding.space,
+            document: operation.document.clone(),
+            edit: operation.edit.clone(),
+            condition: Condition::default(),
+            request_id: None,
+        });
+        if !operation.always {
+            return self.world.submit(*node, LocalRequest::Write(write));
+        }
+        let annotation = Annotation::default().with_always(&write.edit);
+        self.world.submit_event(*node, |ticket| Event::Write { ticket, write, annotation })
+    }
+
+    pub(super) fn own_write_replied(
+        &mut self,
+        at: Time,
+        node: usize,
+        ticket: u64,
+        reply: &Result<Reply, Refusal>,
+    ) {
+        let Some(Request { write, is_confirmation, .. }) =
+            self.application.scripts.take_request(node, ticket)
+        else {
+            return;
+        };
+        if !is_confirmation {
+            self.record_own_write(at, &write, reply);
+            if reply.is_ok()
+                && let Some(ticket) = self.request_confirmation(&write)
+            {
+                self.application
+                    .scripts
+                    .pending
+                    .insert(node, Request { ticket, write, is_confirmation: true });
+            }
+        } else if matches!(reply, Ok(Reply::Waited(waited)) if waited.satisfied) {
+            self.application.journal.confirmed(&write);
+        }
+        self.run_script(node);
+    }
+
+    fn record_own_write(&mut self, at: Time, write: &OwnWrite, reply: &Result<Reply, Refusal>) {
+        let is_healthy = !self.is_harmed(write.node);
+        self.application.scripts.unanswered -= 1;
+        self.clients.fair.0 += u64::from(is_healthy);
+        self.clients.fair.1 += u64::from(is_healthy && reply.is_ok());
+        self.clients.counts.acknowledged += u64::from(reply.is_ok());
+        self.clients.counts.refused += u64::from(reply.is_err());
+        let journal = &mut self.application.journal;
+        match reply {
+            Err(refusal) => journal.refused(write, &refusal.to_string()),
+            Ok(_) if write.operation.entry.is_some() => journal.made(at, write, Vec::new()),
+            Ok(Reply::Written(written)) if written.changed => {
+                for head in &written.heads {
+                    self.oracle.ledger.acknowledge(write.operation.document.as_str(), &head.0, at);
+                }
+                journal.made(at, write, written.heads.iter().map(ToString::to_string).collect());
+            }
+            Ok(_) => journal.unchanged(write),
+        }
+    }
+
+    fn request_confirmation(&mut self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<u64> {
+        let confirm = operation.confirm?;
+        let nodes = match confirm.nodes {
+            Nodes::All => replica::Nodes::All,
+            Nodes::AtLeast(count) => replica::Nodes::Count(count as usize),
+        };
+        let document = Some(operation.document.clone());
+        self.world.submit(
+            *node,
+            LocalRequest::Wait { space: self.founding.space, document, nodes, timeout: confirm.timeout },
+        )
+    }
+}
