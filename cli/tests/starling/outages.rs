@@ -19,6 +19,10 @@ fn a_lost_founder_fails_the_check_until_it_is_revoked_and_keeps_its_name() {
     assert_eq!(node.run(&["status", "--check"]).expect(0).line(), "ok");
     node.run(&["--space", "other", "status", "--check"]).expect(3);
 
+    until("the grant is made", TIMEOUT, || {
+        founder.run(&["grant", "west-1", "--role", "admin"]).code == Some(0)
+    });
+    until("the grant arrives", TIMEOUT, || node.run(&["invite"]).code == Some(0));
     founder.kill();
     let directory = first.path().to_str().expect("UTF-8");
     run(["--data-dir", directory, "status", "--check"]).expect(7);
@@ -30,9 +34,7 @@ fn a_lost_founder_fails_the_check_until_it_is_revoked_and_keeps_its_name() {
     let doctor = node.run(&["doctor"]).stdout;
     assert!(doctor.lines().any(|line| line.contains("\tmembers\t") && line.contains("east-1")), "{doctor}");
 
-    let key = format!("{directory}/identity.pem");
-    node.run(&["grant", "west-1", "--role", "admin", "--admin-key", &key]).expect(0);
-    node.run(&["revoke", "east-1", "--keep-invite", "--yes", "--allow-stale", "--admin-key", &key]).expect(0);
+    node.run(&["revoke", "east-1", "--keep-invite", "--yes", "--allow-stale"]).expect(0);
     node.kill();
     let node = Node::start(second.path(), &[]);
     node.run(&["status", "--check"]).expect(0);

@@ -132,7 +132,11 @@ fn a_fault_that_never_fires_exits_1_and_is_named() {
     place.write("rare.toml", &SHORT.replace("\n[expect]", &format!("{rare}\n[expect]")));
     let ran = place.expect(1, &["run", "rare.toml"]);
     assert!(ran.out.starts_with("UNDECIDED"), "{}", ran.out);
-    assert!(ran.out.contains("The fault reorder was asked for and never did anything: lengthen it"), "{}", ran.out);
+    assert!(
+        ran.out.contains("The fault reorder was asked for and never did anything: lengthen it"),
+        "{}",
+        ran.out
+    );
     assert!(ran.out.contains("NEVER FIRED"), "{}", ran.out);
 }
 
