@@ -48,7 +48,8 @@ impl FromStr for Bypass {
 impl Bypass {
     /// The list in `no_proxy` or `NO_PROXY`. Other programs read it too, so entries of other forms are skipped.
     pub(crate) fn from_environment() -> Self {
-        let text = std::env::var("no_proxy").or_else(|_| std::env::var("NO_PROXY")).unwrap_or_default();
+        let mut lists = ["no_proxy", "NO_PROXY"].into_iter().flat_map(std::env::var);
+        let text = lists.find(|text| !text.trim().is_empty()).unwrap_or_default();
         Self(rules(&text).flatten().collect())
     }
 

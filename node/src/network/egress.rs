@@ -188,7 +188,7 @@ impl Egress {
                 )
             }
             Some(proxy) => {
-                self.logins.check(Instant::now())?;
+                self.logins.check(&target, Instant::now())?;
                 let connecting =
                     within(deadline, || "no answer".to_owned(), self.connect(&proxy.host, proxy.port));
                 let failed =

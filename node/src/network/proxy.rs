@@ -2,11 +2,11 @@
 //!
 //! The proxy resolves host names. Its credentials appear in no message and in no formatted value.
 
+mod logins;
+
 use std::fmt;
 use std::io;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,14 +15,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+pub(super) use self::logins::Logins;
 use super::address::host::{split_host_or, text_of};
 
 const DEFAULT_PORT: u16 = 80;
 /// Limits on the head of a response.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 const HEADERS_MAX: usize = 128;
-/// The first and the longest pause after rejected credentials. Frequent tries could lock the account for every site.
-const LOGIN_PAUSE: (Duration, Duration) = (Duration::from_secs(2 * 60), Duration::from_secs(16 * 60));
 
 /// An HTTP proxy, parsed from `http://[USER:PASSWORD@]HOST[:PORT]`. It is displayed without its credentials.
 #[derive(Clone, PartialEq, Eq)]
@@ -84,38 +83,6 @@ pub(super) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// The last rejection of a proxy's credentials. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Logins(Arc<Mutex<Option<Rejection>>>);
-
-#[derive(Debug)]
-struct Rejection {
-    at: Instant,
-    pause: Duration,
-    message: String,
-}
-
-impl Logins {
-    /// Repeats the last rejection until the next try is due.
-    pub(super) fn check(&self, now: Instant) -> io::Result<()> {
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(last) if now < last.at + last.pause => Err(io::Error::other(last.message.clone())),
-            _ => Ok(()),
-        }
-    }
-
-    fn record(&self, rejection: Option<String>, now: Instant) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let pause = match &*last {
-            None => LOGIN_PAUSE.0,
-            // Dials that were already in progress count as one try.
-            Some(last) if now < last.at + last.pause => last.pause,
-            Some(last) => LOGIN_PAUSE.1.min(2 * last.pause),
-        };
-        *last = rejection.map(|message| Rejection { at: now, pause, message });
-    }
-}
-
 /// Reads the head of a response and returns its status. It reads single bytes, because the tunnel's data follows.
 async fn read_status(stream: &mut TcpStream) -> io::Result<u16> {
     let mut head = Vec::new();
@@ -153,8 +120,14 @@ impl Proxy {
             format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{}\r\n", login.unwrap_or_default());
         stream.write_all(request.as_bytes()).await.map_err(not_http)?;
         let status = read_status(&mut stream).await.map_err(not_http)?;
-        let is_rejected = matches!(status, 401 | 407) && self.authorization.is_some();
-        logins.record(is_rejected.then(|| self.refusal(status, target)), Instant::now());
+        match status {
+            401 | 407 if self.authorization.is_some() => {
+                logins.rejected(target, self.refusal(status, target), Instant::now())
+            }
+            // A proxy tries the target only after the login, but may forbid it before.
+            200..300 | 502..=504 => logins.accepted(target),
+            _ => {}
+        }
         if (200..300).contains(&status) {
             Ok(stream)
         } else {
@@ -165,7 +138,9 @@ impl Proxy {
     fn refusal(&self, status: u16, target: &str) -> String {
         let cause = match status {
             401 | 407 if self.authorization.is_some() => {
-                "rejects the credentials; check the user and password, and that it accepts Basic authentication".to_owned()
+                format!(
+                    "rejects the credentials, or forbids {target} for this user; check the user and password, that it accepts Basic authentication, and its rules"
+                )
             }
             401 | 407 => "needs credentials; set proxy to http://USER:PASSWORD@HOST:PORT".to_owned(),
             403 => format!("forbids {target}; have it allowed, or reach the hub by WebSocket on port 443"),
@@ -195,20 +170,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn rejected_credentials_are_tried_at_growing_intervals() {
-        let (logins, start) = (Logins::default(), Instant::now());
-        let tries = (0..50).filter(|minute| {
-            let now = start + Duration::from_secs(60 * minute);
-            let is_due = logins.check(now).is_ok();
-            (0..3).filter(|_| is_due).for_each(|_| logins.record(Some("rejected".to_owned()), now));
-            is_due
-        });
-        assert_eq!(Vec::from_iter(tries), [0, 2, 6, 14, 30, 46]);
-        logins.record(None, start);
-        assert!(logins.check(start).is_ok());
-    }
-
     #[tokio::test]
     async fn any_success_opens_the_tunnel_and_a_401_is_a_rejection() {
         for (answer, expected) in [
@@ -226,7 +187,7 @@ mod tests {
                 Ok(mut tunnel) => assert_eq!([tunnel.read_u8().await.expect("data")], expected.as_bytes()),
                 Err(error) => assert!(expected != "x" && error.to_string().contains(expected), "{error}"),
             }
-            assert_eq!(logins.check(Instant::now()).is_err(), answer.contains("401"));
+            assert_eq!(logins.check("hub:1", Instant::now()).is_err(), answer.contains("401"));
         }
     }
 
