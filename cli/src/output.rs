@@ -225,25 +225,28 @@ impl Output {
         if !self.terminal {
             return self.line(&format!("{}{}", head.1, text.1));
         }
+        self.hanging(head, (text.0, &suggest::message(text.1)))
+    }
+
+    /// Wraps text after a label, and changes nothing in it.
+    fn hanging(&mut self, head: (Option<Colour>, &str), text: (Option<Colour>, &str)) -> io::Result<()> {
         let indent = width(head.1);
         let below = " ".repeat(indent);
-        for (number, line) in
-            wrapped(&suggest::message(text.1), self.columns().saturating_sub(indent)).iter().enumerate()
-        {
+        for (number, line) in wrapped(text.1, self.columns().saturating_sub(indent)).iter().enumerate() {
             let head = if number == 0 { head } else { (None, below.as_str()) };
             self.whole_line(&[head, (text.0, line)])?;
         }
         Ok(())
     }
 
-    /// Prints wrapped text, with the same prefix on each line. A word that is longer than a line is truncated.
+    /// Prints wrapped text, with the same prefix on each line. A word that is longer than a line stays whole.
     pub(crate) fn indented(
         &mut self,
         prefix: &str,
         (colour, text): (Option<Colour>, &str),
     ) -> io::Result<()> {
         let lines = wrapped(text, self.columns().saturating_sub(width(prefix)));
-        lines.iter().try_for_each(|line| self.pieces(&[(None, prefix), (colour, line)]))
+        lines.iter().try_for_each(|line| self.whole_line(&[(None, prefix), (colour, line)]))
     }
 
     /// Prints a sentence: wrapped on a terminal, one line in a pipe.
@@ -355,7 +358,7 @@ impl Output {
             match number {
                 0 => writeln!(self.out, "{cell}")?,
                 _ if cell.is_empty() => {}
-                _ => self.prose((None, &format!("  {name:width$}  ")), (None, cell))?,
+                _ => self.hanging((None, &format!("  {name:width$}  ")), (None, cell))?,
             }
         }
         Ok(())
