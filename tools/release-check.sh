@@ -115,10 +115,13 @@ check_clients() {
     PATH=$cache/venv/bin:$PATH run_web_script clients.mjs
 }
 
-# The configurations in docs/build/applications.md work. Needs prometheus, traefik and openssl.
+# The manual's recipes work. Needs traefik, and Debian's prometheus, nginx, haproxy, curl and openssl.
 check_recipes() {
     cargo build --locked
     python3 tools/release/recipes.py "$target/debug/starling"
+    python3 -m venv "$cache/venv"
+    "$cache/venv/bin/pip" --quiet install openfeature-provider-flagd==0.6.1
+    "$cache/venv/bin/python" tools/release/outages.py "$target/debug/starling"
 }
 
 # The web console in a browser, through a partition and a heal.

@@ -96,7 +96,7 @@ pub(crate) struct ConfirmArgs {
 
 /// Parses a confirmation timeout. A value over the node's limit is rejected before the write, because the node would
 /// shorten it.
-fn confirm_time(text: &str) -> Result<Duration, String> {
+pub(crate) fn confirm_time(text: &str) -> Result<Duration, String> {
     let time = duration(text).map_err(|error| error.to_string())?;
     if time > WAIT_TIME_MAX {
         return Err(format!("the timeout can be {} minutes at most", WAIT_TIME_MAX.as_secs() / 60));

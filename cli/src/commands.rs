@@ -1,10 +1,12 @@
 //! One module per command, and the formatting they share.
 
 mod announce;
+pub(crate) mod apply;
 pub(crate) mod batch;
 pub(crate) mod bench;
 pub(crate) mod blame;
 mod bulk;
+mod catch_up;
 pub(crate) mod charter;
 pub(crate) mod compare;
 pub(crate) mod completions;

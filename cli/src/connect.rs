@@ -112,17 +112,19 @@ fn named_node(global: &Global, text: &str) -> Result<Client, Failure> {
         return Ok(client);
     }
     let token = match &global.token_file {
-        Some(path) => {
-            starling_api::text::read_file(path, starling_api::text::TOKEN_BYTES_MAX).map_err(|error| {
-                Failure::usage(format!("cannot read the token file {}", path.display())).caused_by(&error)
-            })?
-        }
+        Some(path) => read_token(path)?,
         None => std::env::var("STARLING_TOKEN").unwrap_or_default(),
     };
     let client = if token.is_empty() { client } else { client.with_token(&token)? };
     Ok(match &global.token_file {
         Some(path) => client.renewing_token_from(path),
         None => client,
+    })
+}
+
+pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
+    starling_api::text::read_file(path, starling_api::text::TOKEN_BYTES_MAX).map_err(|error| {
+        Failure::usage(format!("cannot read the token file {}", path.display())).caused_by(&error)
     })
 }
 

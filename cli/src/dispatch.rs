@@ -48,6 +48,7 @@ pub(crate) enum Command {
     Sync(commands::sync::SyncArgs),
     Sql(commands::sql::SqlArgs),
     Register(commands::register::RegisterArgs),
+    Apply(commands::apply::ApplyArgs),
     Import(commands::import::ImportArgs),
     Export(commands::export::ExportArgs),
     Batch(commands::batch::BatchArgs),
@@ -135,6 +136,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Sync(args) => runtime()?.block_on(commands::sync::run(global, args)),
         // Handles interrupts itself, to remove its entry.
         Command::Register(args) => commands::register::run(global, args, &runtime()?),
+        Command::Apply(args) => interruptible(commands::apply::run(global, args, out)),
         Command::Import(args) => interruptible(commands::import::run(global, args, out)),
         Command::Export(args) => interruptible(commands::export::run(global, args, out)),
         Command::Batch(args) => interruptible(commands::batch::run(global, args, out)),

@@ -6,6 +6,8 @@
 
 mod csv;
 pub(crate) mod diff;
+mod directory;
+mod env;
 mod files;
 mod key_value;
 mod lenient;
@@ -26,6 +28,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+pub(crate) use directory::Directory;
 pub(crate) use files::{EXPORT_MARKER, FileFormat, Sources};
 pub(crate) use lenient::standard_json;
 pub(crate) use lines::Lines;

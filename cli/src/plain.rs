@@ -10,10 +10,14 @@ pub(crate) fn inner(value: &Value) -> Option<&Value> {
     FORMS.iter().find_map(|form| fields.get(*form))
 }
 
-/// Replaces every counter, text, time and byte string by its number or string.
+/// Replaces every counter, text, time and byte string by its number or string. Times get all three decimals, so that
+/// they sort as text.
 pub(crate) fn make_plain(value: &mut Value) {
     if let Some(inner) = inner(value) {
-        *value = inner.clone();
+        let time = value["$time"].as_str().and_then(|time| time.strip_suffix('Z'));
+        let parts = time.map(|time| time.split_once('.').unwrap_or((time, "")));
+        *value = parts
+            .map_or_else(|| inner.clone(), |(seconds, decimals)| format!("{seconds}.{decimals:0<3}Z").into());
     }
     match value {
         Value::Array(items) => items.iter_mut().for_each(make_plain),

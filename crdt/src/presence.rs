@@ -21,6 +21,7 @@
 
 mod beacon;
 mod deadlines;
+mod departure;
 mod health;
 mod memory;
 mod probe;
@@ -35,6 +36,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 pub use beacon::{Beacon, BeaconError, Facts, Lost, VerifiedBeacon};
+pub(crate) use departure::Departure;
 pub use memory::{Everybody, SightingRecord};
 pub use roster::Roster;
 pub use schedule::{
@@ -312,7 +314,7 @@ impl Presence {
     ) -> VerifiedBeacon {
         let fingerprints = (facts.statements, facts.documents);
         self.schedule.on_sent(now.monotonic, rng, fingerprints, self.members.len());
-        self.sign_heartbeat(now, identity, facts, false)
+        self.sign_heartbeat(now, identity, facts, None)
     }
 
     /// Returns true if another process is sending heartbeats in this space with this node's identity.
@@ -324,7 +326,7 @@ impl Presence {
     /// Builds the leave announcement, this node's last heartbeat before it stops.
     #[doc(alias = "leave announcement")]
     pub fn farewell(&mut self, now: Now, identity: &Identity, facts: Facts) -> VerifiedBeacon {
-        self.sign_heartbeat(now, identity, facts, true)
+        self.sign_heartbeat(now, identity, facts, Some(Departure::Temporary))
     }
 
     /// Time of the next [`Self::tick`] or heartbeat. A non-member sends no heartbeats.
@@ -422,12 +424,12 @@ impl Presence {
         self.schedule.period(self.members.len())
     }
 
-    fn sign_heartbeat(
+    pub(crate) fn sign_heartbeat(
         &mut self,
         now: Now,
         identity: &Identity,
         facts: Facts,
-        leaving: bool,
+        departure: Option<Departure>,
     ) -> VerifiedBeacon {
         let counter = self.schedule.next_counter();
         let lost = self.schedule.take_reports(now.monotonic);
@@ -436,8 +438,11 @@ impl Presence {
             author: self.own,
             counter,
             facts,
-            period_ms: u32::try_from(self.own_period().as_millis()).unwrap_or(u32::MAX),
-            leaving,
+            period_ms: match departure {
+                Some(Departure::Final) => departure::NO_NEXT_HEARTBEAT,
+                _ => u32::try_from(self.own_period().as_millis()).unwrap_or(u32::MAX),
+            },
+            leaving: departure.is_some(),
             lost: lost.into_iter().map(|(author, counter)| Lost { author, counter }).collect(),
             time: now.wall,
             signature: Signature([0; Signature::LEN]),

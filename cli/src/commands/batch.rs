@@ -86,7 +86,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         session.client = session.client.with_always_set();
     }
     let space = session.space().await?;
-    let own_writes = args.confirm.begin(&session, &space).await?;
+    tally.own_writes = write::OwnWrites::begin(&session, &space, &args.confirm).await?;
     tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
     tally.unit.announce(out);
     let is_remote = matches!(session.address, NodeAddress::Http { .. });
@@ -94,6 +94,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
         let mut next = Some(line);
         while let Some(line) = next.take() {
+            tally.own_writes.next_request();
             match line.read.large_put() {
                 Some((doc, value)) => {
                     tally.result(&line.origin, &to.large(doc, line.number).write(value).await?, out)
@@ -104,8 +105,9 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         }
     }
     let printed = std::mem::take(&mut tally.printed);
+    let own_writes = std::mem::take(&mut tally.own_writes);
     tally.end()?;
-    write::confirm_all(&session, &space, &args.confirm, &own_writes).await?;
+    own_writes.confirm(&session, &space).await?;
     printed.end()?;
     Ok(Exit::Done)
 }
@@ -327,6 +329,7 @@ const COMPLAINTS_MAX: usize = 50;
 /// Totals of the lines' results.
 #[derive(Default)]
 struct Tally {
+    own_writes: write::OwnWrites,
     unit: Unit,
     written: u64,
     refused: u64,
@@ -336,6 +339,7 @@ struct Tally {
 
 impl Tally {
     fn result(&mut self, origin: &str, result: &BatchResult, out: &mut Output) {
+        self.own_writes.record_result(result);
         let name = result.doc.as_deref().unwrap_or("?");
         match &result.outcome {
             Ok(heads) => {

@@ -11,6 +11,7 @@ use starling_api::undo::{DiffPage, DocumentDiff, Effect};
 
 use super::counted;
 use super::unit::Unit;
+use super::write::OwnWrites;
 use crate::failure::Failure;
 use crate::output::{Colour, Output, Printed, note, progress};
 
@@ -30,6 +31,7 @@ pub(crate) struct Report {
     first_failure: Option<Exit>,
     remarks: u64,
     printed: Printed,
+    pub(crate) own_writes: OwnWrites,
 }
 
 impl Report {
@@ -46,6 +48,7 @@ impl Report {
             first_failure: None,
             remarks: 0,
             printed: Printed::default(),
+            own_writes: OwnWrites::default(),
         }
     }
 
@@ -86,6 +89,7 @@ impl Report {
             let hint = problem.hint.as_ref().map_or_else(String::new, |hint| format!(" ({hint})"));
             self.remark(&format!("{doc}: {problem}{hint}"));
         } else {
+            self.own_writes.record(doc, item.heads.clone().unwrap_or_default());
             *self.effects.entry(item.effect).or_default() += 1;
             self.skipped += item.skipped.len() as u64;
             for pointer in &item.skipped {

@@ -2,8 +2,9 @@
 
 mod large;
 mod preview;
+mod verify;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use starling_api::client::ClientError;
 use starling_api::document::{BatchLine, BatchResult};
-use starling_api::{Code, ExitCode as Exit, Problem};
+use starling_api::{Client, Code, ExitCode as Exit, Heads, Problem};
 
 use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::unit::Unit;
@@ -24,9 +25,10 @@ use crate::failure::{Failure, Outcome};
 use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
 use crate::output::{Output, Printed, note, progress};
 pub(crate) use large::LargePut;
+pub(crate) use verify::have_one_value;
 
 /// Maximum records and bytes per batch request. These bound an import's memory.
-const BATCH_RECORDS_MAX: usize = 500;
+pub(super) const BATCH_RECORDS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum retries, and the delay between them, for records rejected by a busy node.
@@ -99,7 +101,7 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
     check_naming(args.format, &naming)?;
     let mut sources = Sources::find(&args.paths, args.format, &naming);
     sources.set_encoding(args.encoding);
-    report_skipped(&sources.skipped);
+    report_skipped(&sources.skipped, "another format; see --format");
     let unmarked = sources.unmarked_export().filter(|_| naming == Naming::PerFile);
     let reader = Reader { naming, prefix: args.prefix, header_line: args.header_line.map(NonZeroUsize::get) };
     let items = unmarked.map(Item::Warning).into_iter().chain(reader.read(&sources.found));
@@ -113,15 +115,19 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
     } else {
         let mut session = Session::open_to_write(global, &args.message)?;
         let space = session.space().await?;
-        let own_writes = args.confirm.begin(&session, &space).await?;
+        let mut own_writes = write::OwnWrites::begin(&session, &space, &args.confirm).await?;
+        tally.heads = args.confirm.is_given().then(BTreeMap::new);
         tally.unit = Unit::start(&mut session, &space, &args.message, None).await?;
         tally.unit.announce(out);
         Sender { session: &session, space: &space, bar: progress(None, "imported") }
             .send(items, &mut tally, out)
             .await?;
         let printed = std::mem::take(&mut tally.printed);
+        let written = tally.heads.take().unwrap_or_default();
         tally.end(args.dry_run, started.elapsed(), out)?;
-        write::confirm_all(&session, &space, &args.confirm, &own_writes).await?;
+        written.iter().for_each(|(name, heads)| own_writes.record(name, heads.clone()));
+        own_writes.wait(&session, &space).await?;
+        verify::verify(&session.client, &space, &written, &args.confirm, started).await?;
         printed.end()?;
         return Ok(Exit::Done);
     }
@@ -144,9 +150,9 @@ fn check_naming(format: Option<FileFormat>, naming: &Naming) -> Result<(), Failu
     Err(Failure::usage("this format names its documents itself").next(format!("remove {option}")))
 }
 
-fn report_skipped(paths: &[PathBuf]) {
+pub(super) fn report_skipped(paths: &[PathBuf], other_format: &str) {
     for path in paths.iter().take(SKIPPED_NAMED_MAX) {
-        let why = if path.is_symlink() { "a symbolic link" } else { "another format; see --format" };
+        let why = if path.is_symlink() { "a symbolic link" } else { other_format };
         note(&format!("skipped {}: {why}", path.display()));
     }
     if paths.len() > SKIPPED_NAMED_MAX {
@@ -210,63 +216,74 @@ impl Sender<'_> {
         result.outcome.err().filter(is_storage_full).map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
     }
 
-    /// Sends one batch, and retries the records that the node was too busy for.
     async fn send_batch(
         &self,
         mut batch: Vec<Record>,
         tally: &mut Tally,
         out: &mut Output,
     ) -> Result<(), Failure> {
-        for tries in 0.. {
-            if batch.is_empty() {
-                break;
-            }
-            let lines = batch.iter().map(|record| BatchLine::Put {
-                doc: record.name.clone(),
-                value: record.body.clone(),
-                base: None,
-            });
-            let mut results = Vec::with_capacity(batch.len());
-            let sent = self.session.client.batch_all(self.space, lines, |result| results.push(result)).await;
-            sent.map_err(interrupted)?;
-            if results.len() != batch.len() {
-                return Err(Failure::failed(format!(
-                    "the node answered {} of {} records",
-                    results.len(),
-                    batch.len()
-                ))
-                .next(AGAIN));
-            }
-            let (mut again, mut storage_full) = (Vec::<Record>::new(), None);
-            for (record, result) in batch.into_iter().zip(results) {
-                match &result.outcome {
-                    Err(problem) if problem.status == Code::Busy.status() && tries < BUSY_TRIES_MAX => {
-                        again.push(record);
-                    }
-                    // Keep records of the same name in order, so that the last one wins.
-                    _ if again.iter().any(|earlier| earlier.name == record.name) => again.push(record),
-                    _ => {
-                        self.bar.inc(1);
-                        tally.result(&record, &result, out);
-                        storage_full = storage_full.or(result.outcome.err().filter(is_storage_full));
-                    }
-                }
-            }
-            if let Some(problem) = storage_full {
-                return Err(tally.stopped(&problem));
-            }
-            batch = again;
-            if !batch.is_empty() {
-                tokio::time::sleep(BUSY_PAUSE).await;
+        let lines = Vec::from_iter(batch.iter_mut().map(|record| BatchLine::Put {
+            doc: record.name.clone(),
+            value: record.body.take(),
+            base: None,
+        }));
+        let mut storage_full = None;
+        let sent = send_lines(&self.session.client, self.space, &lines, |index, result| {
+            self.bar.inc(1);
+            tally.result(&batch[index], &result, out);
+            storage_full = storage_full.take().or(result.outcome.err().filter(is_storage_full));
+        });
+        sent.await?;
+        storage_full.map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
+    }
+}
+
+/// Sends one batch, and retries the lines that the node was too busy for. `done` gets each line's index and result.
+pub(super) async fn send_lines(
+    client: &Client,
+    space: &str,
+    lines: &[BatchLine],
+    mut done: impl FnMut(usize, BatchResult),
+) -> Result<(), Failure> {
+    let mut open = Vec::from_iter(0..lines.len());
+    for tries in 0.. {
+        if open.is_empty() {
+            break;
+        }
+        if tries > 0 {
+            tokio::time::sleep(BUSY_PAUSE).await;
+        }
+        let mut results = Vec::with_capacity(open.len());
+        let batch = open.iter().map(|index| lines[*index].clone());
+        client.batch_all(space, batch, |result| results.push(result)).await.map_err(interrupted)?;
+        if results.len() != open.len() {
+            return Err(Failure::failed(format!(
+                "the node answered {} of {} records",
+                results.len(),
+                open.len()
+            ))
+            .next(AGAIN));
+        }
+        for (index, result) in std::mem::take(&mut open).into_iter().zip(results) {
+            let is_busy = result.outcome.as_ref().is_err_and(|problem| problem.status == Code::Busy.status());
+            // Lines with the same name stay in order, so that the last one wins.
+            if (is_busy && tries < BUSY_TRIES_MAX)
+                || open.iter().any(|earlier| lines[*earlier].doc() == lines[index].doc())
+            {
+                open.push(index);
+            } else {
+                done(index, result);
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// Totals of the records' results.
 #[derive(Default)]
 struct Tally {
+    /// The written versions, if they are to be confirmed.
+    heads: Option<BTreeMap<String, Heads>>,
     unit: Unit,
     written: u64,
     refused: u64,
@@ -326,7 +343,12 @@ impl Tally {
     fn result(&mut self, record: &Record, result: &BatchResult, out: &mut Output) {
         let Record { name, origin, .. } = record;
         match &result.outcome {
-            Ok(_) => self.written += 1,
+            Ok(heads) => {
+                self.written += 1;
+                if let Some(written) = &mut self.heads {
+                    written.insert(name.clone(), heads.clone());
+                }
+            }
             Err(problem) => {
                 self.refuse(problem.exit_code(), &format!("{origin}: {name}: {}", describe_problem(problem)))
             }

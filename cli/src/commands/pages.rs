@@ -8,7 +8,7 @@ use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Position};
 
 /// Documents requested per page.
-const PAGE_ITEMS: u32 = 1_000;
+pub(super) const PAGE_ITEMS: u32 = 1_000;
 
 /// A cursor over a listing.
 pub(crate) struct Pages<'a> {

@@ -1,6 +1,7 @@
 //! `starling register`: refreshes an expiring entry while a health check passes.
 
 use std::io;
+use std::num::NonZeroU32;
 use std::process::Stdio;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::args::{Global, duration};
 use crate::commands::input;
+use crate::commands::watch::follow::may_pass;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::note;
@@ -46,6 +48,12 @@ pub(crate) struct RegisterArgs {
     /// Run this with `sh -c` before each refresh. It must exit with 0 before the next refresh is due.
     #[arg(long, value_name = "CMD")]
     check: Option<String>,
+    /// Remove the entry only after this many failed checks in a row.
+    #[arg(long, value_name = "N", default_value = "1", requires = "check")]
+    fall: NonZeroU32,
+    /// Put the entry only after this many passed checks in a row, also at the start.
+    #[arg(long, value_name = "N", default_value = "1", requires = "check")]
+    rise: NonZeroU32,
 }
 
 pub(crate) fn run(global: &Global, args: RegisterArgs, runtime: &Runtime) -> Outcome {
@@ -89,26 +97,40 @@ impl Registration {
     async fn keep_alive(&self) -> ClientError {
         let interval = (self.args.ttl / REFRESHES).min(INTERVAL_MAX);
         let mut logged_state = String::new();
+        let mut health = Health::default();
+        let mut has_answered = false;
+        let mut check_at = Instant::now();
+        let mut checked = Ok(());
         loop {
             let began = Instant::now();
-            let checked = match &self.args.check {
-                Some(command) => check(command, interval).await,
-                None => Ok(()),
-            };
-            let ttl = if checked.is_ok() { self.args.ttl } else { Duration::ZERO };
-            let (state, pause) = match (self.put(ttl).await, checked) {
-                (Ok(_), Ok(())) => ("registered".to_owned(), interval),
-                (Ok(_), Err(why)) => (format!("not registered: the check {why}"), interval),
-                (Err(error), _) if error.is_transient() || is_joining(&error) => {
-                    (format!("{error}; retrying"), interval.min(RETRY))
+            // The retry of a put is no further result of the check.
+            if began >= check_at {
+                check_at = began + interval;
+                if let Some(command) = &self.args.check {
+                    checked = check(command, interval).await;
                 }
-                (Err(error), _) => return error,
+                health.count(checked.is_ok(), self.args.fall, self.args.rise);
+            }
+            let ttl = if health.is_up { self.args.ttl } else { Duration::ZERO };
+            let retry_at = check_at.min(began + RETRY);
+            let (state, next) = match timeout(interval, self.put(ttl)).await {
+                Ok(Ok(_)) => {
+                    has_answered = true;
+                    (health.describe(&checked), check_at)
+                }
+                Ok(Err(error))
+                    if error.is_transient() || is_joining(&error) || (has_answered && may_pass(&error)) =>
+                {
+                    (format!("{error}; retrying"), retry_at)
+                }
+                Ok(Err(error)) => return error,
+                Err(_) => (format!("no answer within {interval:.1?}; retrying"), retry_at),
             };
             if state != logged_state {
                 self.log_state(&state);
                 logged_state = state;
             }
-            sleep_until(began + pause).await;
+            sleep_until(next).await;
         }
     }
 
@@ -143,6 +165,31 @@ impl Registration {
     }
 }
 
+/// The state of a service, which changes only after enough consecutive results against it.
+#[derive(Default)]
+struct Health {
+    is_up: bool,
+    contrary_results: u32,
+}
+
+impl Health {
+    fn count(&mut self, has_passed: bool, fall: NonZeroU32, rise: NonZeroU32) {
+        self.contrary_results = if has_passed == self.is_up { 0 } else { self.contrary_results + 1 };
+        if self.contrary_results >= if self.is_up { fall.get() } else { rise.get() } {
+            *self = Self { is_up: has_passed, contrary_results: 0 };
+        }
+    }
+
+    fn describe(&self, checked: &Result<(), String>) -> String {
+        match (self.is_up, checked) {
+            (true, Ok(())) => "registered".to_owned(),
+            (true, Err(why)) => format!("still registered, but the check {why}"),
+            (false, Ok(())) => "not registered until the check has passed more often".to_owned(),
+            (false, Err(why)) => format!("not registered: the check {why}"),
+        }
+    }
+}
+
 fn is_joining(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(problem) if problem.is_while_joining())
 }
@@ -167,5 +214,20 @@ impl Drop for Check {
             // The check may have just exited.
             let _ = kill_process_group(group, Signal::KILL);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consecutive_results_change_the_state() {
+        let mut health = Health::default();
+        let states = "+-++--+---+-++".chars().map(|result| {
+            health.count(result == '+', 3.try_into().unwrap(), 2.try_into().unwrap());
+            if health.is_up { '+' } else { '-' }
+        });
+        assert_eq!(String::from_iter(states), "---++++++----+");
     }
 }

@@ -83,7 +83,7 @@ async fn revert_many(
     args: &RevertArgs,
     out: &mut Output,
 ) -> Outcome {
-    let own_writes = args.write.confirm.begin(&session, space).await?;
+    let own_writes = write::OwnWrites::begin(&session, space, &args.write.confirm).await?;
     if !args.dry_run && !args.yes {
         let prefix = args.prefix.as_deref().unwrap_or_default();
         bulk::confirm(&format!("revert every document under {prefix} to {}", args.to))?;
@@ -94,14 +94,16 @@ async fn revert_many(
     };
     request.dry_run = args.dry_run;
     let mut report = Report::new(unit);
+    report.own_writes = own_writes;
     let page = async |after| {
         request.after = after;
         session.client.revert(space, &request).await
     };
     report.pages(out, page).await?;
+    let own_writes = std::mem::take(&mut report.own_writes);
     report.end(out)?;
     if !args.dry_run {
-        write::confirm_all(&session, space, &args.write.confirm, &own_writes).await?;
+        own_writes.confirm(&session, space).await?;
     }
     Ok(Exit::Done)
 }

@@ -101,10 +101,10 @@ async fn remove_below(
     args: &RmArgs,
     out: &mut Output,
 ) -> Outcome {
-    let own_writes = args.confirm.begin(session, space).await?;
+    let mut own_writes = write::OwnWrites::begin(session, space, &args.confirm).await?;
     if !args.dry_run && !args.yes {
         match count_below(session, space, prefix).await? {
-            0 => return Ok(Exit::Done),
+            0 => return own_writes.confirm(session, space).await.map(|()| Exit::Done),
             count => confirm(prefix, count)?,
         }
     }
@@ -126,6 +126,7 @@ async fn remove_below(
         session.client.batch_all(space, lines, |result| results.push(result)).await?;
         for result in results {
             bar.inc(1);
+            own_writes.record_result(&result);
             match result.outcome {
                 Ok(_) => printed.print(|| print_name(result.doc.as_deref().unwrap_or_default(), &unit, out)),
                 Err(problem) => {
@@ -145,7 +146,7 @@ async fn remove_below(
         });
     }
     if !args.dry_run {
-        write::confirm_all(session, space, &args.confirm, &own_writes).await?;
+        own_writes.confirm(session, space).await?;
     }
     printed.end()?;
     Ok(Exit::Done)

@@ -3,9 +3,8 @@
 mod copy;
 mod database;
 mod index;
+mod lock;
 
-use std::fs::{File, TryLockError};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
@@ -18,7 +17,7 @@ use super::export::csv;
 use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::signals::Signals;
 use copy::Copy;
 pub(crate) use copy::Selection;
@@ -27,6 +26,8 @@ pub(crate) use index::Index;
 
 /// Rows that are printed together. On a terminal they form one table.
 const PAGE_ROWS: usize = 10_000;
+/// A page also ends once its cells take this much memory.
+const PAGE_BYTES: usize = 8 << 20;
 
 /// Answer one SQL query about the documents under a prefix.
 ///
@@ -43,6 +44,9 @@ pub(crate) struct SqlArgs {
     /// Copy only the values that match this RFC 9535 filter, such as '@.port == 80'.
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
+    /// Also copy expiring entries. Their `heads` are empty.
+    #[arg(long)]
+    entries: bool,
     /// The format of the answer (default: a table, or JSON with `--output json`).
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<Format>,
@@ -61,10 +65,13 @@ pub(crate) async fn run(global: &Global, args: SqlArgs, out: &mut Output) -> Out
     empty.execute_batch("CREATE TABLE docs(space, name, heads, value)")?;
     prepare(&empty, &args.query)?;
 
-    let (session, selection) =
-        (Session::open(global)?, Selection { prefix: args.prefix, filter: args.filter });
+    let session = Session::open(global)?;
+    let selection = Selection { prefix: args.prefix, filter: args.filter, entries: args.entries };
     let mut copy = Copy::open(&session, "sql", selection, Database::temporary()?, false).await?;
     copy.run(true).await?;
+    if !args.entries && copy.may_omit_entries().await {
+        note("sql: any expiring entries are left out; --entries includes them");
+    }
     let format = args.format.unwrap_or(if out.is_json() { Format::Json } else { Format::Table });
     print(prepare(&copy.database.connection, &args.query)?, format, out)?;
     Ok(Exit::Done)
@@ -89,11 +96,10 @@ fn print(mut statement: Statement<'_>, format: Format, out: &mut Output) -> Resu
     let names = Vec::from_iter(statement.column_names().map(str::to_owned));
     let header = Vec::from_iter(names.iter().map(String::as_str));
     let rows = statement.query_map([], |row| (0..names.len()).map(|at| row.get_ref(at).map(cell)).collect());
-    let mut rows = rows.map_err(invalid)?;
+    let mut rows = rows.map_err(invalid)?.peekable();
     for page in 0.. {
-        let found: Vec<Vec<Value>> =
-            rows.by_ref().take(PAGE_ROWS).collect::<Result<_, _>>().map_err(invalid)?;
-        let is_last = found.len() < PAGE_ROWS;
+        let found = next_page(&mut rows).map_err(invalid)?;
+        let is_last = rows.peek().is_none();
         match format {
             Format::Table => {
                 let text = |cell: &Value| match cell {
@@ -128,6 +134,20 @@ fn print(mut statement: Statement<'_>, format: Format, out: &mut Output) -> Resu
     Ok(())
 }
 
+fn next_page(rows: impl Iterator<Item = rusqlite::Result<Vec<Value>>>) -> rusqlite::Result<Vec<Vec<Value>>> {
+    let mut page = Vec::new();
+    let mut bytes = 0;
+    for row in rows.take(PAGE_ROWS) {
+        let row = row?;
+        bytes += row.iter().map(|cell| size_of::<Value>() + cell.as_str().map_or(0, str::len)).sum::<usize>();
+        page.push(row);
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    Ok(page)
+}
+
 /// A blob becomes hexadecimal text, and so that JSON can hold it, an infinite number becomes text too.
 fn cell(value: ValueRef<'_>) -> Value {
     match value {
@@ -151,49 +171,14 @@ pub(crate) struct SyncTo<'a> {
 /// Keeps a SQLite file equal to the selected documents.
 pub(crate) async fn sync(global: &Global, selection: Selection, to: SyncTo<'_>) -> Outcome {
     let session = Session::open(global)?;
-    let _lock = lock(to.path)?;
+    let lock = lock::Lock::take(to.path)?;
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
     let job = async {
-        let database = Database::open(to.path, to.indexes)?;
-        let opened = file_id(to.path);
-        let mut copy = Copy::open(&session, "sync", selection, database, to.adopt).await?;
-        tokio::select! {
-            ended = copy.run(to.once) => ended,
-            failure = removal(to.path, opened) => Err(failure),
-        }
+        let database = Database::open(to.path, lock, to.indexes)?;
+        Copy::open(&session, "sync", selection, database, to.adopt).await?.run(to.once).await
     };
     tokio::select! {
         ended = job => ended.map(|()| Exit::Done),
         () = signals.received() => Ok(if to.once { Exit::Interrupted } else { Exit::Done }),
     }
-}
-
-fn file_id(path: &Path) -> Option<(u64, u64)> {
-    path.metadata().ok().map(|file| (file.dev(), file.ino()))
-}
-
-/// Waits until the path no longer names the opened file. SQLite would go on writing to it.
-async fn removal(path: &Path, opened: Option<(u64, u64)>) -> Failure {
-    while file_id(path) == opened {
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    }
-    Failure::failed(format!("{} was removed or replaced", path.display())).next("start the sync again")
-}
-
-/// Keeps a second sync out. It locks another file, because closing the database's would drop SQLite's own locks.
-fn lock(database: &Path) -> Result<File, Failure> {
-    let name = database.file_name().filter(|_| !database.is_dir()).ok_or_else(|| {
-        Failure::usage(format!("{} is not the name of a file", database.display()))
-            .next("with --sqlite, --to names the file to make")
-    })?;
-    let path = database.with_file_name(format!(".{}.starling-sync.lock", name.display()));
-    let unusable = |error| super::sync::unusable(database, &error);
-    let parent = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    let file =
-        parent.and_then(|()| File::options().append(true).create(true).open(&path)).map_err(unusable)?;
-    file.try_lock().map_err(|error| match error {
-        TryLockError::WouldBlock => super::sync::already_running(&path),
-        TryLockError::Error(error) => unusable(error),
-    })?;
-    Ok(file)
 }

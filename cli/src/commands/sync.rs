@@ -4,6 +4,7 @@ mod access;
 mod files;
 mod mirror;
 mod template;
+mod versions;
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -66,7 +67,7 @@ pub(crate) struct SyncArgs {
     #[arg(long, value_name = "NAME", requires = "template")]
     env: Vec<String>,
     /// Keep the documents in a SQLite file, which other programs can read meanwhile.
-    #[arg(long, conflicts_with_all = ["template", "exec", "check", "settle", "mode", "owner"])]
+    #[arg(long, conflicts_with_all = ["template", "exec", "check", "settle", "mode", "owner", "min"])]
     sqlite: bool,
     /// With --sqlite: add a column and an index for this field, such as /sku. Repeatable.
     #[arg(long, value_name = "POINTER", requires = "sqlite")]
@@ -74,6 +75,9 @@ pub(crate) struct SyncArgs {
     /// Only values that match this RFC 9535 filter, such as '@.port == 80'.
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
+    /// Keep the files as they are while fewer than N values match.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    min: usize,
     /// Run this with `sh -c` after files have changed. It is retried until it succeeds.
     #[arg(long, value_name = "CMD", group = "command")]
     exec: Option<String>,
@@ -104,7 +108,12 @@ pub(crate) struct SyncArgs {
 pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     if args.sqlite {
         let to = sql::SyncTo { path: &args.to, indexes: args.index, once: args.once, adopt: args.adopt };
-        return sql::sync(global, sql::Selection { prefix: args.prefix, filter: args.filter }, to).await;
+        return sql::sync(
+            global,
+            sql::Selection { prefix: args.prefix, filter: args.filter, entries: false },
+            to,
+        )
+        .await;
     }
     if args.settle > SETTLE_MAX {
         return Err(Failure::usage("--settle must be at most 1h"));
@@ -121,7 +130,8 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
             .next("run one sync for each space, or use --sqlite"));
     }
     let mut query = FeedQuery::default();
-    (query.prefix, query.filter) = (Some(args.prefix.clone()), args.filter);
+    query.prefix = Some(args.prefix.clone());
+    query.filter.clone_from(&args.filter);
     (query.initial, query.entries) = (true, true);
     let other_store = OtherStore::StartOver;
     let follower =
@@ -133,11 +143,9 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     let (mut files, layout) = match template {
         None => (Files::in_directory(&args.to, source, existing)?, Layout::Directory),
         Some(mut template) => {
-            if template.reads_node() {
-                let members = past_proxy("sync", async || session.client.members(&space).await).await?.items;
-                let own = members.into_iter().find(|member| member.state == MemberState::Own);
-                own.into_iter().for_each(|own| template.set_node_name(&own.name));
-            }
+            let members = past_proxy("sync", async || session.client.members(&space).await).await?.items;
+            let own = members.into_iter().find(|member| member.state == MemberState::Own);
+            own.into_iter().for_each(|own| template.set_node_name(&own.name));
             let (files, name) = Files::single(&args.to, source, existing)?;
             (files, Layout::File(name, Box::new(template)))
         }
@@ -155,9 +163,19 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         stdout: Stdio::inherit,
     };
     let (hook, check) = (args.exec.map(hook), args.check.map(hook));
-    let mirror = Mirror::new(&args.prefix, layout, files);
-    let job =
-        Job { session: &session, space, mirror, hook, check, settle: args.settle, once: args.once, tries: 0 };
+    let mut mirror = Mirror::new(&args.prefix, args.filter, layout, files);
+    mirror.begin_state(follower.node());
+    let job = Job {
+        session: &session,
+        space,
+        mirror,
+        hook,
+        check,
+        settle: args.settle,
+        once: args.once,
+        values_min: args.min,
+        tries: 0,
+    };
 
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
     let (stop, stopping) = watch::channel(false);
@@ -177,6 +195,7 @@ struct Job<'a> {
     check: Option<Hook>,
     settle: Duration,
     once: bool,
+    values_min: usize,
     /// Runs of the command since it last succeeded.
     tries: u32,
 }
@@ -190,7 +209,7 @@ impl Job<'_> {
         let (mut due, mut first_change) = (None, None);
         let mut report_at = Some(Instant::now() + WAIT_SILENT_MAX);
         while !*stop.borrow() {
-            if due.take_if(|due| *due <= Instant::now()).is_some() {
+            if due.take_if(|due| *due <= Instant::now()).is_some() && self.may_write() {
                 first_change = None;
                 match self.pass(&stop).await {
                     _ if *stop.borrow() => break,
@@ -208,6 +227,7 @@ impl Job<'_> {
                     }
                 }
             }
+            let review_at = self.mirror.failover.review_at().filter(|_| is_synced);
             tokio::select! {
                 Some(delivery) = deliveries.recv() => match delivery {
                     Delivery::Change(change) => {
@@ -218,20 +238,27 @@ impl Job<'_> {
                         }
                     }
                     Delivery::Synced(position) => {
-                        if self.mirror.is_empty() {
+                        self.mirror.review(&self.session.client, &self.space).await;
+                        if self.mirror.len() == 0 && !self.mirror.failover.is_active() {
                             note("sync: nothing matches; check the prefix and the filter");
                         }
                         self.mirror.files.set_position(position.0);
                         (is_synced, due, report_at) = (true, Some(Instant::now()), None);
                     }
-                    Delivery::Reset => {
-                        self.mirror.reset();
+                    Delivery::Reset { node } => {
+                        self.mirror.begin_state(node);
                         (is_synced, due, report_at) = (false, None, Some(Instant::now() + WAIT_SILENT_MAX));
                     }
                     Delivery::Reached(_) => {}
                 },
                 refused = &mut follow => return refused.map(|()| Exit::Done),
                 () = until(due), if due.is_some() => {}
+                () = until(review_at), if review_at.is_some() => {
+                    let has_released = self.mirror.review(&self.session.client, &self.space).await;
+                    if has_released || !self.mirror.failover.is_active() {
+                        due = Some(Instant::now());
+                    }
+                }
                 () = until(report_at), if report_at.is_some() => {
                     note("sync: waiting for the complete state; if this lasts, check `starling status`");
                     report_at = None;
@@ -242,8 +269,22 @@ impl Job<'_> {
         Ok(if self.once { Exit::Interrupted } else { Exit::Done })
     }
 
+    /// A single pass waits for the end of a failover, because it reports that the files equal the node.
+    fn may_write(&self) -> bool {
+        if self.once { !self.mirror.failover.is_active() } else { self.mirror.is_complete() }
+    }
+
     /// Writes the files, and runs the command if any has changed since it last succeeded.
     async fn pass(&mut self, stop: &watch::Receiver<bool>) -> Result<(), Failure> {
+        if self.mirror.len() < self.values_min {
+            return Err(Failure::new(
+                Exit::Failed,
+                "too-few-values",
+                "too few values match, so no file has changed",
+            )
+            .because(format!("found {}, and --min is {}", self.mirror.len(), self.values_min))
+            .next("check the services, and the node's connections with `starling status`"));
+        }
         let check = self.check.as_ref().map(|hook| {
             async |new: PathBuf| {
                 let variables = vec![

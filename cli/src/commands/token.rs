@@ -7,13 +7,13 @@ use starling_api::token::{CreateToken, Token};
 
 use crate::args::{Global, duration};
 use crate::commands::when;
-use crate::connect::Session;
+use crate::connect::{Session, read_token};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint};
 
 /// Manage bearer tokens for the remote API.
 ///
-/// A token is valid only on the node that created it. The API socket and a plain loopback listener do not check
+/// A token is valid only on the nodes where it was created. The API socket and a plain loopback listener do not check
 /// tokens.
 #[derive(Debug, Args)]
 pub(crate) struct TokenArgs {
@@ -53,6 +53,9 @@ struct CreateArgs {
     /// Its lifetime, such as 12h or 30d, or `never`.
     #[arg(long, value_name = "TIME|never", default_value = "90d", value_parser = lifetime)]
     expires: Lifetime,
+    /// Use the token in this file, which another node created, so that both accept it. It is not printed.
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<std::path::PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -93,11 +96,13 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
             let token = create(&session, args).await?;
             if out.is_json() {
                 out.json(&token)?;
-            } else {
-                out.line(token.secret.as_deref().unwrap_or_default())?;
+            } else if let Some(secret) = &token.secret {
+                out.line(secret)?;
                 let expires = when(token.expires.as_deref().unwrap_or("never"), out);
                 out.flush()?;
                 hint(&format!("save the token now, it cannot be shown again; expires: {expires}"));
+            } else {
+                hint(&format!("created {}; to end its access, revoke it on each node", token.name));
             }
         }
         TokenCommand::List => {
@@ -132,7 +137,11 @@ async fn create(session: &Session, args: CreateArgs) -> Result<Token, Failure> {
     asked.spaces = args.spaces;
     asked.prefix = args.prefix;
     asked.expires_in_s = args.expires.seconds;
-    Ok(session.client.create_token(&asked).await?)
+    asked.secret =
+        args.secret_file.as_deref().map(read_token).transpose()?.map(|text| text.trim().to_owned());
+    let mut token = session.client.create_token(&asked).await?;
+    token.secret.take_if(|_| asked.secret.is_some());
+    Ok(token)
 }
 
 fn row(token: Token, out: &Output) -> Vec<String> {

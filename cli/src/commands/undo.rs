@@ -87,7 +87,7 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
     bulk::check_prefix(args.prefix.as_deref())?;
     let mut session = Session::open(global)?;
     let space = session.space().await?;
-    let own_writes = args.confirm.begin(&session, &space).await?;
+    let own_writes = write::OwnWrites::begin(&session, &space, &args.confirm).await?;
     let requests = requests(&session.client, &space, &args).await?;
     if let Some(author) = args.author.as_ref().filter(|_| !args.dry_run && !args.yes) {
         bulk::confirm(&format!(
@@ -99,8 +99,11 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
         true => None,
         false => Some(Unit::start(&mut session, &space, &args.message, None).await?),
     };
-    let (mut report, mut unknown) = (Report::new(unit), Vec::new());
+    let mut report = Report::new(unit);
+    report.own_writes = own_writes;
+    let mut unknown = Vec::new();
     for mut request in requests {
+        report.own_writes.next_request();
         let before = report.documents();
         let page = async |after| {
             request.after = after;
@@ -109,6 +112,7 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
         report.pages(out, page).await?;
         unknown.extend(request.unit.filter(|_| report.documents() == before));
     }
+    let own_writes = std::mem::take(&mut report.own_writes);
     report.end(out)?;
     if !unknown.is_empty() {
         return Err(not_found(&format!("of unit {}", unknown.join(", "))).because(
@@ -116,7 +120,7 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
         ));
     }
     if !args.dry_run {
-        write::confirm_all(&session, &space, &args.confirm, &own_writes).await?;
+        own_writes.confirm(&session, &space).await?;
     }
     Ok(Exit::Done)
 }

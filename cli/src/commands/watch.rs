@@ -1,7 +1,8 @@
 //! `starling watch`: prints changes, or runs a command for each.
 
 mod exec;
-pub(super) mod follow;
+pub(super) mod failover;
+pub(crate) mod follow;
 pub(super) mod hook;
 mod place;
 mod queue;
@@ -170,7 +171,7 @@ async fn print_all(
                 }
                 Some(Delivery::Synced(position)) => print_marker(&position, out)?,
                 Some(Delivery::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
-                Some(Delivery::Reset) | None => {}
+                Some(Delivery::Reset { .. }) | None => {}
             },
             refused = &mut follow => return refused.map(|()| Exit::Done),
             () = until(save_due), if save_due.is_some() => place.as_mut().map_or(Ok(()), SavedPosition::save)?,

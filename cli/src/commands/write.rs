@@ -1,6 +1,7 @@
 //! The steps that all writes to one document share: preconditions, confirmation and output.
 
 mod confirm;
+mod own_writes;
 
 use std::io;
 
@@ -10,7 +11,8 @@ use starling_api::command::suggest;
 use starling_api::document::{Operation, WriteResponse};
 use starling_api::member::WaitQuery;
 
-pub(crate) use self::confirm::{confirm_all, few_names, is_final, note_left_out, unconfirmed, undelivered};
+pub(crate) use self::confirm::{few_names, is_final, names, note_left_out, unconfirmed, undelivered};
+pub(crate) use self::own_writes::OwnWrites;
 use crate::args::{Global, WriteArgs};
 use crate::commands::similar;
 use crate::connect::Session;
@@ -84,6 +86,7 @@ impl Write {
         let mut own = WaitQuery::default();
         own.since = Some(written.position.to_string());
         own.change = Some(written.heads.to_string()).filter(|heads| written.changed && !heads.contains(','));
+        own.heads = Some(written.heads.to_string()).filter(|heads| !heads.is_empty());
         let named =
             confirm::await_named(&session, &space, Some(&doc), &own, &args.confirm, &mut written.confirmed)
                 .await;

@@ -45,10 +45,12 @@ pub(crate) enum FileFormat {
     Kubernetes,
     /// A directory from `starling export --dir`. Usually detected.
     Export,
+    /// NAME=VALUE lines, as strings. Never detected, because such files often hold secrets.
+    Env,
 }
 
 impl FileFormat {
-    fn of(path: &Path) -> Option<Self> {
+    pub(super) fn of(path: &Path) -> Option<Self> {
         match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
             "json" => Some(Self::Json),
             "ndjson" | "jsonl" => Some(Self::Ndjson),
@@ -90,7 +92,10 @@ impl Source {
     /// `relative` is the part of the path that names the document.
     fn new(path: &Path, relative: &Path, format: FileFormat, place: Place) -> Result<Self, Fault> {
         let name = relative.to_str().ok_or_else(|| Origin::of(path).fault("the file name is not UTF-8"))?;
-        let stem = &name[..name.len() - relative.extension().map_or(0, |extension| extension.len() + 1)];
+        // In `.env.production`, the last part is no extension.
+        let extension =
+            relative.extension().filter(|_| format != FileFormat::Env || !name.starts_with(".env."));
+        let stem = &name[..name.len() - extension.map_or(0, |extension| extension.len() + 1)];
         let stem = if place == Place::Export { unescape(stem) } else { stem.to_owned() };
         Ok(Self { path: path.to_owned(), format, place, stem, encoding: None })
     }
@@ -228,6 +233,9 @@ impl Sources {
     /// Returns the format of a file in a directory, or `None` to skip it.
     fn format_of_entry(&self, path: &Path, place: Place) -> Option<FileFormat> {
         use FileFormat::{Automerge, Consul, Csv, Etcd, Json, Kubernetes, Yaml};
+        if self.format == Some(FileFormat::Env) {
+            return self.format.filter(|_| path.extension().is_some_and(|extension| extension == "env"));
+        }
         match (self.format, FileFormat::of(path)?) {
             // A directory may have been exported to in both formats.
             (None, Automerge) if place == Place::Export && !path.with_extension("json").is_file() => {

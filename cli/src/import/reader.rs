@@ -12,7 +12,7 @@ use super::syntax::likely_cause;
 use super::yaml::{self, Dialect};
 use super::{
     EXPORT_VALUES_MAX, Fault, FileFormat, Item, Items, Lines, Numbers, Origin, Part, Parts, Record, Size,
-    csv, key_value, names, spans, standard_json, strict_json, toml,
+    csv, env, key_value, names, spans, standard_json, strict_json, toml,
 };
 
 const NOT_AN_OBJECT: &str = "a document must be an object; to import the items of a list, use --key-field";
@@ -85,6 +85,7 @@ impl Reader {
             (FileFormat::Yaml | FileFormat::Kubernetes | FileFormat::Toml, _) => {
                 return self.converted(source, warnings);
             }
+            (FileFormat::Env, _) => env::document(&source.text()?, &origin, warnings)?,
             (FileFormat::Automerge, _) => {
                 let value = read_automerge_file(&source.bytes()?).map_err(|error| origin.fault(error))?;
                 Part::new(value.to_text(), origin)

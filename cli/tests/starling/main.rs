@@ -19,6 +19,7 @@ mod compat;
 mod console;
 mod crash;
 mod demo;
+mod deploying;
 mod doctor;
 mod documents;
 mod drill;
@@ -28,6 +29,7 @@ mod erasing;
 mod evidence;
 mod examples;
 mod export;
+mod failover;
 mod fleets;
 mod following;
 mod freshness;
@@ -75,6 +77,16 @@ mod views;
 mod watched;
 
 use support::Node;
+
+/// A node that has joined the founder's space, and finished its first sync.
+fn member_of(founder: &Node, name: &str) -> (tempfile::TempDir, Node) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node = Node::start(directory.path(), &["--name", name]);
+    node.run(&["join", "--wait", founder.run(&["invite"]).expect(0).line()]).expect(0);
+    node.run(&["sql", "", "select 1"]).expect(0);
+    support::until("its name is known", running::TIMEOUT, || founder.run(&["members"]).stdout.contains(name));
+    (directory, node)
+}
 
 /// A node with one empty space, in a directory of its own.
 fn node_with_shop(name: &str) -> (tempfile::TempDir, Node) {

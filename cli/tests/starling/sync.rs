@@ -102,3 +102,43 @@ fn a_failed_check_keeps_the_old_files_and_options_set_mode_and_variables() {
     let [template, to] = ["t.j2", "conf"].map(|path| at(path).display().to_string());
     node.run(&["sync", "typo/", "--template", &template, "--to", &to, "--once"]).expect(2);
 }
+
+#[test]
+fn a_check_sees_relative_includes_and_too_few_values_change_nothing() {
+    let (_home, node) = node_with_shop("west-1");
+    let work = tempfile::tempdir().expect("a directory");
+    fs::write(work.path().join("t.j2"), "{{ node.name[:4] }} {{ docs|length }}").expect("a file");
+    let options = [
+        "--template=t.j2",
+        "--to=list",
+        "--once",
+        "--min=1",
+        "--check",
+        r#"test -s "${STARLING_NEW%/*}/t.j2""#,
+    ];
+    for (write, code) in [(&["put", "svc/a", "{}"][..], 0), (&["rm", "svc/a"], 1)] {
+        node.run(write).expect(0);
+        run_with_input(sync(&node, work.path(), &options), "").expect(code);
+        assert_eq!(fs::read_to_string(work.path().join("list")).expect("a file"), "west 1");
+    }
+}
+
+#[test]
+fn a_sqlite_file_is_loaded_again_after_an_unclean_exit() {
+    let (_home, node) = node_with_shop("one");
+    let work = tempfile::tempdir().expect("a directory");
+    node.run(&["put", "svc/a", r#"{"p": {"443": [{"$time": "2026-01-01T12:00:00Z"}]}}"#]).expect(0);
+    let once = || {
+        run_with_input(sync(&node, work.path(), &["--sqlite", "--to=db", "--once", "--index=/p/443/0"]), "")
+            .expect(0)
+    };
+    let open = || rusqlite::Connection::open(work.path().join("db")).expect("a database");
+    once();
+    assert_eq!(fs::read(work.path().join("db-wal")).expect("read-only users need it"), b"");
+    assert!(!once().stderr.contains("loaded"));
+    open().execute_batch("UPDATE docs SET value = '{}'").expect("a stale row");
+    fs::write(work.path().join(".db.starling-sync.lock"), "open\n").expect("a file");
+    once();
+    let query = "SELECT p_443_0 FROM docs INDEXED BY starling_by_name WHERE name = 'svc/a'";
+    assert_eq!(open().query_row(query, [], |row| row.get(0)), Ok("2026-01-01T12:00:00.000Z".to_owned()));
+}

@@ -4,6 +4,7 @@ import { pauseMs, sleep } from "./backoff.js";
 import { type Change, describeChanges } from "./changes.js";
 import { connectionLost, Refused, StarlingError, Waiting } from "./errors.js";
 import { events, type Fields } from "./events.js";
+import { Failover } from "./failover.js";
 import type { JsonObject } from "./json.js";
 import { type Applied, LocalCopy, type WatchEvent } from "./local-copy.js";
 import { SILENCE_MAX_MS } from "./platform.js";
@@ -33,6 +34,7 @@ export class Follower {
   readonly #prefix: string;
   readonly #options: FollowOptions;
   readonly #copy = new LocalCopy();
+  readonly #failover: Failover;
   readonly #closed = new AbortController();
   #connection?: AbortController;
   /** The position of a state that could not be resumed. The node holds back `synced` while it may be an empty replacement. */
@@ -54,6 +56,7 @@ export class Follower {
     this.#path = path;
     this.#prefix = prefix;
     this.#options = options;
+    this.#failover = new Failover(transport, options.where);
   }
 
   /** Returns a follower once it has its first state. */
@@ -80,7 +83,7 @@ export class Follower {
   /** Why the follower is not current: `Waiting`, or the last error. Undefined if it is current. */
   get reason(): Error | undefined {
     if (this.#closed.signal.aborted) return new StarlingError("the follower is closed");
-    if (this.#reason || Math.abs(Date.now() - this.#heardAt) <= SILENCE_MAX_MS) return this.#reason;
+    if (this.#reason || Math.abs(Date.now() - this.#heardAt) <= SILENCE_MAX_MS) return this.#reason ?? this.#failover.reason;
     return new StarlingError(`the follower has read nothing for ${SILENCE_MAX_MS / 1000} s`);
   }
 
@@ -101,7 +104,7 @@ export class Follower {
     // A write that changes nothing or misses the filter has no event to wait for. A resumed watch has a marker.
     const asked = ++this.#catchUpsAsked;
     if (this.#isLive) this.#connection?.abort();
-    await this.#wait(() => this.#catchUpsDone >= asked);
+    await this.#wait(() => this.#catchUpsDone >= asked && !this.#failover.reason);
   }
 
   /** Yields a snapshot at once and after each change, until `close`. A slow loop skips to the latest. */
@@ -194,11 +197,11 @@ export class Follower {
     const catchUps = this.#catchUpsAsked;
     this.#connection = new AbortController();
     this.#copy.beginWatch();
-    const { body } = await this.#transport.send({ method: "GET", path: `${this.#path}/watch`, query, headers }, this.#connection.signal);
-    await this.#consume(events(body), catchUps);
+    const answer = await this.#transport.send({ method: "GET", path: `${this.#path}/watch`, query, headers }, this.#connection.signal);
+    await this.#consume(events(answer.body), answer.headers["starling-node"]?.toString(), catchUps);
   }
 
-  async #consume(stream: AsyncIterable<Fields>, catchUps: number): Promise<void> {
+  async #consume(stream: AsyncIterable<Fields>, node: string | undefined, catchUps: number): Promise<void> {
     let { position } = this.#copy;
     // An unfinished state may add to the one that is held, but never replace it.
     const takesUnfinished = this.#options.local && (position !== undefined || this.#copy.values.size === 0);
@@ -213,10 +216,13 @@ export class Follower {
         this.#transport.onRetry(this.#reason);
       } else if (event === "synced") {
         this.#copy.stageRemovalOfUnconfirmed();
-        this.#reason = this.#replaces = undefined;
       }
       if (this.#closed.signal.aborted) return;
       if (!(this.#isLive || event === "synced" || (event === "waiting" && takesUnfinished))) continue;
+      const review = await this.#failover.review(this.#copy.takeStaged(), { node, isNewState: !this.#copy.position });
+      for (const [name, update] of review.released) this.#copy.stage(name, update);
+      this.#failover.accept(review);
+      if (event === "synced") this.#reason = this.#replaces = undefined;
       const applied = this.#copy.publish(position);
       this.#catchUpsDone = catchUps;
       this.#isLive = true;
@@ -231,8 +237,9 @@ export class Follower {
     const path = event.space_name ? `/v1/spaces/${event.space}` : this.#path;
     const document = encodeURIComponent(event.name);
     const value = event.deleted ? undefined : (event.value ?? (await this.#fetch(`${path}/docs/${document}`)));
-    const version = value && event.heads.length > 0 && { heads: event.heads.join(), conflictsPath: `${path}/conflicts/${document}` };
-    this.#copy.stage(this.#copy.nameOf(event), { value, ...version });
+    const version = event.heads.length > 0 ? { spacePath: path, document: event.name, heads: event.heads } : undefined;
+    const live = value && version && { heads: event.heads.join(), conflictsPath: `${path}/conflicts/${document}` };
+    this.#copy.stage(this.#copy.nameOf(event), { value, version, ...live });
   }
 
   /** Reads a value that is too large for an event. */

@@ -11,12 +11,22 @@ export interface WatchEvent {
   deleted?: boolean;
 }
 
+/** A version of a document, or its deletion. */
+export interface Version {
+  /** The route of its space, and its name there. */
+  spacePath: string;
+  document: string;
+  heads: string[];
+}
+
 export interface Update {
   /** Absent for a deletion. */
   value?: JsonObject;
   /** Comma-separated, and the document's route for conflicts. Both are absent for an entry or a deletion. */
   heads?: string;
   conflictsPath?: string;
+  /** Absent for an entry, and for a document that an initial state lacks. */
+  version?: Version;
 }
 
 export interface Applied extends Update {
@@ -56,6 +66,12 @@ export class LocalCopy {
   stage(name: string, update: Update): void {
     this.#staged.set(name, update);
     this.#unconfirmed.delete(name);
+  }
+
+  takeStaged(): Map<string, Update> {
+    const staged = new Map(this.#staged);
+    this.#staged.clear();
+    return staged;
   }
 
   stageRemovalOfUnconfirmed(): void {

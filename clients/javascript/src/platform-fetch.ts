@@ -22,6 +22,9 @@ async function exchange(root: string, { method, target, headers, body, silenceMa
   const end = (): void => ended.abort();
   if (signal?.aborted) end();
   signal?.addEventListener("abort", end, { signal: ended.signal });
+  // A page in the back/forward cache would keep its watch open, on one of the host's six connections. Its timers stand
+  // still there, so the follower reconnects once the page is shown again.
+  if (signal) globalThis.addEventListener?.("pagehide", end, { signal: ended.signal });
 
   async function inTime<T>(step: Promise<T>): Promise<T> {
     const timer = setTimeout(end, silenceMaxMs);

@@ -7,6 +7,7 @@ export { Refused, StarlingError, Unavailable, Waiting } from "./errors.js";
 export type { Follower, FollowOptions } from "./follower.js";
 export type { Json, JsonObject, Storable, StorableObject } from "./json.js";
 export type { Registration } from "./registration.js";
-export type { Confirmation, ConfirmOptions, Freshness } from "./replication.js";
+export type { Confirmation, ConfirmOptions } from "./confirmation.js";
+export type { Freshness } from "./replication.js";
 export type { Document, Item, ListOptions, WriteOptions, Written } from "./space.js";
 export type { Options } from "./transport.js";

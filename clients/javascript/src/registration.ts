@@ -45,13 +45,16 @@ async function claim(transport: Transport, put: Request): Promise<Request> {
 
 async function refresh(transport: Transport, put: Request, intervalMs: number, stop: AbortSignal): Promise<void> {
   let failures = 0;
-  while (await sleep(failures ? Math.min(pauseMs(failures), intervalMs) : intervalMs, stop)) {
+  let pause = intervalMs;
+  while (await sleep(pause, stop)) {
+    const due = performance.now() + intervalMs;
     try {
-      await transport.attempt(put);
+      await transport.attempt({ ...put, silenceMaxMs: intervalMs });
       failures = 0;
+      pause = intervalMs;
     } catch (error) {
       transport.onRetry(error as Error);
-      failures++;
+      pause = Math.max(0, Math.min(pauseMs(++failures), due - performance.now()));
     }
   }
 }

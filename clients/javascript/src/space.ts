@@ -1,13 +1,14 @@
 // Reads, writes, listings and expiring entries of one space.
 
 import { type BatchLine, type BatchOptions, type BatchResult, sendBatch } from "./batch.js";
+import { CONFIRM_DEFAULT_MS, type Confirmation, type ConfirmOptions, OwnWrites } from "./confirmation.js";
 import { type Conflict, type ConflictItem, parseConflict } from "./conflicts.js";
 import { Refused } from "./errors.js";
 import { Follower, type FollowOptions } from "./follower.js";
 import { encode, encodeRevision, isPromise, type Json, type JsonObject, type Storable, type StorableObject } from "./json.js";
 import { refuseUnknown } from "./options.js";
 import { register, type Registration } from "./registration.js";
-import { awaitConfirmation, CONFIRM_DEFAULT_MS, type Confirmation, type ConfirmOptions, type Freshness, readFreshness } from "./replication.js";
+import { type Freshness, isReady, readFreshness } from "./replication.js";
 import type { Request, Transport } from "./transport.js";
 
 export interface Document {
@@ -71,10 +72,12 @@ interface Page<T> {
 export class SpaceClient {
   readonly #transport: Transport;
   readonly #path: string;
+  readonly #ownWrites: OwnWrites;
 
   protected constructor(transport: Transport, name: string) {
     this.#transport = transport;
     this.#path = `/v1/spaces/${encodeURIComponent(name)}`;
+    this.#ownWrites = new OwnWrites(transport, this.#path);
   }
 
   /** Reads a document or an entry. Returns undefined if there is neither. */
@@ -138,7 +141,9 @@ export class SpaceClient {
 
   /** Applies each line as a separate write, and returns their results in order. A line that fails throws nothing, so check each `error`. */
   async batch<T>(lines: Iterable<BatchLine<T>>, options: BatchOptions = {}): Promise<BatchResult[]> {
-    return sendBatch(this.#transport, `${this.#path}/batch`, lines, options);
+    const results = await sendBatch(this.#transport, `${this.#path}/batch`, lines, options);
+    for (const { name, heads } of results) this.#ownWrites.record(name, heads);
+    return results;
   }
 
   /** Returns the open conflicts of a document. An absent document has none. */
@@ -164,7 +169,12 @@ export class SpaceClient {
 
   /** Waits until other nodes have this node's version of a document, or of the whole space. */
   async confirm(name?: string, options: ConfirmOptions = {}): Promise<Confirmation> {
-    return awaitConfirmation(this.#transport, this.#path, name, options);
+    return this.#ownWrites.confirm(name, options);
+  }
+
+  /** Returns true if the node answers and has synced, so that an absent document is not just a missing one. */
+  async isReady(): Promise<boolean> {
+    return isReady(this.#transport);
   }
 
   /** Reports how old the node's copy of the space is. */
@@ -231,6 +241,7 @@ export class SpaceClient {
       waitMs: confirming ? confirmMs : 0,
     });
     const { heads, changed, created = false, conflict = false, confirmed, base } = body;
+    this.#ownWrites.record(decodeURIComponent(request.path.slice(request.path.lastIndexOf("/") + 1)), heads);
     return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }) };
   }
 }

@@ -24,6 +24,7 @@ export interface Request {
   headers?: Record<string, string>;
   /** Time for which the request asks the node to wait. */
   waitMs?: number;
+  silenceMaxMs?: number;
 }
 
 export interface Answer<Body> {
@@ -53,8 +54,13 @@ export class Transport {
     this.onRetry = onRetry ?? ((error) => console.warn(`${node}: ${describe(error)}${error instanceof Waiting ? "" : "; retrying"}`));
   }
 
+  get isSocket(): boolean {
+    return this.#node.startsWith("unix:");
+  }
+
   /** Makes one attempt, and returns the body of a successful response in pieces. */
-  async send({ method, path, query = {}, body, headers, waitMs = 0 }: Request, signal?: AbortSignal): Promise<Answer<AsyncIterable<string>>> {
+  async send(request: Request, signal?: AbortSignal): Promise<Answer<AsyncIterable<string>>> {
+    const { method, path, query = {}, body, headers, waitMs = 0, silenceMaxMs = SILENCE_MAX_MS } = request;
     const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== false);
     const search = given.map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`).join("&");
     const response = await this.#exchange({
@@ -62,7 +68,7 @@ export class Transport {
       target: `${path}?${search}`,
       headers: { "Content-Type": "application/json", ...(await this.#authorization()), ...headers },
       body,
-      silenceMaxMs: SILENCE_MAX_MS + waitMs,
+      silenceMaxMs: silenceMaxMs + waitMs,
       signal,
     });
     if (response.status >= 300) throw new Refused(response.status, await text(response.body));

@@ -39,12 +39,12 @@ export async function startProxy(test, node) {
     if (proxy.status) return response.writeHead(proxy.status).end("<html>");
     const { method, url: path, headers } = request;
     const relay = (answer) => pipeline(answer, response.writeHead(answer.statusCode, answer.headers), () => {});
-    const upstream = http.request({ socketPath: `${node.directory}/api.sock`, method, path, headers }, relay);
+    const upstream = http.request({ socketPath: `${proxy.node.directory}/api.sock`, method, path, headers }, relay);
     request.pipe(upstream).on("error", () => response.destroy());
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   test.after(() => server.close());
-  const proxy = { url: `http://127.0.0.1:${server.address().port}`, status: undefined };
+  const proxy = { url: `http://127.0.0.1:${server.address().port}`, node, status: undefined };
   return proxy;
 }
 

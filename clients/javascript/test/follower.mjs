@@ -10,6 +10,35 @@ import { follow, QUIET, remoteShop, shop, start, startProxy } from "./fixtures.m
 const values = (follower) => Object.fromEntries(follower.snapshot());
 
 describe("a follower", { concurrency: true, timeout: 300_000 }, () => {
+  it("does not go back, and nothing is confirmed, on a node that is behind", async (test) => {
+    const { node, space } = await shop(test);
+    for (const name of ["changed", "deleted", "other"]) await space.put(name, { n: 0 });
+    const [backup] = await start(test);
+    backup.run("join", "--wait", node.run("invite"));
+    backup.run("sql", "", "select 1");
+    const { key } = JSON.parse(node.run("id", "--output=json"));
+    backup.run("peers", "block", key);
+    const proxy = await startProxy(test, node);
+    const remote = new Space(proxy.url, "shop", QUIET);
+    const follower = await follow(test, remote);
+    for (const name of ["changed", "new"]) await remote.put(name, { n: 1 });
+    await remote.delete("deleted");
+    await follower.catchUp();
+    backup.run("put", "other", '{"n": 2}');
+    proxy.node = backup;
+    await node.kill();
+    await until("other documents flow", () => follower.get("other").n === 2);
+    const expected = { changed: { n: 1 }, new: { n: 1 }, other: { n: 2 } };
+    assert.deepEqual([values(follower), follower.isCurrent], [expected, false]);
+    assert.deepEqual([await remote.isReady(), await space.isReady()], [true, false]);
+    for (const name of ["changed", undefined]) assert.equal((await remote.confirm(name, { nodes: 0, timeoutMs: 0 })).confirmed, false);
+    backup.run("peers", "unblock", key);
+    await node.start();
+    await until("it is current", () => follower.isCurrent);
+    assert.deepEqual(values(follower), expected);
+    assert.equal((await remote.confirm("deleted", { timeoutMs: 60_000 })).confirmed, true);
+  });
+
   for (const [platform, Client] of [["Node.js", Space], ["fetch", FetchSpace]]) {
     it(`outlasts the errors of a proxy, with ${platform}`, async (test) => {
       const { node, space } = await shop(test);

@@ -125,6 +125,12 @@ impl Reporter<'_> {
                 .overdue_summaries(self.own)
                 .map(|(holder, summary)| (holder, summary.changes))
                 .collect(),
+            gone: space
+                .presence
+                .members()
+                .filter(|(_, seen)| seen.has_left_for_good())
+                .map(|(key, _)| key)
+                .collect(),
             forced_write_offs: space
                 .presence
                 .members()

@@ -12,6 +12,7 @@ mod error;
 mod exchange;
 mod listing;
 mod past;
+mod replication;
 mod retention;
 #[cfg(feature = "tls")]
 mod tls;
@@ -34,11 +35,10 @@ pub use watch::Watch;
 use crate::{
     NodeAddress,
     changes::AnnotationQuery,
-    compare::{Compare, ComparedList},
     document::{BatchLine, BatchResult, IDEMPOTENCY_HEADER, NDJSON_MEDIA_TYPE, WatchQuery},
     feed::FeedQuery,
     keep::{Compacted, Verification, Verify},
-    member::{FullWaited, MemberList, Wait, WaitQuery, Waited},
+    member::MemberList,
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
@@ -55,9 +55,6 @@ const IDLE_TIMEOUT_FACTOR: u32 = 4;
 
 /// Timeout of a verification or compaction, which reads the whole store.
 const VERIFY_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Timeout of a comparison whose request sets none.
-const COMPARE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Margin added to the timeout of a wait or a comparison.
 const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
@@ -235,46 +232,6 @@ impl Client {
     /// See [`ClientError`].
     pub async fn fleet(&self) -> Result<crate::fleet::Fleet, ClientError> {
         self.read_json(route::FLEET).await
-    }
-
-    /// Waits until other nodes have this node's current data. An unsatisfied wait is not an error.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn wait(&self, space: &str, wait: &Wait) -> Result<Waited, ClientError> {
-        Ok(self.full_wait(space, wait, &WaitQuery::default()).await?.waited)
-    }
-
-    /// Like [`Self::wait`]. It can ignore older overdue edits, and says if such edits made it fail.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn full_wait(
-        &self,
-        space: &str,
-        wait: &Wait,
-        query: &WaitQuery,
-    ) -> Result<FullWaited, ClientError> {
-        let path = route::with_query(
-            &route::wait(space),
-            &[("since", query.since.as_deref()), ("change", query.change.as_deref())],
-        );
-        let limit = Duration::from_millis(wait.timeout_ms).saturating_add(WAIT_TIME_EXTRA);
-        let request = self.json_request(Method::POST, &path, wait)?;
-        let (status, _, body) = self.exchange_within(limit.max(self.request_time_max), request).await?;
-        self.parse(status, &body)
-    }
-
-    /// Compares the node with other members. An unreachable member is not an error.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn compare(&self, space: &str, compare: &Compare) -> Result<ComparedList, ClientError> {
-        let limit = compare.timeout_ms.map_or(COMPARE_TIME_MAX, Duration::from_millis);
-        let limit = limit.saturating_add(WAIT_TIME_EXTRA);
-        let request = self.json_request(Method::POST, &route::compare(space), compare)?;
-        let (status, _, body) = self.exchange_within(limit.max(self.request_time_max), request).await?;
-        self.parse(status, &body)
     }
 
     /// Lists the connected and blocked peers.

@@ -22,6 +22,15 @@ pub struct Compare {
     pub timeout_ms: Option<u64>,
 }
 
+/// Query of `POST /v1/spaces/{space}/compare`. Nodes before 0.5.0 ignore it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct CompareQuery {
+    /// Only documents whose names start with this. A token for that prefix suffices.
+    pub prefix: Option<String>,
+}
+
 /// Response of `POST /v1/spaces/{space}/compare`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

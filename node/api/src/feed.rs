@@ -10,6 +10,9 @@ use crate::{
     document::{WatchEvent, WatchQuery},
 };
 
+/// Response header of a watch with the key of the node. It tells a failover from a restore.
+pub const NODE_HEADER: &str = "starling-node";
+
 /// Name of the event that opens a stream with markers.
 pub const POSITION_EVENT: &str = "position";
 

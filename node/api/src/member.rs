@@ -154,11 +154,19 @@ pub struct FullMember {
     /// The number of its overdue edits by its last report, if it has any. They may exist nowhere else.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue: Option<u64>,
+    /// True if it has left for good, so that nothing waits for it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub gone: bool,
 }
 
 impl From<Member> for FullMember {
     fn from(member: Member) -> Self {
-        Self { overdue: None, rights: vec![Right::new(member.role, member.prefix.clone())], member }
+        Self {
+            overdue: None,
+            gone: false,
+            rights: vec![Right::new(member.role, member.prefix.clone())],
+            member,
+        }
     }
 }
 
@@ -277,6 +285,9 @@ pub struct WaitQuery {
     pub since: Option<String>,
     /// With `since`, the head after a single write. If that change becomes overdue, all other edits are ignored.
     pub change: Option<String>,
+    /// Heads of the document, separated by commas. The node first waits until it has them itself, because behind a
+    /// load balancer another node may have made the write.
+    pub heads: Option<String>,
 }
 
 /// Response of a wait, with the fields added in 0.5.0.
@@ -287,7 +298,7 @@ pub struct FullWaited {
     /// The fields that every release has.
     #[serde(flatten)]
     pub waited: Waited,
-    /// Present if overdue edits on the node made the wait fail.
+    /// Present if the wait failed because the node has overdue edits, or lacks the named heads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<crate::Problem>,
     /// The position of the node's next commit, for `since` in a later wait.
@@ -296,6 +307,15 @@ pub struct FullWaited {
 }
 
 impl FullWaited {
+    /// The answer of a node that is not known to have the heads that the wait names.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_heads() -> Self {
+        let detail =
+            "the node that answered does not show the write; a load balancer may have chosen another node";
+        Self { problem: Some(crate::Problem::new(crate::Code::UnknownHeads, detail)), ..Self::default() }
+    }
+
     /// The confirmation of a write, which counts only the other nodes.
     #[must_use]
     pub fn into_confirmed(self, asked: Nodes) -> crate::document::Confirmed {

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::space::Role;
 
-/// A request for a new token.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A request for a new token. Its `Debug` form omits the secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -26,13 +26,33 @@ pub struct CreateToken {
     /// Its lifetime in seconds. Default: it never expires.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expires_in_s: Option<u64>,
+    /// A secret that another node generated, so that both accept it. Default: a new one.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub secret: Option<String>,
+}
+
+impl std::fmt::Debug for CreateToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CreateToken")
+            .field("name", &self.name)
+            .field("role", &self.role)
+            .finish_non_exhaustive()
+    }
 }
 
 impl CreateToken {
     /// A token for the whole node that never expires.
     #[must_use]
     pub fn new(name: impl Into<String>, role: Role) -> Self {
-        Self { name: name.into(), role, space: None, spaces: None, prefix: None, expires_in_s: None }
+        Self {
+            name: name.into(),
+            role,
+            space: None,
+            spaces: None,
+            prefix: None,
+            expires_in_s: None,
+            secret: None,
+        }
     }
 }
 

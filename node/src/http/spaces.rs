@@ -3,7 +3,7 @@
 use axum::http::{StatusCode, request::Parts};
 use starling_api::{
     Code, Problem,
-    compare::{Compare, ComparedList},
+    compare::{Compare, CompareQuery, ComparedList},
     member::{FullMemberList, FullWaited, Wait, WaitQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Space, SpaceLeft, SpaceList,
@@ -82,7 +82,8 @@ pub(super) async fn wait(
 pub(super) async fn compare(
     service: Service,
     PathParams(space): PathParams<String>,
+    QueryParams(query): QueryParams<CompareQuery>,
     JsonBody(request): JsonBody<Compare>,
 ) -> JsonResult<ComparedList> {
-    service.compare(&space, request).await.map(ok)
+    service.compare_under(&space, query.prefix.as_deref(), request).await.map(ok)
 }

@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt as _, future::ready, stream};
 use starling_api::{
     Code,
     document::POSITION_HEADER,
-    feed::{FeedQuery, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
+    feed::{FeedQuery, NODE_HEADER, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
 };
 use starling_crdt::id::Position;
 use tokio::time::timeout;
@@ -42,7 +42,8 @@ pub(super) async fn watch(
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
-        (HeaderName::from_static(POSITION_HEADER), position_header(&began)?),
+        (HeaderName::from_static(POSITION_HEADER), header_value(&began)?),
+        (HeaderName::from_static(NODE_HEADER), header_value(&feed.node.to_string())?),
         UNBUFFERED,
     ];
     let start = if markers { marker(POSITION_EVENT, &began) } else { beginning(&began) };
@@ -71,8 +72,8 @@ fn concatenate(events: Vec<(Bytes, Option<Position>)>) -> (Bytes, Option<Positio
     (bytes.into(), events.iter().rev().find_map(|(_, id)| *id))
 }
 
-fn position_header(position: &str) -> Result<HeaderValue, ServiceError> {
-    HeaderValue::try_from(position).map_err(|error| refused(Code::Internal, error.to_string()))
+fn header_value(text: &str) -> Result<HeaderValue, ServiceError> {
+    HeaderValue::try_from(text).map_err(|error| refused(Code::Internal, error.to_string()))
 }
 
 /// Encodes a position as an ID without data. A client stores it without dispatching an event (WHATWG HTML,

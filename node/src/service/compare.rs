@@ -29,7 +29,21 @@ use super::{
 impl Service {
     /// Compares this node's copy of a space or document with other members' copies.
     pub async fn compare(&self, space: &str, request: Compare) -> Result<ComparedList, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
+        self.compare_under(space, None, request).await
+    }
+
+    /// Like [`Self::compare`], for the documents under a prefix.
+    pub async fn compare_under(
+        &self,
+        space: &str,
+        prefix: Option<&str>,
+        request: Compare,
+    ) -> Result<ComparedList, ServiceError> {
+        let (node, space) =
+            self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref().or(prefix)))?;
+        if prefix.is_some() && request.doc.is_some() {
+            return Err(refused(Code::BadRequest, "give doc or prefix, not both"));
+        }
         let document = request.doc.as_deref().map(read::document_name).transpose()?;
         if request.nodes.is_empty() || request.nodes.len() > COMPARED_NODES_MAX {
             let detail = format!("nodes must list 1 to {COMPARED_NODES_MAX} members");
@@ -49,8 +63,11 @@ impl Service {
             .collect::<Result<_, _>>()?;
         let comparisons = keys.iter().map(|key| node.compare(space, document.clone(), *key, timeout));
         let compared = try_join_all(comparisons).await?;
-        let items: Vec<Compared> =
-            keys.iter().zip(compared).map(|(key, compared)| to_api(*key, compared, &members)).collect();
+        let items: Vec<Compared> = keys
+            .iter()
+            .zip(compared)
+            .map(|(key, compared)| to_api(*key, compared, prefix, &members))
+            .collect();
         if let Some(name) = document {
             check_document_exists(node, space, name, &items).await?;
         }
@@ -77,13 +94,22 @@ async fn check_document_exists(
     }
 }
 
-fn to_api(key: AuthorKey, compared: replica::Compared, members: &[MemberReport]) -> Compared {
+fn to_api(
+    key: AuthorKey,
+    compared: replica::Compared,
+    prefix: Option<&str>,
+    members: &[MemberReport],
+) -> Compared {
     let outcome = match compared {
         replica::Compared::Unasked(why) => {
             failed_comparison(&why, members.iter().find(|found| found.member.key == key))
         }
         replica::Compared::With(found) => {
-            let found = comparison_report(&found, members);
+            let mut found = comparison_report(&found, members);
+            if let Some(prefix) = prefix {
+                found.differences.retain(|run| run.doc.as_ref().is_none_or(|doc| doc.starts_with(prefix)));
+                found.differing = found.differences.len() as u64;
+            }
             if found.differing == 0 && found.complete {
                 Outcome::Equal(found)
             } else {

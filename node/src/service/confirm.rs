@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use starling_api::{
-    Code,
+    Code, Heads,
     document::{Confirmed, WriteQuery},
     duration,
     member::{FullWaited, Nodes, Wait, WaitQuery, Waited},
@@ -17,6 +17,7 @@ use starling_crdt::{
     internal::{OwnWrites, WaitRequest, is_of_store},
     replica::{self, Written},
 };
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     Service, ServiceError,
@@ -25,6 +26,10 @@ use super::{
     limits::{CONFIRM_TIME_DEFAULT, WAIT_TIME_MAX},
     read, refused, report,
 };
+
+/// The first and the longest pause between looks for heads that another node wrote.
+const HEADS_PAUSE_MIN: Duration = Duration::from_millis(5);
+const HEADS_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The number of nodes that must confirm a write, and the timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,25 +70,61 @@ impl Service {
         Ok(self.full_wait(space, request, WaitQuery::default()).await?.waited)
     }
 
-    /// Like [`Self::wait`]. It can ignore older overdue edits, and says if such edits made it fail.
+    /// Like [`Self::wait`]. `query` names the writes to wait for, and the answer says why it failed.
     pub async fn full_wait(
         &self,
         space: &str,
         request: Wait,
         query: WaitQuery,
     ) -> Result<FullWaited, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
-        let wait = WaitRequest {
+        let (node, id) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
+        let mut wait = WaitRequest {
             document: request.doc.as_deref().map(read::document_name).transpose()?,
             own_writes: own_writes(node, &query)?,
             // The request counts this node, and the replica counts only the others.
             nodes: others(request.nodes, 1),
             timeout: Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX),
         };
-        let mut answer = wait_for(node, space, wait).await?;
+        let deadline = Instant::now() + wait.timeout;
+        // This node's own change may have become overdue since, and is then delivered under other heads.
+        let is_own = wait.own_writes.as_ref().is_some_and(|own| own.change.is_some());
+        let has_heads = match (&request.doc, &query.heads) {
+            (None, Some(_)) => return Err(refused(Code::BadRequest, "heads requires doc")),
+            (Some(doc), Some(heads)) if !is_own => self.await_heads(space, doc, heads, deadline).await?,
+            _ => true,
+        };
+        wait.timeout = deadline.saturating_duration_since(Instant::now());
+        let mut answer =
+            if has_heads { wait_for(node, id, wait).await? } else { FullWaited::without_heads() };
         let last = read::position(node.reader())?;
         answer.position = Some(Position { commit: last.commit + 1, ..last }.to_string());
         Ok(answer)
+    }
+
+    /// Returns true once this node has a version of a document, and false at the deadline.
+    async fn await_heads(
+        &self,
+        space: &str,
+        doc: &str,
+        heads: &str,
+        deadline: Instant,
+    ) -> Result<bool, ServiceError> {
+        let heads = heads.parse::<Heads>().ok().filter(|heads| !heads.is_empty());
+        let heads = heads
+            .ok_or_else(|| refused(Code::BadRequest, "heads must be full hashes, separated by commas"))?;
+        let mut pause = HEADS_PAUSE_MIN;
+        while !self.heads(space, doc).is_ok_and(|current| report::heads(&current) == heads) {
+            match self.heads_at(space, doc, heads.to_string()).await {
+                Err(error) if matches!(error.code(), Code::UnknownHeads | Code::UnknownDocument) => {}
+                found => return found.map(|_| true),
+            }
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep_until(deadline.min(Instant::now() + pause)).await;
+            pause = HEADS_PAUSE_MAX.min(2 * pause);
+        }
+        Ok(true)
     }
 }
 

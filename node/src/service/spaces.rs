@@ -110,9 +110,10 @@ impl Service {
         let members = node.describe_members(space, &reports).into_iter().zip(&reports);
         list.items =
             members.map(|(member, report)| report::with_rights(member, &report.member.rights)).collect();
-        let overdue = node.recovery(space).await.overdue;
+        let recovery = node.recovery(space).await;
         for (item, report) in list.items.iter_mut().zip(&reports) {
-            item.overdue = overdue.get(&report.member.key).copied();
+            item.overdue = recovery.overdue.get(&report.member.key).copied();
+            item.gone = recovery.gone.contains(&report.member.key);
         }
         list.items.sort_by(|a, b| (&a.member.name, &a.member.key).cmp(&(&b.member.name, &b.member.key)));
         Ok(list)

@@ -168,6 +168,13 @@ impl TokenStore {
                 Problem::new(Code::PreconditionFailed, format!("token {:?} already exists", token.name));
             return Err(problem.with_hint("choose another name, or revoke it first").into());
         }
+        if let Some(known) = all.get(&hash(secret)) {
+            let problem = Problem::new(
+                Code::PreconditionFailed,
+                format!("token {:?} already has this secret", known.token.name),
+            );
+            return Err(problem.with_hint("revoke it first").into());
+        }
         if all.len() >= TOKENS_MAX {
             let problem = Problem::new(Code::LimitReached, format!("this node has {TOKENS_MAX} tokens"));
             return Err(problem.with_hint("revoke unused and expired tokens").into());

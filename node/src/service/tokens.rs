@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jiff::Timestamp;
 use starling_api::{
-    Code,
+    Code, Problem,
     space::Role,
     token::{CreateToken, Token, TokenList},
 };
@@ -14,6 +14,8 @@ use starling_crdt::charter::{Label, Prefix};
 use super::{Service, ServiceError, TokenStore, access::Target, backend::random, refused};
 
 const NAME_BYTES_MAX: usize = 64;
+const SECRET_PREFIX: &str = "starling-token-";
+const SECRET_BYTES: usize = 32;
 
 /// Lists the API tokens in a stopped node's data directory, without their secrets.
 pub fn stored_tokens(directory: &Path) -> Result<Vec<Token>, ServiceError> {
@@ -46,9 +48,7 @@ impl Service {
         }
         token.prefix = request.prefix;
         token.expires = request.expires_in_s.map(expiry).transpose()?;
-        let mut bytes = [0; 32];
-        random(&mut bytes)?;
-        let secret = format!("starling-token-{}", URL_SAFE_NO_PAD.encode(bytes));
+        let secret = request.secret.map_or_else(new_secret, valid_secret)?;
         let owner = node.clone();
         node.run_blocking(move |_| {
             owner.host.tokens.insert(token.clone(), &secret)?;
@@ -73,6 +73,22 @@ impl Service {
         let (owner, name) = (node.clone(), name.to_owned());
         node.run_blocking(move |_| owner.host.tokens.revoke(&name, owner.host.stopping.clone())).await?
     }
+}
+
+fn new_secret() -> Result<String, ServiceError> {
+    let mut bytes = [0; SECRET_BYTES];
+    random(&mut bytes)?;
+    Ok(format!("{SECRET_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)))
+}
+
+/// Refuses passwords, because the stored hash is fast and protects only a random secret.
+fn valid_secret(secret: String) -> Result<String, ServiceError> {
+    let bytes = secret.strip_prefix(SECRET_PREFIX).and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
+    if bytes.is_some_and(|bytes| bytes.len() == SECRET_BYTES) {
+        return Ok(secret);
+    }
+    let problem = Problem::new(Code::BadRequest, "the secret is not one that a node generated");
+    Err(problem.with_hint("use the output of `starling token create` on the first node").into())
 }
 
 fn valid_name(name: String) -> Result<String, ServiceError> {

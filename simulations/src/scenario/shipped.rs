@@ -71,6 +71,7 @@ pub(crate) const EXAMPLES: &[Shipped] = &[
         text: include_str!("../../scenarios/examples/flag-in-two-datacentres.toml"),
     },
     Shipped { name: "stock-oversells", text: include_str!("../../scenarios/examples/stock-oversells.toml") },
+    Shipped { name: "kill-switch", text: include_str!("../../scenarios/examples/kill-switch.toml") },
     Shipped { name: "stock-per-site", text: include_str!("../../scenarios/examples/stock-per-site.toml") },
     Shipped {
         name: "registry-during-a-split",

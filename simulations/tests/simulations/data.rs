@@ -31,6 +31,7 @@ fn the_examples_print_what_the_guide_shows() {
     let examples = [
         ("flag-in-two-datacentres", 0),
         ("stock-oversells", 8),
+        ("kill-switch", 0),
         ("stock-per-site", 0),
         ("registry-during-a-split", 0),
     ];

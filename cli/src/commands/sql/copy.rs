@@ -4,12 +4,14 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use starling_api::feed::{Change, FeedQuery};
+use starling_api::listing::ListingQuery;
 use starling_api::{ClientError, Code};
 use tokio::sync::mpsc;
 
-use super::database::Database;
+use super::database::{Database, Key};
 use crate::backoff::{RECONNECT, past_proxy, random};
 use crate::commands::counted;
+use crate::commands::watch::failover::{Failover, absence};
 use crate::commands::watch::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, may_pass};
 use crate::commands::watch::until;
 use crate::connect::Session;
@@ -25,11 +27,14 @@ const LOAD_COMMIT_AGE: Duration = Duration::from_millis(500);
 const TRUNCATE_DELAY: Duration = Duration::from_secs(1);
 /// Interval between checks for spaces that the node has left. A watch of a pattern does not report them.
 const SPACES_PERIOD: Duration = Duration::from_secs(5);
+/// Interval between checks that the file has not been replaced.
+const FILE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The documents to copy.
 pub(crate) struct Selection {
     pub(crate) prefix: String,
     pub(crate) filter: Option<String>,
+    pub(crate) entries: bool,
 }
 
 pub(super) struct Copy<'a> {
@@ -45,6 +50,7 @@ pub(super) struct Copy<'a> {
     reached: Option<String>,
     commit_at: Option<Instant>,
     truncate_at: Option<Instant>,
+    failover: Failover<Key>,
 }
 
 impl<'a> Copy<'a> {
@@ -73,6 +79,7 @@ impl<'a> Copy<'a> {
             reached: None,
             commit_at: None,
             truncate_at: None,
+            failover: Failover::new(None, None),
         };
         copy.begin().await?;
         copy.database.prepare(&source, may_adopt)?;
@@ -87,26 +94,44 @@ impl<'a> Copy<'a> {
         (query.prefix, query.filter) = (Some(self.selection.prefix.clone()), self.selection.filter.clone());
         (query.initial, query.since, query.replaces) =
             (true, self.database.position()?, self.database.complete_at()?);
+        query.entries = self.selection.entries;
         let (session, command, space) = (self.session, self.command, self.space.clone());
         let follower =
             Feed { session, command, space, query, other_store: OtherStore::StartOver }.open().await?;
+        if self.database.position()?.is_none() || follower.has_started_over() {
+            self.failover = Failover::new(self.database.node()?, self.selection.filter.clone());
+            self.begin_state(follower.node())?;
+        } else {
+            self.failover = Failover::new(follower.node(), self.selection.filter.clone());
+        }
         let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
         let mut follow = pin!(follower.run(to));
         let mut spaces_at = None;
-        loop {
+        let mut is_synced = false;
+        let mut check_at = Instant::now() + FILE_CHECK_PERIOD;
+        while !(once && is_synced && !self.failover.is_active() && !self.database.is_in_transaction()) {
+            let review_at = self.failover.review_at().filter(|_| is_synced);
             let commit_at = self.commit_at.filter(|_| self.reached.is_some());
             let is_between = !self.database.is_in_transaction();
             tokio::select! {
                 Some(delivery) = deliveries.recv() => {
-                    let is_synced = matches!(delivery, Delivery::Synced(_));
+                    if let Delivery::Synced(_) | Delivery::Reset { .. } = delivery {
+                        is_synced = matches!(delivery, Delivery::Synced(_));
+                        spaces_at = self.space_name.is_none().then(|| Instant::now() + SPACES_PERIOD);
+                    }
                     self.take(delivery).await?;
-                    if is_synced && once {
-                        self.database.truncate_wal()?;
-                        return Ok(());
+                }
+                () = until(review_at), if review_at.is_some() && is_between => {
+                    self.release().await?;
+                    self.reached = self.database.complete_at()?;
+                    self.commit()?;
+                }
+                () = until(Some(check_at)) => {
+                    if self.truncate_at.is_none() && is_between {
+                        self.database.drop_cache()?;
                     }
-                    if is_synced && self.space_name.is_none() {
-                        spaces_at = Some(Instant::now() + SPACES_PERIOD);
-                    }
+                    self.database.check_not_replaced()?;
+                    check_at = Instant::now() + FILE_CHECK_PERIOD;
                 }
                 refused = &mut follow => return refused,
                 () = until(commit_at), if commit_at.is_some() => self.commit()?,
@@ -121,6 +146,56 @@ impl<'a> Copy<'a> {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Returns false if the selection is known to have no expiring entries.
+    pub(super) async fn may_omit_entries(&self) -> bool {
+        let mut query = ListingQuery::default();
+        query.prefix = Some(self.selection.prefix.clone());
+        query.entries = true;
+        let page = self.session.client.list(&self.space, &query).await;
+        page.map_or(true, |page| page.next.is_some() || page.items.iter().any(|item| item.ttl_ms.is_some()))
+    }
+
+    fn begin_state(&mut self, node: Option<String>) -> Result<(), Failure> {
+        match self.database.node()? {
+            Some(_) => self.failover.begin_state(node),
+            None => self.failover = Failover::new(node, self.selection.filter.clone()),
+        }
+        Ok(())
+    }
+
+    /// Writes a change, unless a failover holds it back.
+    async fn admit(&mut self, key: Key, change: Change) -> Result<(), Failure> {
+        let shown = if self.failover.is_switching() { self.database.shown_heads(&key)? } else { None };
+        match self.failover.admit(&key, shown.and_then(|heads| heads.parse().ok()), change) {
+            Some(change) => self.write(&key, change).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the changes that a failover no longer holds back.
+    async fn release(&mut self) -> Result<(), Failure> {
+        let released = self.failover.review(&self.session.client).await;
+        self.begin().await?;
+        for (key, change) in released {
+            self.write(&key, change).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes another node's state with the rows in which that node is behind.
+    async fn keep_newer_rows(&mut self) -> Result<(), Failure> {
+        let mut absent = self.database.not_loaded()?;
+        self.failover.held().for_each(|key| _ = absent.remove(key));
+        for key in absent {
+            let space = if self.space_name.is_some() { &self.space } else { &key.0 };
+            let change = absence(space, key.1.clone());
+            self.admit(key, change).await?;
+        }
+        self.release().await?;
+        Ok(self.failover.held().try_for_each(|key| self.database.keep(key))?)
     }
 
     async fn take(&mut self, delivery: Delivery) -> Result<(), Failure> {
@@ -128,7 +203,10 @@ impl<'a> Copy<'a> {
         match delivery {
             Delivery::Change(change) => {
                 self.reached = None;
-                self.write(change).await?;
+                let space_name =
+                    change.space_name.as_ref().or(self.space_name.as_ref()).unwrap_or(&change.space);
+                let key = (self.database.label(&change.space, space_name)?, change.name.clone());
+                self.admit(key, change).await?;
             }
             Delivery::Reached(position) => {
                 self.reached = Some(position.0);
@@ -138,6 +216,9 @@ impl<'a> Copy<'a> {
             }
             Delivery::Synced(position) => {
                 let was_loading = self.database.is_loading();
+                if self.failover.is_switching() {
+                    self.keep_newer_rows().await?;
+                }
                 self.database.finish_load()?;
                 if self.space_name.is_none() {
                     self.remove_left_spaces().await?;
@@ -148,11 +229,12 @@ impl<'a> Copy<'a> {
                     self.report_load()?;
                 }
             }
-            Delivery::Reset => {
+            Delivery::Reset { node } => {
                 // The rows so far may be a part of one of the node's commits.
                 self.database.connection.execute_batch("ROLLBACK")?;
                 self.begin().await?;
                 self.database.begin_load()?;
+                self.begin_state(node)?;
                 self.reached = None;
                 self.commit()?;
             }
@@ -171,7 +253,10 @@ impl<'a> Copy<'a> {
         Ok(())
     }
 
-    async fn write(&mut self, Change { event, value, space_name, .. }: Change) -> Result<(), Failure> {
+    async fn write(&mut self, key: &Key, Change { event, value, .. }: Change) -> Result<(), Failure> {
+        if event.deleted {
+            self.database.record_deletion(key, &event.heads.to_string())?;
+        }
         let row = match value {
             _ if event.deleted => None,
             Some(value) => Some((event.heads, value)),
@@ -197,9 +282,8 @@ impl<'a> Copy<'a> {
             make_plain(&mut value);
             (heads.to_string(), value.to_string())
         });
-        let space_name = space_name.as_ref().or(self.space_name.as_ref()).unwrap_or(&event.space);
         let row = row.as_ref().map(|(heads, value)| (heads.as_str(), value.as_str()));
-        Ok(self.database.write((&event.space, space_name), &event.name, row)?)
+        Ok(self.database.write(key, row)?)
     }
 
     async fn retry<T>(&self, request: impl AsyncFn() -> Result<T, ClientError>) -> Result<T, ClientError> {
@@ -232,6 +316,7 @@ impl<'a> Copy<'a> {
 
     /// Begins a transaction, unless one is open. Waits for as long as another program is writing.
     async fn begin(&mut self) -> Result<(), Failure> {
+        let is_new = !self.database.is_in_transaction();
         let mut failures = 0_u32;
         while !self.database.begin()? {
             if failures == 0 {
@@ -240,13 +325,16 @@ impl<'a> Copy<'a> {
             failures = failures.saturating_add(1);
             tokio::time::sleep(RECONNECT.pause(failures, random())).await;
         }
+        if is_new {
+            self.database.check_not_replaced()?;
+        }
         let age = if self.database.is_loading() { LOAD_COMMIT_AGE } else { COMMIT_AGE };
         self.commit_at.get_or_insert_with(|| Instant::now() + age);
         Ok(())
     }
 
     fn commit(&mut self) -> Result<(), Failure> {
-        self.database.commit(self.reached.take().as_deref())?;
+        self.database.commit(self.reached.take().as_deref(), &self.failover)?;
         self.commit_at = None;
         if !self.database.is_loading() {
             self.truncate_at.get_or_insert_with(|| Instant::now() + TRUNCATE_DELAY);

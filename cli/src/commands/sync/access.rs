@@ -60,6 +60,13 @@ impl Access {
             && self.owner.group.is_none_or(|group| group == file.gid())
     }
 
+    /// Lets whoever may read the files enter a directory that the sync made.
+    pub(super) fn apply_to_directory(self, directory: &File) -> io::Result<()> {
+        let readers = |mode: u32| mode & 0o044;
+        Self { mode: self.mode.map(|mode| 0o700 | readers(mode) | readers(mode) >> 2), ..self }
+            .apply(directory, None)
+    }
+
     /// Gives an empty new file the access of the one that it replaces, and then these settings.
     pub(super) fn apply(self, new: &File, old: Option<&(Stat, Option<File>)>) -> io::Result<()> {
         if let Some((stat, file)) = old {

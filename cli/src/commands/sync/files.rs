@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
 
 use super::access::Access;
+use super::versions::Versions;
 use crate::commands::counted;
 use crate::failure::Failure;
 use crate::output::note;
@@ -46,6 +47,9 @@ struct Record {
     /// A position in the store that the files come from. Release 0.3.0 recorded none.
     #[serde(default)]
     position: Option<String>,
+    /// Releases before 0.5.0 recorded none.
+    #[serde(default)]
+    versions: Versions,
 }
 
 pub(super) struct Files {
@@ -79,7 +83,13 @@ impl Files {
                 .because(format!("they come from {other}"))
                 .next("choose another path with --to, or pass --adopt to replace them"));
         }
-        files.save(Record { source: Some(source), ..files.record.clone() })?;
+        if files.record.source.as_ref() != Some(&source) {
+            files.save(Record {
+                source: Some(source),
+                versions: Versions::default(),
+                ..files.record.clone()
+            })?;
+        }
         Ok(files)
     }
 
@@ -139,6 +149,14 @@ impl Files {
         self.position = Some(position);
     }
 
+    pub(super) fn versions(&self) -> Versions {
+        self.record.versions.clone()
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.path
+    }
+
     pub(super) fn made(&self) -> impl Iterator<Item = &String> {
         self.record.files.iter()
     }
@@ -170,14 +188,14 @@ impl Files {
     }
 
     /// Writes and removes the files that differ. A file that fails does not stop the others.
-    pub(super) fn apply(&mut self, mut wanted: Wanted) -> Result<(), Failure> {
+    pub(super) fn apply(&mut self, mut wanted: Wanted, versions: &Versions) -> Result<(), Failure> {
         let mut failures = Vec::new();
         let mut failed = |path: &str, error: io::Error| failures.push(format!("{path}: {error}"));
         wanted.retain(|path, text| {
             self.is_outdated(path, text.as_deref()).map_err(|error| failed(path, error)).unwrap_or(false)
         });
         let was_announced = self.record.is_announced;
-        self.claim(&wanted)?;
+        self.claim(&wanted, versions)?;
         let (mut record, mut changed, mut removed) = (self.record.clone(), 0, 0);
         for (path, text) in &wanted {
             let done = match text {
@@ -239,8 +257,8 @@ impl Files {
     }
 
     /// Records the files and directories that are about to be made.
-    fn claim(&mut self, wanted: &Wanted) -> Result<(), Failure> {
-        let mut record = self.record.clone();
+    fn claim(&mut self, wanted: &Wanted, versions: &Versions) -> Result<(), Failure> {
+        let mut record = Record { versions: versions.clone(), ..self.record.clone() };
         record.is_announced &= wanted.is_empty();
         for (path, _) in wanted.iter().filter(|(_, text)| text.is_some()) {
             record.files.insert(path.clone());
@@ -256,6 +274,9 @@ impl Files {
             match mkdirat(&parent, name, Mode::from_raw_mode(0o777)) {
                 Ok(()) | Err(rustix::io::Errno::EXIST) => {}
                 Err(error) => return Err(error.into()),
+            }
+            if self.record.directories.contains(directory) {
+                access.apply_to_directory(&open(&parent, name, OFlags::RDONLY | OFlags::DIRECTORY)?)?;
             }
         }
         let ((parent, name), new) = (self.parent(path)?, format!("{}.new", self.record_name));
@@ -370,7 +391,12 @@ mod tests {
     use super::*;
 
     fn apply(files: &mut Files, paths: &[&str], text: Option<&str>) -> bool {
-        files.apply(paths.iter().map(|path| ((*path).to_owned(), text.map(str::to_owned))).collect()).is_ok()
+        files
+            .apply(
+                paths.iter().map(|path| ((*path).to_owned(), text.map(str::to_owned))).collect(),
+                &Versions::default(),
+            )
+            .is_ok()
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use starling_api::feed::Change;
@@ -12,7 +12,9 @@ use starling_api::{Client, Code};
 
 use super::files::{Files, Wanted};
 use super::template::Template;
+use super::versions::Versions;
 use crate::commands::export::files::components;
+use crate::commands::watch::failover::{Failover, absence};
 use crate::failure::Failure;
 
 pub(super) enum Layout {
@@ -33,22 +35,70 @@ pub(super) struct Mirror {
     dirty: BTreeSet<String>,
     /// True until the files of an earlier state have been removed.
     has_leftovers: bool,
+    versions: Versions,
+    pub(super) failover: Failover<String>,
+    /// The names that are gone unless the initial state sends them again.
+    unconfirmed: BTreeSet<String>,
 }
 
 impl Mirror {
-    pub(super) fn new(prefix: &str, layout: Layout, files: Files) -> Self {
+    pub(super) fn new(prefix: &str, filter: Option<String>, layout: Layout, files: Files) -> Self {
         let folder = prefix.rfind('/').map_or("", |at| &prefix[..=at]).to_owned();
-        Self { files, layout, folder, values: BTreeMap::new(), dirty: BTreeSet::new(), has_leftovers: true }
+        let versions = files.versions();
+        Self {
+            failover: Failover::new(versions.node.clone(), filter),
+            versions,
+            files,
+            layout,
+            folder,
+            values: BTreeMap::new(),
+            dirty: BTreeSet::new(),
+            has_leftovers: true,
+            unconfirmed: BTreeSet::new(),
+        }
     }
 
-    /// Forgets the values, before a new initial state.
-    pub(super) fn reset(&mut self) {
-        (self.values, self.dirty, self.has_leftovers) = (BTreeMap::new(), BTreeSet::new(), true);
+    /// Begins an initial state from a node.
+    pub(super) fn begin_state(&mut self, node: Option<String>) {
+        self.failover.begin_state(node);
+        self.unconfirmed = self.values.keys().chain(self.versions.documents.keys()).cloned().collect();
+        self.dirty.extend(self.values.keys().cloned());
+        self.has_leftovers = true;
+    }
+
+    /// Removes what the initial state lacked, and takes the changes that a failover no longer holds back. Returns true
+    /// if there were any of those.
+    pub(super) async fn review(&mut self, client: &Client, space: &str) -> bool {
+        for name in std::mem::take(&mut self.unconfirmed) {
+            // An initial state has no deletions, so the same node's earlier ones still hold.
+            if self.failover.is_switching() || self.values.contains_key(&name) || self.versions.is_live(&name)
+            {
+                self.take(absence(space, format!("{}{name}", self.folder)));
+            }
+        }
+        let released = self.failover.review(client).await;
+        let has_any = !released.is_empty();
+        released.into_iter().for_each(|(name, change)| _ = self.store(name, change));
+        has_any
+    }
+
+    /// Returns false while a failover keeps a document whose value only an earlier run knew.
+    pub(super) fn is_complete(&self) -> bool {
+        self.failover
+            .held()
+            .all(|name| !self.versions.is_live(name) || matches!(self.values.get(name), Some(Some(_))))
     }
 
     /// Records a change. Returns false if it changes no value.
     pub(super) fn take(&mut self, change: Change) -> bool {
         let Some(name) = change.name.strip_prefix(&self.folder).map(str::to_owned) else { return false };
+        self.unconfirmed.remove(&name);
+        let shown = self.versions.documents.get(&name).map(|(heads, _)| heads.clone());
+        self.failover.admit(&name, shown, change).is_some_and(|change| self.store(name, change))
+    }
+
+    fn store(&mut self, name: String, change: Change) -> bool {
+        self.versions.record(&name, &change);
         let is_new = if change.deleted {
             self.values.remove(&name).is_some()
         } else {
@@ -60,8 +110,8 @@ impl Mirror {
         is_new
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.values.is_empty()
+    pub(super) fn len(&self) -> usize {
+        self.values.len()
     }
 
     /// Brings the files up to date, if `check` accepts a copy of them at the path that it gets. After a failure, the
@@ -90,13 +140,14 @@ impl Mirror {
         };
         if let Some(check) = check.filter(|_| self.files.would_change(&wanted)) {
             let (directory, name) = match &self.layout {
-                Layout::File(name, _) => (stage(&wanted)?, Some(name)),
-                Layout::Directory => (stage(&self.wanted(self.values.keys()))?, None),
+                Layout::File(name, _) => (stage(&wanted, Some(self.files.directory()))?, Some(name)),
+                Layout::Directory => (stage(&self.wanted(self.values.keys()), None)?, None),
             };
             check(name.map_or_else(|| directory.path().to_owned(), |name| directory.path().join(name)))
                 .await?;
         }
-        self.files.apply(wanted).and(fetched)?;
+        self.versions.node = self.failover.source().map(str::to_owned);
+        self.files.apply(wanted, &self.versions).and(fetched)?;
         (self.dirty, self.has_leftovers) = (BTreeSet::new(), false);
         Ok(())
     }
@@ -136,14 +187,24 @@ impl Mirror {
     }
 }
 
-/// Writes files to a temporary directory that only this user can read.
-fn stage(files: &Wanted) -> Result<tempfile::TempDir, Failure> {
+/// Writes files to a temporary directory that only this user can read. It also gets links to the other contents of
+/// `beside`, so that relative includes work. Unchecked files in that directory itself could match a server's glob.
+fn stage(files: &Wanted, beside: Option<&Path>) -> Result<tempfile::TempDir, Failure> {
     let write = || -> io::Result<_> {
         let directory = tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?;
         for (path, text) in files.iter().filter_map(|(path, text)| Some((path, text.as_ref()?))) {
             let path = directory.path().join(path);
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
             fs::write(path, text)?;
+        }
+        for sibling in
+            beside.map(|path| fs::read_dir(std::path::absolute(path)?)).transpose()?.into_iter().flatten()
+        {
+            let sibling = sibling?;
+            let link = directory.path().join(sibling.file_name());
+            if !link.exists() {
+                std::os::unix::fs::symlink(sibling.path(), link)?;
+            }
         }
         Ok(directory)
     };

@@ -3,6 +3,8 @@
 //! Values are data: they are never evaluated as templates, and never escaped. Printing a missing field is an error, so
 //! that a half-filled file does not replace a good one.
 
+mod encoding;
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -48,12 +50,6 @@ impl Template {
         Ok(template)
     }
 
-    pub(super) fn reads_node(&self) -> bool {
-        self.environment
-            .get_template(&self.name)
-            .is_ok_and(|template| template.undeclared_variables(false).contains("node"))
-    }
-
     pub(super) fn set_node_name(&mut self, name: &str) {
         self.environment.add_global("node", Value::from_pairs([("name", name)]));
     }
@@ -77,6 +73,8 @@ impl Template {
             }
         });
         add_strict_filters(&mut environment);
+        encoding::add_filters(&mut environment);
+        environment.add_function("fail", fail);
         environment.add_filter("string", text);
         environment.add_filter("join", join);
         environment.add_filter("tojson", tojson);
@@ -202,6 +200,10 @@ fn join(
     filters::join(state, &texts, separator, None, no_options())
 }
 
+fn fail(message: &Value) -> Result<Value, Error> {
+    Err(Error::new(ErrorKind::InvalidOperation, text(message)?))
+}
+
 fn no_options() -> Kwargs {
     Kwargs::from_iter::<[(&str, Value); 0]>([])
 }
@@ -275,6 +277,16 @@ mod tests {
                 "{% set t = 'x' * 9999999 %}{% set u %}{% for i in range(9) %}{{ t }}{% endfor %}{% endset %}",
                 None,
             ),
+            (
+                "{{ 'é?'|b64encode }} {{ 'w6k/\n'|b64decode }} {{ docs.a.b|b64encode }}",
+                Some("w6k/ é? dHJ1ZQ=="),
+            ),
+            (r#"{{ ('{"k": [1, true]}'|fromjson).k[1] }}"#, Some("true")),
+            (r#"{{ "it's $(x)"|shellquote }} {{ ''|shellquote }}"#, Some(r"'it'\''s $(x)' ''")),
+            ("{{ '/w=='|b64decode }}", None),
+            ("{{ 'AA=='|b64decode|shellquote }}", None),
+            ("{{ '{'|fromjson }}", None),
+            ("{{ fail('no') if docs.a.b }}", None),
             ("{{ docs.a.x }}", None),
             ("{{ docs.a.x|tojson }}", None),
             ("{{ docs.a.x|join }}", None),
@@ -293,7 +305,7 @@ mod tests {
         let filters = "safe escape e lower upper title capitalize replace('a','b') length count dictsort items reverse trim \
                        join split lines round abs int float attr('a') first last min max sort list string bool batch(1) \
                        slice(1) sum indent(2) select reject selectattr('a') rejectattr('a') map('int') groupby('a') unique \
-                       chain([1]) zip([1]) pprint format tojson urlencode";
+                       chain([1]) zip([1]) pprint format tojson urlencode b64encode b64decode fromjson shellquote";
         let passes = |filter: &&str| {
             let template =
                 Template::parse("t".to_owned(), &format!("{{{{ docs.missing|{filter} }}}}")).unwrap();

@@ -137,7 +137,7 @@ impl Work<'_> {
                     self.queue.push(marker(space.clone(), position));
                 }
             }
-            Some(Delivery::Reset) | None => {}
+            Some(Delivery::Reset { .. }) | None => {}
         }
         self.keep();
     }

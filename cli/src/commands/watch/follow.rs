@@ -28,8 +28,8 @@ pub(crate) enum Delivery {
     Synced(Position),
     /// All changes up to this position have been sent.
     Reached(Position),
-    /// A new initial state follows, and replaces everything sent so far. See [`OtherStore::StartOver`].
-    Reset,
+    /// A new initial state follows from this node, and replaces everything sent so far. See [`OtherStore::StartOver`].
+    Reset { node: Option<String> },
 }
 
 /// The action to take when the position belongs to another store.
@@ -123,6 +123,15 @@ impl<'session> Feed<'session> {
 }
 
 impl Follower<'_> {
+    /// The key of the node, if it names it.
+    pub(crate) fn node(&self) -> Option<String> {
+        self.watch.node().map(str::to_owned)
+    }
+
+    pub(crate) fn has_started_over(&self) -> bool {
+        self.has_started_over
+    }
+
     /// Starts again for a consumer that holds the state at `position` from an earlier run.
     pub(crate) async fn replacing(mut self, position: String) -> Result<Self, Failure> {
         self.feed.query.replaces = Some(position);
@@ -134,7 +143,8 @@ impl Follower<'_> {
     pub(crate) async fn run(mut self, to: Sender<Delivery>) -> Result<(), Failure> {
         let mut marker_due = self.feed.query.initial;
         let mut has_data = false;
-        let mut deliveries = Vec::from_iter(self.has_started_over.then_some(Delivery::Reset));
+        let mut deliveries =
+            Vec::from_iter(self.has_started_over.then(|| Delivery::Reset { node: self.node() }));
         deliveries.extend(self.watch.position().cloned().map(Delivery::Reached));
         loop {
             for delivery in deliveries.drain(..) {
@@ -170,7 +180,8 @@ impl Follower<'_> {
                     if self.reconnect_with_backoff(error).await? {
                         marker_due = self.feed.query.initial;
                         deliveries.extend(
-                            (self.feed.other_store == OtherStore::StartOver).then_some(Delivery::Reset),
+                            (self.feed.other_store == OtherStore::StartOver)
+                                .then(|| Delivery::Reset { node: self.node() }),
                         );
                     }
                 }

@@ -12,7 +12,7 @@ use crate::args::ConfirmArgs;
 use crate::commands::members::health::distinct;
 use crate::connect::Session;
 use crate::failure::Failure;
-use crate::output::{hint, note};
+use crate::output::note;
 
 /// Default of `--timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -29,24 +29,15 @@ const UNCONFIRMED_HINT: &str = "check `starling members`; the data is durable on
 impl ConfirmArgs {
     /// The part that the node waits for as it writes.
     pub(crate) fn count(&self) -> Option<Confirm> {
-        self.confirm.map(|nodes| Confirm { nodes, timeout: self.timeout.unwrap_or(TIMEOUT_DEFAULT) })
+        self.confirm.map(|nodes| Confirm { nodes, timeout: self.time_max() })
     }
 
     pub(crate) fn is_given(&self) -> bool {
         self.confirm.is_some() || !self.confirm_from.is_empty()
     }
 
-    /// Like [`Self::check`] for a command that writes many documents. Returns the argument of [`confirm_all`].
-    pub(crate) async fn begin(&self, session: &Session, space: &str) -> Result<WaitQuery, Failure> {
-        self.check(session, space).await?;
-        let mut own = WaitQuery::default();
-        if self.is_given() {
-            let wait = Wait { doc: None, nodes: Nodes::AtLeast(1), timeout_ms: 0 };
-            // Without a position, every overdue edit counts.
-            own.since =
-                session.client.full_wait(space, &wait, &own).await.ok().and_then(|answer| answer.position);
-        }
-        Ok(own)
+    pub(crate) fn time_max(&self) -> Duration {
+        self.timeout.unwrap_or(TIMEOUT_DEFAULT)
     }
 
     /// Refuses a `--confirm-from` that no member could satisfy. Call it before writing.
@@ -83,7 +74,7 @@ pub(super) async fn await_named(
         return Ok(());
     }
     let confirmed = counted.get_or_insert_with(|| FullWaited::default().into_confirmed(Nodes::AtLeast(1)));
-    let deadline = Instant::now() + args.timeout.unwrap_or(TIMEOUT_DEFAULT);
+    let deadline = Instant::now() + args.time_max();
     let (mut holders, mut request_time) = (1, REQUEST_TIME_MIN);
     let mut waited = None::<Waited>;
     loop {
@@ -113,7 +104,7 @@ pub(super) async fn await_named(
             confirmed.problem = problem;
             return judge(confirmed);
         }
-        holders = answer.holders.len() as u32;
+        holders = answer.holders.len().max(1) as u32;
         if !answer.satisfied {
             request_time = (2 * request_time).min(REQUEST_TIME_MAX);
         }
@@ -128,13 +119,14 @@ pub(super) async fn await_named(
     }
 }
 
-/// Waits until other nodes have all of this node's changes in the space. Used by commands that write many documents.
-pub(crate) async fn confirm_all(
+/// Waits until other nodes have a document, or the whole space.
+pub(super) async fn await_holders(
     session: &Session,
     space: &str,
+    doc: Option<&str>,
     args: &ConfirmArgs,
     own: &WaitQuery,
-) -> Result<(), Failure> {
+) -> Result<Option<Confirmed>, Failure> {
     let mut counted = None;
     if let Some(Confirm { nodes, timeout }) = args.count() {
         // The route counts this node too.
@@ -142,13 +134,14 @@ pub(crate) async fn confirm_all(
             Nodes::All => Nodes::All,
             Nodes::AtLeast(count) => Nodes::AtLeast(count.saturating_add(1)),
         };
-        judge(
-            counted.insert(wait(session, space, None, own, with_own, timeout).await?.into_confirmed(nodes)),
-        )?;
+        let confirmed =
+            counted.insert(wait(session, space, doc, own, with_own, timeout).await?.into_confirmed(nodes));
+        if !confirmed.satisfied {
+            judge(confirmed)?;
+        }
     }
-    await_named(session, space, None, own, args, &mut counted).await?;
-    counted.iter().for_each(|counted| hint(&format!("confirmed by {}", few_names(&counted.holders))));
-    Ok(())
+    await_named(session, space, doc, own, args, &mut counted).await?;
+    Ok(counted)
 }
 
 async fn wait(
@@ -231,7 +224,7 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
 }
 
 /// Lists the holders for a message: a few on a terminal, and all in a log.
-fn names(holders: &[Holder]) -> String {
+pub(crate) fn names(holders: &[Holder]) -> String {
     if io::stderr().is_terminal() { few_names(holders) } else { all_names(holders) }
 }
 
@@ -274,7 +267,7 @@ mod tests {
         };
         let session = Session::open(&global).unwrap();
         let args = ConfirmArgs { confirm: Some(Nodes::All), ..ConfirmArgs::default() };
-        let failure = confirm_all(&session, "s", &args, &WaitQuery::default()).await.unwrap_err();
+        let failure = await_holders(&session, "s", None, &args, &WaitQuery::default()).await.unwrap_err();
         assert_eq!(failure.exit(), Exit::Unconfirmed, "{}", failure.summary());
         assert!(failure.summary().starts_with("written locally"), "{}", failure.summary());
     }

@@ -16,7 +16,8 @@ from .backoff import pauses
 from .changes import Change, describe
 from .errors import Refused, StarlingError, Waiting
 from .events import events
-from .local_copy import Applied, LocalCopy, Update, Value
+from .failover import Failover
+from .local_copy import Applied, LocalCopy, Update, Value, Version
 from .transport import SILENCE_MAX_S, Request, Transport
 
 # Parameters of a watch that older nodes refuse.
@@ -53,6 +54,7 @@ class Follower:
         # `_changed` guards the rest.
         self._changed = Condition(_lock)
         self._copy = LocalCopy()
+        self._failover = Failover(transport, options.where)
         self._reason: Exception | None = StarlingError("the node has not finished syncing")
         self._failure: Exception | None = None
         self._socket: socket.socket | None = None
@@ -86,7 +88,7 @@ class Follower:
             return StarlingError("the process was forked without Python's fork hooks")
         if not self._reason and abs(time.time() - self._heard_at) > SILENCE_MAX_S:
             return StarlingError(f"the follower has read nothing for {SILENCE_MAX_S:g} s")
-        return self._reason
+        return self._reason or self._failover.reason
 
     def get(self, name: str) -> Value | None:
         """Returns the value of a full name, without a request."""
@@ -110,7 +112,7 @@ class Follower:
             asked = self._catch_ups_asked
             if self._is_live:
                 self._disconnect()
-            self._wait(lambda: self._catch_ups_done >= asked)
+            self._wait(lambda: self._catch_ups_done >= asked and not self._failover.reason)
 
     def __iter__(self) -> Iterator[dict[str, Value]]:
         """Yields a snapshot at once and after each change, until `close`. A slow loop skips to the latest."""
@@ -230,9 +232,9 @@ class Follower:
                 self._copy.begin_watch()
             request = Request("GET", f"{self._path}/watch", query, headers=headers)
             with self._transport.send(connection, request) as response:
-                self._consume(events(response), catch_ups)
+                self._consume(events(response), response.headers["Starling-Node"], catch_ups)
 
-    def _consume(self, stream: Iterable[dict[str, str]], catch_ups: int) -> None:
+    def _consume(self, stream: Iterable[dict[str, str]], node: str | None, catch_ups: int) -> None:
         position = self._copy.position
         # An unfinished state may add to the one that is held, but never replace it.
         takes_unfinished = self._options.local and bool(position or not self._copy.values)
@@ -246,11 +248,15 @@ class Follower:
                 log.warning("%s: %s", self._transport.node, self._reason)
             if not (self._is_live or kind == "synced" or (kind == "waiting" and takes_unfinished)):
                 continue
+            if kind == "synced":
+                self._copy.stage_removal_of_unconfirmed()
+            review = self._failover.review(self._copy.take_staged(), node, is_new_state=not self._copy.position)
             with self._changed:
                 if self._is_closed:
                     return
-                if kind == "synced":
-                    self._copy.stage_removal_of_unconfirmed()
+                for name, update in review.released.items():
+                    self._copy.stage(name, update)
+                self._failover.accept(review)
                 applied = self._copy.publish(position)
                 if kind == "synced":
                     self._reason = self._replaces = None
@@ -269,7 +275,8 @@ class Follower:
         if value is None and not event.get("deleted"):
             value = self._fetch(f"{path}/docs/{document}")
         heads = ",".join(event["heads"]) if value is not None else ""
-        update = Update(value, heads, f"{path}/conflicts/{document}" if heads else None)
+        version = Version(path, event["name"], tuple(event["heads"])) if event["heads"] else None
+        update = Update(value, heads, f"{path}/conflicts/{document}" if heads else None, version)
         self._copy.stage(self._copy.name_of(event), update)
 
     def _fetch(self, path: str) -> Any:

@@ -7,6 +7,16 @@ from typing import Any
 Value = dict[str, Any]
 
 
+@dataclass(frozen=True, slots=True)
+class Version:
+    """A version of a document, or its deletion."""
+
+    # The route of its space, and its name there.
+    space_path: str
+    document: str
+    heads: tuple[str, ...]
+
+
 @dataclass(frozen=True)
 class Update:
     # None for a deletion.
@@ -15,6 +25,8 @@ class Update:
     heads: str = ""
     # The document's route for conflicts. None where there can be none: for an entry or a deletion.
     conflicts_path: str | None = None
+    # None for an entry, and for a document that an initial state lacks.
+    version: Version | None = None
 
 
 @dataclass(frozen=True)
@@ -56,6 +68,11 @@ class LocalCopy:
     def stage(self, name: str, update: Update) -> None:
         self._staged[name] = update
         self._unconfirmed.discard(name)
+
+    def take_staged(self) -> dict[str, Update]:
+        staged = self._staged
+        self._staged = {}
+        return staged
 
     def stage_removal_of_unconfirmed(self) -> None:
         self._staged.update(dict.fromkeys(self._unconfirmed, Update(None)))

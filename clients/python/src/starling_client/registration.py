@@ -24,9 +24,10 @@ def registered(transport: Transport, put: Request, ttl_s: float) -> Iterator[Non
     """Raises the error of the first put. Later errors are logged, and the refresh is tried again."""
     if ttl_s < 1:
         raise ValueError(f"a TTL of {ttl_s} s is too short: use at least 1 s")
+    interval_s = min(ttl_s / REFRESHES, INTERVAL_MAX_S)
     put = _claim(transport, put)
     stop = Event()
-    thread = Thread(target=_refresh, args=(transport, put, min(ttl_s / REFRESHES, INTERVAL_MAX_S), stop), daemon=True)
+    thread = Thread(target=_refresh, args=(transport, put, interval_s, stop), daemon=True)
     thread.start()
     owner = os.getpid()
     try:
@@ -64,9 +65,10 @@ def _claim(transport: Transport, put: Request) -> Request:
 def _refresh(transport: Transport, put: Request, interval_s: float, stop: Event) -> None:
     pause, backoff = interval_s, pauses()
     while not stop.wait(pause):
+        began = time.monotonic()
         try:
-            transport.attempt(put)
+            transport.attempt(replace(put, silence_max_s=interval_s))
             pause, backoff = interval_s, pauses()
         except Exception as error:
             log.warning("cannot refresh %s, retrying: %s", put.path, error)
-            pause = min(next(backoff), interval_s)
+            pause = min(next(backoff), began + interval_s - time.monotonic())

@@ -1,8 +1,10 @@
 """How a node's copy of a space relates to those of the other members."""
 
 from dataclasses import dataclass
-from typing import Any, Literal
+from http.client import HTTPException
+from typing import Any
 
+from .confirmation import Confirmation as Confirmation
 from .errors import Refused
 from .transport import Request, Transport
 
@@ -18,14 +20,6 @@ class Freshness:
     connected: int
 
 
-@dataclass(frozen=True)
-class Confirmation:
-    confirmed: bool
-    # The names of the other members that have the data, and of those that are not known to have it.
-    holders: list[str]
-    missing: list[str]
-
-
 def read_freshness(transport: Transport, path: str) -> Freshness:
     members = transport.call(Request("GET", f"{path}/members"))[0]["items"]
     others = [member for member in members if member["state"] != "self"]
@@ -35,17 +29,12 @@ def read_freshness(transport: Transport, path: str) -> Freshness:
     return Freshness(age_s, last_sync.get("state"), len(others), sum(member.get("connected", 0) for member in others))
 
 
-def await_confirmation(
-    transport: Transport, path: str, name: str | None, nodes: int | Literal["all"], timeout_s: float
-) -> Confirmation:
-    # The route counts this node, and lists it first.
-    body = {"doc": name, "nodes": nodes if nodes == "all" else nodes + 1, "timeout_ms": round(timeout_s * 1000)}
-    answer, _ = transport.call(Request("POST", f"{path}/wait", body=body, wait_s=timeout_s))
-    holders = [member["name"] for member in answer["holders"][1:]]
-    missing = [member["name"] for member in answer["missing"] + answer["not_waited_for"]]
-    # The route's "all" is satisfied when every other member is away.
-    is_alone = nodes == "all" and bool(missing) and not holders
-    return Confirmation(answer["satisfied"] and not is_alone, holders, missing)
+def is_ready(transport: Transport) -> bool:
+    try:
+        transport.read(Request("GET", "/readyz", {"synced": True, "confirmed": True}))
+    except (Refused, OSError, HTTPException):
+        return False
+    return True
 
 
 def _last_sync(transport: Transport, path: str) -> dict[str, Any]:

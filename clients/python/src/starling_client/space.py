@@ -7,16 +7,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from .batch import BatchResult, send
 from .changes import Change
+from .confirmation import Confirmation, OwnWrites
 from .conflicts import Conflict, parse_conflict
 from .encoding import as_object
 from .errors import Refused
 from .follower import Follower, FollowOptions
 from .registration import registered
-from .replication import Confirmation, Freshness, await_confirmation, read_freshness
+from .replication import Freshness, is_ready, read_freshness
 from .transport import Request, Token, Transport
 
 if TYPE_CHECKING:
@@ -94,6 +95,7 @@ class Space:
     ) -> None:
         self._transport = Transport(node, token, ca_cert, retry_s)
         self._path = f"/v1/spaces/{quote(name, safe='')}"
+        self._own_writes = OwnWrites(self._transport, self._path)
 
     def get(self, name: str) -> Document | None:
         """Reads a document or an entry. Returns None if there is neither."""
@@ -170,7 +172,10 @@ class Space:
         """
         headers = {"Content-Type": "application/x-ndjson", "Idempotency-Key": request_id or uuid.uuid4().hex}
         request = Request("POST", f"{self._path}/batch", {"message": message, "always": always}, headers=headers)
-        return send(self._transport, request, lines)
+        results = send(self._transport, request, lines)
+        for result in results:
+            self._own_writes.record(result.name, result.heads)
+        return results
 
     def conflicts(self, name: str) -> builtins.list[Conflict]:
         """Returns the open conflicts of a document. An absent document has none."""
@@ -193,10 +198,22 @@ class Space:
         return self._write(Request("POST", self._route("ops", name), body=operation), options)
 
     def confirm(
-        self, name: str | None = None, *, nodes: int | Literal["all"] = 1, timeout_s: float = CONFIRM_DEFAULT_S
+        self,
+        name: str | None = None,
+        *,
+        nodes: int | Literal["all"] = 1,
+        timeout_s: float = CONFIRM_DEFAULT_S,
+        heads: Sequence[str] | None = None,
     ) -> Confirmation:
-        """Waits until `nodes` other nodes have this node's version of a document, or of the whole space."""
-        return await_confirmation(self._transport, self._path, name, nodes, timeout_s)
+        """Waits until `nodes` other nodes have this node's version of a document, or of the whole space.
+
+        That version must include `heads`: by default, those of this object's last write to each document.
+        """
+        return self._own_writes.confirm(name, heads, nodes, timeout_s)
+
+    def is_ready(self) -> bool:
+        """Returns true if the node answers and has synced, so that an absent document is not just a missing one."""
+        return is_ready(self._transport)
 
     def freshness(self) -> Freshness:
         """Reports how old the node's copy of the space is."""
@@ -252,6 +269,7 @@ class Space:
             headers["If-None-Match"] = "*"
         request.query, request.headers = query, headers
         answer, _ = self._transport.call(request)
+        self._own_writes.record(unquote(request.path.rpartition("/")[2]), answer["heads"])
         return Written(
             answer["heads"],
             answer["changed"],

@@ -35,6 +35,7 @@ class Request:
     wait_s: float = 0
     # An encoded body, in place of `body`.
     content: bytes | None = None
+    silence_max_s: float = SILENCE_MAX_S
 
     def target(self) -> str:
         given = {name: value for name, value in self.query.items() if value is not None and value is not False}
@@ -63,8 +64,7 @@ class Transport:
         self._tls = ssl.create_default_context(cafile=ca_cert) if self._url.scheme == "https" else None
         self._token = token
 
-    def connection(self, wait_s: float = 0) -> http.client.HTTPConnection:
-        timeout = SILENCE_MAX_S + wait_s
+    def connection(self, timeout: float = SILENCE_MAX_S) -> http.client.HTTPConnection:
         if self._socket:
             return UnixConnection(self._socket, timeout)
         if self._tls:
@@ -84,7 +84,7 @@ class Transport:
 
     def read(self, request: Request) -> tuple[bytes, http.client.HTTPMessage]:
         """Makes one attempt, and returns the body and the headers."""
-        with closing(self.connection(request.wait_s)) as connection:
+        with closing(self.connection(request.silence_max_s + request.wait_s)) as connection:
             response = self.send(connection, request)
             return response.read(), response.headers
 

@@ -188,7 +188,7 @@ impl Core {
         }
         step.touched.retain(|(space, _), _| *space != id);
         if is_member {
-            self.membership().send_heartbeat(step, id, true);
+            self.membership().send_heartbeat(step, id, Some(crate::presence::Departure::Final));
         }
         step.effects.push(Effect::Unsubscribe(topic));
         step.transaction.make_room();

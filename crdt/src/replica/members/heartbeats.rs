@@ -12,7 +12,7 @@ use crate::connect::AddressSource;
 use crate::gossip::Frame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
-use crate::presence::{Facts, Reason, StateChange, VerifiedBeacon};
+use crate::presence::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
 use crate::replica::effect::{Counted, Effect};
 use crate::replica::event::Action;
 use crate::replica::options::Options;
@@ -67,7 +67,7 @@ impl Membership<'_> {
             let is_due = belongs && space_state.presence.beacon_due(now);
             self.member_changes(step, space, changes);
             if is_due {
-                self.send_heartbeat(step, space, false);
+                self.send_heartbeat(step, space, None);
             }
         }
     }
@@ -77,18 +77,23 @@ impl Membership<'_> {
         let own = self.identity.key();
         let joined = self.spaces.values().filter(|space| space.charter.is_member(own));
         for space in joined.map(|space| space.id).collect::<Vec<_>>() {
-            self.send_heartbeat(step, space, true);
+            self.send_heartbeat(step, space, Some(Departure::Temporary));
         }
     }
 
     /// Signs and gossips this node's heartbeat in a space.
-    pub(crate) fn send_heartbeat(&mut self, step: &mut Step<'_>, space_id: SpaceId, leaving: bool) {
+    pub(crate) fn send_heartbeat(
+        &mut self,
+        step: &mut Step<'_>,
+        space_id: SpaceId,
+        departure: Option<Departure>,
+    ) {
         let facts = self.facts(space_id, step.commit - 1);
         let Some((space, facts)) = self.spaces.get_mut(&space_id).zip(facts) else { return };
         // Probe the store after a failed commit, so that the next heartbeat can carry a fingerprint.
         step.wants_probe |= self.commit_uncertain;
-        let beacon = if leaving {
-            space.presence.farewell(step.now, self.identity, facts)
+        let beacon = if departure.is_some() {
+            space.presence.sign_heartbeat(step.now, self.identity, facts, departure)
         } else {
             space.presence.beacon(step.now, self.rng, self.identity, facts)
         };

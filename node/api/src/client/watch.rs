@@ -12,7 +12,7 @@ use super::{Client, connection::Connection, error::ClientError};
 use crate::{
     Position,
     document::{POSITION_HEADER, WatchEvent},
-    feed::{Change, FeedQuery, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
+    feed::{Change, FeedQuery, NODE_HEADER, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
     route,
 };
 use entries::SeenEntries;
@@ -42,6 +42,7 @@ pub struct Watch<'client> {
     space: String,
     query: FeedQuery,
     position: Option<Position>,
+    node: Option<String>,
     open: Option<Open>,
     reconnect_timeout: Duration,
     /// The pause after the next connection that ends at once. It grows while they do.
@@ -71,6 +72,7 @@ impl<'client> Watch<'client> {
             space: space.to_owned(),
             query,
             position: None,
+            node: None,
             open: None,
             reconnect_timeout: RESUME_TIME_MAX,
             unstable_pause: Duration::ZERO,
@@ -85,6 +87,12 @@ impl<'client> Watch<'client> {
     #[must_use]
     pub const fn position(&self) -> Option<&Position> {
         self.position.as_ref()
+    }
+
+    /// The key of the node that answered last. Nodes before 0.5.0 do not name it.
+    #[must_use]
+    pub fn node(&self) -> Option<&str> {
+        self.node.as_deref()
     }
 
     /// Sets the reconnection timeout of [`Watch::next`]. With zero it tries once, which suits a caller that reports the
@@ -239,6 +247,7 @@ impl<'client> Watch<'client> {
             }
         };
         self.entries.reconnected();
+        self.node = response.headers().get(NODE_HEADER).and_then(|key| Some(key.to_str().ok()?.to_owned()));
         if self.position.is_none() {
             let began = response.headers().get(POSITION_HEADER).and_then(|value| value.to_str().ok());
             self.position = began.map(|text| Position(text.to_owned()));

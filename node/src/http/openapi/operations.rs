@@ -6,7 +6,7 @@ use serde_json::json;
 use starling_api::{
     Code,
     changes::{AnnotationQuery, ChangesPage, ChangesQuery},
-    compare::{Compare, ComparedList},
+    compare::{Compare, CompareQuery, ComparedList},
     document::{
         AUTOMERGE_MEDIA_TYPE, BatchLine, BatchQuery, BatchResult, ConflictList, JSON_PATCH_MEDIA_TYPE,
         MERGE_PATCH_MEDIA_TYPE, Operation as DocumentOperation, ReadQuery, WriteQuery, WriteResponse,
@@ -219,6 +219,7 @@ fn spaces(to: &mut Writer) {
     to.operation(route::WAIT, "post", operation);
     let (body, compared) = (to.schema::<Compare>(), to.schema::<ComparedList>());
     let operation = Operation::new("compare", "Compare this node's data with other members'.")
+        .parameters(to.query::<CompareQuery>())
         .body(body)
         .answers(200, "One result per node, including unreachable ones.", compared)
         .refuses(&[

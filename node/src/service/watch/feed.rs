@@ -59,6 +59,7 @@ pub struct Feed {
     pub updates: BoxStream<'static, (Update, Option<Position>)>,
     pub(crate) progress: Progress,
     pub(crate) positions: Positions,
+    pub(crate) node: starling_crdt::id::AuthorKey,
 }
 
 /// The progress of a feed past changes that it does not select.
@@ -122,6 +123,7 @@ impl Service {
             idle_at: watch.idle_at.clone(),
         };
         let positions = Positions { state };
+        let node = watch.node.key();
         let source = Source {
             watch,
             entries,
@@ -146,6 +148,7 @@ impl Service {
         });
         let caller = self.clone();
         Ok(Feed {
+            node,
             began,
             progress,
             positions,

@@ -1,0 +1,67 @@
+//! Checks that a confirmed import took effect. On a node that is behind, it can lose to changes that arrive later.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use starling_api::client::{Read, ReadOptions};
+use starling_api::{Client, ClientError, ExitCode as Exit, Heads};
+
+use super::AGAIN;
+use crate::args::ConfirmArgs;
+use crate::commands::catch_up::CatchUp;
+use crate::commands::write::{few_names, note_left_out};
+use crate::failure::Failure;
+use crate::output::hint;
+
+/// Fails unless the confirming members show the `written` values, by answers that they gave after `began`.
+pub(super) async fn verify(
+    client: &Client,
+    space: &str,
+    written: &BTreeMap<String, Heads>,
+    quorum: &ConfirmArgs,
+    began: Instant,
+) -> Result<(), Failure> {
+    let Some((first, last)) = written.keys().next().zip(written.keys().next_back()) else { return Ok(()) };
+    let prefix = String::from_iter(first.chars().zip(last.chars()).map_while(|(a, b)| (a == b).then_some(a)));
+    let unconfirmed = |why| {
+        Failure::new(Exit::Unconfirmed, "unconfirmed", "written locally, but not confirmed")
+            .because(why)
+            .next(AGAIN)
+    };
+    let selects = &|name: &str| written.contains_key(name);
+    let catch_up = CatchUp { client, space, prefix: &prefix, selects, reads_values: false, quorum, began };
+    let agreement = catch_up.run().await.map_err(|failure| unconfirmed(failure.summary()))?;
+    for (name, own) in written {
+        let is_kept = match agreement.documents.get(name) {
+            Some((heads, _)) if heads == own => Ok(true),
+            Some((heads, _)) => have_one_value(client, space, name, [own, heads]).await,
+            None => Ok(false),
+        };
+        if !is_kept.map_err(|error| unconfirmed(format!("cannot read {name} again: {error}")))? {
+            return Err(unconfirmed(format!(
+                "{name} has another value, from a change that the import had not seen"
+            )));
+        }
+    }
+    if quorum.confirm == Some(starling_api::member::Nodes::All) {
+        note_left_out(&agreement.not_asked());
+    }
+    hint(&format!("confirmed by {}", few_names(&agreement.holders())));
+    Ok(())
+}
+
+pub(crate) async fn have_one_value(
+    client: &Client,
+    space: &str,
+    name: &str,
+    versions: [&Heads; 2],
+) -> Result<bool, ClientError> {
+    let mut values = Vec::new();
+    for heads in versions {
+        let options = ReadOptions { at: Some(heads.to_string()), ..ReadOptions::default() };
+        if let Read::Found(document) = client.read(space, name, &options).await? {
+            values.push(document.value);
+        }
+    }
+    Ok(matches!(&values[..], [first, second] if first == second))
+}

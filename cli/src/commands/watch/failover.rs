@@ -1,0 +1,197 @@
+//! Keeps a copy of documents from going back in time when its watch moves to a node that is behind.
+//!
+//! Where the new node's version differs from the copy's, its change is held back until it includes the copy's heads.
+//! Other documents flow. Heads can vanish for good, through a lost disk, pruning or erasure, so the wait is limited. A
+//! node that was restored keeps its key, and is followed at once.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use starling_api::document::WatchEvent;
+use starling_api::feed::Change;
+use starling_api::listing::ListingQuery;
+use starling_api::{Client, ClientError, Heads, Position};
+
+use crate::backoff::{RECONNECT, random};
+use crate::commands::counted;
+use crate::commands::import::have_one_value;
+use crate::output::note;
+
+/// Longest wait for the new node.
+const HOLD_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+/// Most deletions whose heads a copy remembers. The oldest are dropped.
+pub(crate) const DELETIONS_MAX: usize = 10_000;
+
+/// `Key` identifies a document in the copy.
+pub(crate) struct Failover<Key> {
+    filter: Option<String>,
+    node: Option<String>,
+    /// True while another node than the copy's sends its initial state.
+    is_switching: bool,
+    /// The copy's heads, and the node's latest change.
+    held: BTreeMap<Key, (Heads, Change)>,
+    held_since: Option<Instant>,
+    review_at: Instant,
+    reviews: u32,
+}
+
+impl<Key: Ord + Clone> Failover<Key> {
+    /// `source` is the last result of [`Self::source`] for the same copy.
+    pub(crate) fn new(source: Option<String>, filter: Option<String>) -> Self {
+        Self {
+            filter,
+            node: source,
+            is_switching: false,
+            held: BTreeMap::new(),
+            held_since: None,
+            review_at: Instant::now(),
+            reviews: 0,
+        }
+    }
+
+    /// The node that the whole copy comes from, if there is one.
+    pub(crate) fn source(&self) -> Option<&str> {
+        self.node.as_deref().filter(|_| !self.is_active())
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_switching || !self.held.is_empty()
+    }
+
+    pub(crate) fn is_switching(&self) -> bool {
+        self.is_switching
+    }
+
+    /// The documents for which the copy keeps its own version.
+    pub(crate) fn held(&self) -> impl Iterator<Item = &Key> {
+        self.held.keys()
+    }
+
+    /// Begins an initial state that replaces the copy.
+    pub(crate) fn begin_state(&mut self, node: Option<String>) {
+        self.is_switching = node.is_none() || node.as_deref() != self.source();
+        self.node = node;
+        self.held.clear();
+        self.reviews = 0;
+    }
+
+    /// Returns the change unless it is held back. `shown` are the copy's heads for the document or its deletion.
+    pub(crate) fn admit(&mut self, key: &Key, shown: Option<Heads>, change: Change) -> Option<Change> {
+        let held = self.held.remove(key).map(|(heads, _)| heads);
+        if held.is_some() && !self.is_switching {
+            self.review_at = self.review_at.min(Instant::now() + RECONNECT.first);
+        }
+        match held.or(shown.filter(|_| self.is_switching)) {
+            Some(heads) if !heads.is_empty() && heads != change.heads => {
+                self.held.insert(key.clone(), (heads, change));
+                None
+            }
+            _ => Some(change),
+        }
+    }
+
+    /// The time for the next [`Self::review`].
+    pub(crate) fn review_at(&self) -> Option<Instant> {
+        (!self.is_switching && self.held_since.is_some()).then_some(self.review_at)
+    }
+
+    /// Ends the initial state, and returns the changes that need no longer be held back.
+    pub(crate) async fn review(&mut self, client: &Client) -> Vec<(Key, Change)> {
+        self.is_switching = false;
+        let is_late = self.held_since.is_some_and(|since| since.elapsed() >= HOLD_TIME_MAX);
+        let mut released = Vec::new();
+        let mut given_up = 0;
+        for (key, (heads, change)) in &self.held {
+            let heads = match self.heads_including(client, change, heads).await {
+                // A deletion keeps its heads, for the next failover.
+                Ok(Some(heads)) if change.deleted => heads,
+                Ok(Some(_)) => change.heads.clone(),
+                Err(error) if error.is_transient() || error.problem().is_none() => break,
+                _ if is_late => {
+                    given_up += 1;
+                    change.heads.clone()
+                }
+                _ => continue,
+            };
+            let mut change = change.clone();
+            change.event.heads = heads;
+            released.push((key.clone(), change));
+        }
+        released.iter().for_each(|(key, _)| drop(self.held.remove(key)));
+        self.report(given_up);
+        self.reviews = self.reviews.saturating_add(1);
+        self.review_at = Instant::now() + RECONNECT.pause(self.reviews, random());
+        released
+    }
+
+    fn report(&mut self, given_up: u64) {
+        let minutes = HOLD_TIME_MAX.as_secs() / 60;
+        match (self.held.values().next(), self.held_since) {
+            _ if given_up > 0 => note(&format!(
+                "sync: warning: after {minutes} minutes, taking the node's older version of {}",
+                counted(given_up, "document")
+            )),
+            (Some((_, first)), None) => note(&format!(
+                "sync: this node is behind the last one; keeping {}, such as {}, for up to {minutes} minutes",
+                counted(self.held.len() as u64, "document"),
+                first.name
+            )),
+            (None, Some(_)) => note("sync: the node has caught up"),
+            _ => {}
+        }
+        self.held_since = (!self.held.is_empty()).then(|| self.held_since.unwrap_or_else(Instant::now));
+    }
+
+    /// Returns the change's version if merging `shown` into it leaves its value as it is. That holds or fails alike on
+    /// every node that has both, so it does not matter which node answers.
+    async fn heads_including(
+        &self,
+        client: &Client,
+        change: &Change,
+        shown: &Heads,
+    ) -> Result<Option<Heads>, ClientError> {
+        let heads = if change.heads.is_empty() {
+            self.heads_of_absent(client, change).await?
+        } else {
+            Some(change.heads.clone())
+        };
+        let Some(heads) = heads else { return Ok(None) };
+        let merged = Heads::try_from([heads.hashes(), shown.hashes()].concat()).unwrap_or_default();
+        let includes =
+            merged == heads || have_one_value(client, &change.space, &change.name, [&merged, &heads]).await?;
+        Ok(includes.then_some(heads))
+    }
+
+    /// The heads of a document that the watch omits because it is deleted or does not match the filter.
+    async fn heads_of_absent(&self, client: &Client, change: &Change) -> Result<Option<Heads>, ClientError> {
+        let find = async |filter: Option<String>| {
+            let mut query = ListingQuery::default();
+            query.prefix = Some(change.name.clone());
+            query.limit = Some(1);
+            query.deleted = true;
+            query.filter = filter;
+            let items = client.list(&change.space, &query).await?.items;
+            Ok::<_, ClientError>(
+                items.into_iter().map(|item| item.document).find(|item| item.name == change.name),
+            )
+        };
+        let Some(found) = find(None).await? else { return Ok(None) };
+        let is_absent =
+            found.deleted || (self.filter.is_some() && find(self.filter.clone()).await?.is_none());
+        Ok(is_absent.then_some(found.heads))
+    }
+}
+
+/// The change for a document that an initial state lacks.
+pub(crate) fn absence(space: &str, name: String) -> Change {
+    let position = Position(String::new());
+    WatchEvent {
+        space: space.to_owned(),
+        name,
+        heads: Heads::default(),
+        author: None,
+        position,
+        deleted: true,
+    }
+    .into()
+}

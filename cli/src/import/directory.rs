@@ -1,0 +1,82 @@
+//! Reads a whole directory for `starling apply`.
+//!
+//! An absent file can mean a deletion there, so this refuses the links and empty files that an import skips.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use starling_api::document::BatchLine;
+
+use super::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
+
+const EMPTY: &str = "the file is empty; remove it, or use a JSON file with {} for an empty document";
+
+#[derive(Default)]
+pub(crate) struct Directory {
+    pub(crate) documents: BTreeMap<String, Value>,
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) warnings: Vec<Fault>,
+    /// Files of other formats.
+    pub(crate) skipped: Vec<PathBuf>,
+    root: PathBuf,
+    prefix: String,
+    read: BTreeSet<PathBuf>,
+}
+
+impl Directory {
+    pub(crate) fn read(root: &Path, prefix: &str) -> Self {
+        let mut directory = Self { root: root.to_owned(), prefix: prefix.to_owned(), ..Self::default() };
+        let sources = Sources::find(&[root.to_owned()], None, &Naming::PerFile);
+        let reader = Reader { naming: Naming::PerFile, prefix: prefix.to_owned(), header_line: None };
+        for item in reader.read(&sources.found) {
+            match item {
+                Item::Record(record) | Item::Superseded(record) => directory.add(record),
+                Item::Warning(warning) => directory.warnings.push(warning),
+                Item::Refused(fault) => {
+                    directory.read.insert(fault.origin.file.clone());
+                    directory.faults.push(fault);
+                }
+            }
+        }
+        let empty = sources.found.iter().flatten().filter(|source| !directory.read.contains(&source.path));
+        directory.faults.extend(empty.map(|source| Origin::of(&source.path).fault(EMPTY)));
+        for path in sources.skipped {
+            if path.is_symlink() {
+                directory
+                    .faults
+                    .push(Origin::of(&path).fault("a symbolic link is not followed; replace it with a copy"));
+            } else {
+                directory.skipped.push(path);
+            }
+        }
+        directory
+    }
+
+    fn add(&mut self, Record { name, body, size, origin }: Record) {
+        let checked = if size.is_large() {
+            Err("too large for one write; split the file, or use `starling import`".to_owned())
+        } else if FileFormat::of(&origin.file) == Some(FileFormat::Toml) && body == serde_json::json!({}) {
+            Err(EMPTY.to_owned())
+        } else {
+            rules::check(&BatchLine::Put { doc: name.clone(), value: body.clone(), base: None }, size)
+        };
+        self.faults.extend(checked.err().map(|why| origin.fault(why)));
+        self.documents.insert(name, body);
+        self.read.insert(origin.file);
+    }
+
+    /// A file with a document's name that was not read, because it is hidden or has an unknown extension.
+    pub(crate) fn unread_file_of(&self, name: &str) -> Option<PathBuf> {
+        let relative = name.strip_prefix(&self.prefix)?;
+        let (folder, stem) = relative.rsplit_once('/').unwrap_or(("", relative));
+        let entries = self.root.join(folder.trim_start_matches('/')).read_dir().ok()?.flatten();
+        let named = entries.filter(|entry| {
+            let file = entry.file_name();
+            file.to_string_lossy()
+                .strip_prefix(stem)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        });
+        named.map(|entry| entry.path()).find(|path| !self.read.contains(path) && !path.is_dir())
+    }
+}

@@ -1,0 +1,26 @@
+// Prints whether checkout may run. It is off while a stop exists, and whenever that is unknown.
+//
+//     node kill-switch.mjs unix:/var/lib/starling/api.sock shop
+//     starling put "stops/checkout/$(openssl rand -hex 16)" '{}'
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { Space } from "starling-client";
+
+const [node, name] = process.argv.slice(2);
+const space = new Space(node, name, { retryMs: 0 });
+
+/** @returns {Promise<boolean>} */
+async function isOn() {
+  try {
+    // A node that has not synced lists no stops either.
+    return (await space.isReady()) && (await space.list("stops/checkout/").next()).done === true;
+  } catch {
+    return false;
+  }
+}
+
+for (let shown = ""; ; await sleep(500)) {
+  const state = (await isOn()) ? "on" : "off";
+  if (state !== shown) console.log(state);
+  shown = state;
+}

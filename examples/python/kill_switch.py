@@ -1,0 +1,29 @@
+"""Prints whether checkout may run. It is off while a stop exists, and whenever that is unknown.
+
+python3 kill_switch.py unix:/var/lib/starling/api.sock shop
+starling put "stops/checkout/$(openssl rand -hex 16)" '{}'
+"""
+
+import sys
+import time
+from contextlib import suppress
+
+from starling_client import Space, StarlingError
+
+node, name = sys.argv[1:]
+space = Space(node, name, retry_s=0)
+
+
+def is_on() -> bool:
+    with suppress(StarlingError, OSError):
+        # A node that has not synced lists no stops either.
+        return space.is_ready() and not any(space.list("stops/checkout/"))
+    return False
+
+
+shown = None
+while True:
+    if (state := "on" if is_on() else "off") != shown:
+        print(state, flush=True)
+        shown = state
+    time.sleep(0.5)

@@ -1,0 +1,104 @@
+//! Requests that show what other members hold: waits and comparisons.
+
+use std::time::Duration;
+
+use hyper::Method;
+
+use super::{Client, ClientError, ReadOptions, WAIT_TIME_EXTRA};
+use crate::{
+    Code, NodeAddress,
+    compare::{Compare, ComparedList},
+    member::{FullWaited, Nodes, Wait, WaitQuery, Waited},
+    route,
+};
+
+/// Timeout of a comparison whose request sets none.
+const COMPARE_TIME_MAX: Duration = Duration::from_secs(60);
+
+impl Client {
+    /// Waits until other nodes have this node's current data. An unsatisfied wait is not an error.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn wait(&self, space: &str, wait: &Wait) -> Result<Waited, ClientError> {
+        Ok(self.full_wait(space, wait, &WaitQuery::default()).await?.waited)
+    }
+
+    /// Like [`Self::wait`], for the writes that `query` names. The answer says why it failed.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn full_wait(
+        &self,
+        space: &str,
+        wait: &Wait,
+        query: &WaitQuery,
+    ) -> Result<FullWaited, ClientError> {
+        let first = self.wait_once(space, wait, query).await?;
+        let (Some(doc), Some(_), None, NodeAddress::Http { .. }) =
+            (&wait.doc, &query.heads, &first.position, self.address())
+        else {
+            return Ok(first);
+        };
+        // A node before 0.5.0 ignores the heads. Read them instead, between waits that show whether one node answers.
+        let probe = Wait { nodes: Nodes::AtLeast(1), timeout_ms: 0, ..wait.clone() };
+        let second = self.wait_once(space, &probe, query).await?;
+        let version = ReadOptions { at: query.heads.clone(), ..ReadOptions::default() };
+        match self.read(space, doc, &version).await {
+            Err(ClientError::Refused(problem))
+                if matches!(problem.code, Code::UnknownHeads | Code::UnknownDocument) =>
+            {
+                return Ok(FullWaited::without_heads());
+            }
+            read => read?,
+        };
+        let last = self.wait_once(space, wait, query).await?;
+        let is_one_node =
+            [first, second].iter().all(|other| other.waited.holders.first() == last.waited.holders.first());
+        Ok(if is_one_node || last.position.is_some() { last } else { FullWaited::without_heads() })
+    }
+
+    async fn wait_once(
+        &self,
+        space: &str,
+        wait: &Wait,
+        query: &WaitQuery,
+    ) -> Result<FullWaited, ClientError> {
+        let parameters = [
+            ("since", query.since.as_deref()),
+            ("change", query.change.as_deref()),
+            ("heads", query.heads.as_deref()),
+        ];
+        let path = route::with_query(&route::wait(space), &parameters);
+        let limit = Duration::from_millis(wait.timeout_ms).saturating_add(WAIT_TIME_EXTRA);
+        let request = self.json_request(Method::POST, &path, wait)?;
+        let (status, _, body) = self.exchange_within(limit.max(self.request_time_max), request).await?;
+        self.parse(status, &body)
+    }
+
+    /// Compares the node with other members. An unreachable member is not an error.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn compare(&self, space: &str, compare: &Compare) -> Result<ComparedList, ClientError> {
+        self.compare_under(space, None, compare).await
+    }
+
+    /// Like [`Self::compare`], for the documents under a prefix. A node before 0.5.0 compares the whole space.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn compare_under(
+        &self,
+        space: &str,
+        prefix: Option<&str>,
+        compare: &Compare,
+    ) -> Result<ComparedList, ClientError> {
+        let limit = compare.timeout_ms.map_or(COMPARE_TIME_MAX, Duration::from_millis);
+        let limit = limit.saturating_add(WAIT_TIME_EXTRA);
+        let path = route::with_query(&route::compare(space), &[("prefix", prefix)]);
+        let request = self.json_request(Method::POST, &path, compare)?;
+        let (status, _, body) = self.exchange_within(limit.max(self.request_time_max), request).await?;
+        self.parse(status, &body)
+    }
+}

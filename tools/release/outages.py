@@ -1,0 +1,188 @@
+"""Runs the manual's recipes for git, nginx, HAProxy and OpenFeature through a partition and a restart, on loopback.
+
+Usage: outages.py BINARY, with git, nginx, haproxy, curl and openssl on PATH, and openfeature-provider-flagd installed.
+"""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack, chdir
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from nodes import Node, free_loopback_address, free_loopback_port, until
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+BINARY = Path(sys.argv[1]).resolve()
+TIMEOUT = 120
+CERTIFICATE = (
+    "openssl req -x509 -newkey rsa:2048 -nodes -keyout api.key -out api.crt -subj /CN=starling"
+    " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
+)
+
+
+def expect(what: str, condition: Callable[[], bool]) -> None:
+    until(what, condition, TIMEOUT)
+
+
+class Site:
+    """Two nodes with TLS, in a temporary working directory."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        self.stack = stack
+        self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        stack.enter_context(chdir(self.home))
+        Path("starling").symlink_to(BINARY)
+        subprocess.run(CERTIFICATE.split(), check=True, capture_output=True)
+        # The manual's addresses and paths, and what stands in for them.
+        examples = ["127.0.0.1:4700", "10.0.0.1:4711", "10.0.0.2:4711", "10.0.0.5:80"]
+        self.local = {example: f"127.0.0.1:{free_loopback_port()}" for example in examples}
+        self.local |= {"/var/lib/starling": "east", "/etc/starling": ".", "/etc/nginx/conf.d": "."}
+        self.east = self._start("east", self.local["10.0.0.1:4711"])
+        self.west = self._start("west", self.local["10.0.0.2:4711"])
+        self.east.run("space", "create", "app")
+        self.west.run("join", "--wait", self.east.run("invite"))
+        expect("the nodes know each other", lambda: "east" in self.west.run("members"))
+
+    def _start(self, name: str, api: str) -> Node:
+        flags = [f"--name={name}", f"--listen={free_loopback_address()}", f"--http={api}"]
+        flags += ["--tls-cert=api.crt", "--tls-key=api.key"]
+        return Node(str(BINARY), self.home / name, flags, timeout=TIMEOUT).start_in(self.stack)
+
+    def recipe(self, page: str, text: str) -> str:
+        """Returns the page's only code block with this text."""
+        blocks: list[str] = re.findall(r"```\w*\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
+        (block,) = (block for block in blocks if text in block)
+        return re.sub("|".join(map(re.escape, self.local)), lambda found: self.local[found[0]], block)
+
+    def _environment(self, node: Node | str) -> dict[str, str]:
+        address = node if isinstance(node, str) else f"unix:{node.directory}/api.sock"
+        remote = {"STARLING_CA_CERT": "api.crt", "STARLING_TOKEN_FILE": "app.token"} if isinstance(node, str) else {}
+        return {"PATH": f"{self.home}:{os.environ['PATH']}", "STARLING_NODE": address, **remote}
+
+    def run(self, node: Node | str, script: str, code: int = 0) -> str:
+        shell = ["sh", "-c", script]
+        done = subprocess.run(shell, env=self._environment(node), capture_output=True, text=True, timeout=TIMEOUT)
+        assert done.returncode == code, done
+        return done.stdout.strip()
+
+    def spawn(self, node: Node | str, script: str) -> None:
+        with open("log", "a") as log:
+            process = subprocess.Popen(["sh", "-c", script], env=self._environment(node), stderr=log, process_group=0)
+        self.stack.callback(process.wait)
+        self.stack.callback(os.killpg, process.pid, signal.SIGKILL)
+
+    def partition(self) -> None:
+        self.west.run("peers", "block", "east")
+
+    def heal_and_restart(self) -> None:
+        self.east.stop()
+        self.west.run("peers", "unblock", "east")
+        self.east.start()
+
+
+def has(file: str, text: str) -> bool:
+    return Path(file).exists() and text in Path(file).read_text()
+
+
+def git(site: Site) -> None:
+    Path("config").mkdir()
+    Path("config/web.yaml").write_text("pool: 20\n")
+    site.run(site.east, "git init && git add config && git -c user.name=ci -c user.email=ci@example.org commit -m good")
+    site.run(site.east, "starling token create ci --role writer --prefix config/ > app.token")
+    url = f"https://{site.local['10.0.0.1:4711']}"
+    deploy = site.recipe("build/flags.md", "starling apply").strip()
+    site.run(url, deploy)
+    site.partition()
+    for name in ["config/web", "config/extra"]:
+        site.west.run("put", name, '{"pool": 0}')
+    site.run(url, f"{deploy} --timeout 3s", 6)
+    site.heal_and_restart()
+    site.run(url, deploy)
+    assert site.west.query("export") == {"config/web": {"pool": 20}}
+
+
+def nginx(site: Site) -> None:
+    backend = site.local["10.0.0.5:80"]
+    front = site.local["127.0.0.1:4700"]
+    program = f"nginx -e stderr -c {site.home}/nginx.conf"
+    site.local["nginx -s"] = f"{program} -s"
+    Path("web.j2").write_text(site.recipe("build/files.md", "upstream web"))
+    Path("index.html").write_text("served")
+    Path("nginx.conf").write_text(
+        f"daemon off; pid {site.home}/pid; events {{}} http {{ access_log off; include web.conf;"
+        f" server {{ listen {front}; location / {{ proxy_pass http://web; }} }} }}"
+    )
+    site.spawn(site.west, f"{sys.executable} -m http.server --bind {backend.replace(':', ' ')} >&2")
+    site.spawn(site.west, site.recipe("build/files.md", "starling register"))
+    expect("the service registers", lambda: bool(site.east.run("ls", "svc/")))
+    site.spawn(site.east, site.recipe("build/files.md", "starling sync svc/web/"))
+    expect("the upstream is written", lambda: has("web.conf", backend))
+    site.spawn(site.east, program)
+    site.partition()
+    expect("the entry expires", lambda: has("log", "too few values"))
+    assert has("web.conf", backend) and site.run(site.east, f"curl -fs http://{front}/") == "served"
+    site.heal_and_restart()
+    site.west.run("put", "svc/web/host-2", f'{{"address": "{backend}", "weight": 7}}', "--ttl=1h")
+    expect("the upstream follows again", lambda: has("web.conf", "weight=7"))
+    assert site.run(site.east, f"curl -fs http://{front}/") == "served"
+
+
+def haproxy(site: Site) -> None:
+    tokens = site.recipe("operate/remote-api.md", "--secret-file").splitlines()
+    for node, command in zip([site.east, site.west], tokens, strict=True):
+        site.run(node, command)
+    Path("haproxy.cfg").write_text(site.recipe("operate/remote-api.md", "listen starling"))
+    site.spawn(site.east, "haproxy -n 50 -f haproxy.cfg")
+    url = f"http://{site.local['127.0.0.1:4700']}"
+    expect("HAProxy listens", lambda: site.run(url, "starling ls; echo $?") == "0")
+    site.run(url, """starling put flags/pay '{"enabled": true}' --confirm-from west""")
+    site.spawn(url, "starling sync flags/ --to out")
+    site.partition()
+    site.run(url, "starling set flags/pay /enabled false --confirm-from west", 6)
+    expect("the flag is off", lambda: has("out/pay.json", "false"))
+    site.east.stop()
+    site.west.run("put", "flags/other", "{}")
+    expect("the backup answers", lambda: has("out/other.json", "{}"))
+    assert has("out/pay.json", "false")
+    site.heal_and_restart()
+    site.east.run("set", "flags/pay", "/percent", "5")
+    expect("the flag follows again", lambda: has("out/pay.json", "percent"))
+
+
+def openfeature(site: Site) -> None:
+    page = "build/flags.md"
+    site.east.run("put", "flags/checkout", '{"enabled": true}')
+    site.east.run("put", 'flags/"odd"', "{}")
+    Path("flagd.j2").write_text(site.recipe(page, "defaultVariant"))
+    site.spawn(site.east, site.recipe(page, "--template flagd.j2"))
+    expect("the file is written", lambda: has("flags.json", "checkout"))
+    program: dict[str, Any] = {}
+    source = site.recipe(page, "FlagdProvider")
+    exec(source, program)
+    site.stack.callback(program["api"].shutdown)
+
+    def shows(state: str) -> bool:
+        exec(source.splitlines()[-1], program)
+        return program["is_on"] is (state == "on") and site.run(site.east, site.recipe(page, "echo off")) == state
+
+    expect("the feature is on", lambda: shows("on"))
+    site.partition()
+    for node in [site.west, site.east]:
+        site.run(node, site.recipe(page, "openssl rand"))
+    expect("the local stop applies", lambda: shows("off"))
+    site.run(site.east, site.recipe(page, "starling rm"))
+    expect("the local stop is lifted", lambda: shows("on"))
+    site.heal_and_restart()
+    expect("the other side's stop wins", lambda: shows("off"))
+
+
+for check in [git, nginx, haproxy, openfeature]:
+    with ExitStack() as resources:
+        check(Site(resources))
+    print(f"{check.__name__}: ok")
