@@ -3,15 +3,15 @@
 #
 #     docs/performance.sh [SECTION...]
 #
-# The sections are: fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator calibration.
-# Data goes below TMPDIR. STARLING_BIN names a directory with `starling` and `figures`, instead of building them.
+# The sections are: fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator calibration churn.
+# Data goes below TMPDIR. STARLING_BIN names a directory with `starling`, `figures` and `departed`, instead of building them.
 # STARLING_OLD names a build of an earlier release, which the sections writes, scale and sites then run too.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
 # Exits 1 if a benchmark fails. Most benchmarks only report figures.
 set -uo pipefail
 old=()
 [[ -z ${STARLING_OLD:-} ]] || old=(--old "$(realpath "$STARLING_OLD")")
-(($#)) || set -- fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator calibration
+(($#)) || set -- fleet leaves metered sites writes scale sql statements memory histories revocation retention simulator calibration churn
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -28,7 +28,7 @@ install_packages() {
 
 install_packages || exit 1
 if [[ -z ${STARLING_BIN:-} ]]; then
-    cargo build --profile dist --locked --workspace --bin starling --bin figures -F starling-bench/drivers || exit 1
+    cargo build --profile dist --locked --workspace --bin starling --bin figures --bin departed -F starling-bench/drivers || exit 1
 fi
 bin=$(realpath "${STARLING_BIN:-${CARGO_TARGET_DIR:-target}/dist}")
 new=$bin/starling
@@ -74,6 +74,7 @@ for section in "$@"; do
     memory) run tools/bench/scale.py "$new" churn 1000000 ;;
     histories) run python3 tools/bench/aging.py "$new" status 1000 1000000 ;;
     revocation) run python3 tools/bench/revocation.py "$new" ;;
+    churn) run python3 tools/bench/churn.py "$new" "$bin/departed" ;;
     calibration) run python3 tools/bench/calibration.py "$new" ;;
     simulator)
         run "$new" sim run simulations/figures/two-hundred-shops.toml

@@ -20,6 +20,7 @@ mod amendment;
 mod authority;
 mod capacity;
 mod draft;
+pub(crate) mod ephemeral;
 mod genesis;
 mod graph;
 mod invite;

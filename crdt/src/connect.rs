@@ -16,10 +16,12 @@
 
 mod attempts;
 mod block;
+mod gone;
 mod known;
 mod leaf;
 mod plan;
 mod retry;
+mod strangers;
 mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,6 +161,8 @@ pub struct ConnectPolicy {
     closing: BTreeSet<AuthorKey>,
     /// Members of this node's spaces, other than itself.
     wanted: WantedPeers,
+    gone: gone::GonePeers,
+    strangers: strangers::Strangers,
     is_leaf: bool,
     /// Earliest time for the next dial to bridge a partition or, on a leaf, to find a hub.
     bridge_next: Moment,
@@ -184,6 +188,8 @@ impl ConnectPolicy {
             blocked: BTreeMap::new(),
             closing: BTreeSet::new(),
             wanted: WantedPeers::default(),
+            gone: gone::GonePeers::default(),
+            strangers: strangers::Strangers::default(),
             is_leaf: false,
             bridge_next: Moment(0),
             prune_next: Moment(0),
@@ -257,9 +263,16 @@ impl ConnectPolicy {
         if peer == self.own || addresses.is_empty() {
             return;
         }
-        let (connected, wanted) = (&self.connected, &self.wanted);
-        let keep = |peer: &AuthorKey| connected.contains_key(peer) || wanted.contains(*peer);
-        if self.known.learn(now, rng, peer, addresses, source, keep) {
+        let is_stranger = !self.wanted.contains(peer);
+        if is_stranger && source == AddressSource::LocalNetwork {
+            self.strangers.add(now, peer);
+            self.wake(now);
+        }
+        // Reaching a host of another space must not make it a possible hub, which would be sent an introduction.
+        let source =
+            if is_stranger && self.is_trying(peer) { source.min(AddressSource::Connection) } else { source };
+        let worth = |peer: &AuthorKey| self.wanted.worth(*peer, self.connected.contains_key(peer));
+        if self.known.learn(now, rng, peer, addresses, source, worth) {
             self.wake(now);
         }
     }
@@ -316,9 +329,8 @@ impl ConnectPolicy {
         }
         self.closing.remove(&peer);
         let outbound = matches!(direction, Direction::Outbound(_));
-        let (connected, wanted) = (&self.connected, &self.wanted);
-        let keep = |peer: &AuthorKey| connected.contains_key(peer) || wanted.contains(*peer);
-        let failures = self.known.on_contact(now, peer, keep);
+        let worth = |peer: &AuthorKey| self.wanted.worth(*peer, self.connected.contains_key(peer));
+        let failures = self.known.on_contact(now, peer, worth);
         let had_few_peers = self.connected.len() < DEGREE_TARGET / 2;
         let wanted = self.wanted.contains(peer);
         self.connected.entry(peer).or_insert(Connection {
@@ -439,6 +451,7 @@ impl ConnectPolicy {
         if peer == self.own {
             return;
         }
+        self.gone.may_run.remove(&peer);
         let has_changed = self.wanted.contains(peer) && self.wanted.is_present(peer) == away;
         if self.wanted.insert(peer, away) {
             self.wake(now);
@@ -463,6 +476,7 @@ impl ConnectPolicy {
 
     /// Removes a peer that is no longer a member of any of this node's spaces.
     pub fn unwant(&mut self, now: Moment, peer: AuthorKey) {
+        self.gone.may_run.remove(&peer);
         if self.wanted.remove(peer) {
             self.wake(now);
         }

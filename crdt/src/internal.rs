@@ -1,6 +1,7 @@
 //! Items that only connect Starling's own crates. The compatibility guarantees do not cover them.
 
 pub use crate::backoff::Backoff;
+pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::replica::command::{OwnWrites, WaitRequest};
 pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};

@@ -84,6 +84,12 @@ pub struct Presence {
     /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
+    /// The members that are not [gone](departure).
+    expected: BTreeSet<AuthorKey>,
+    gone_changes: BTreeSet<AuthorKey>,
+    is_ephemeral: bool,
+    /// Set once this node has begun to stop.
+    departure: Option<Departure>,
     write_offs: WriteOffs,
     connected: BTreeSet<AuthorKey>,
     /// Time at which a connection last closed, even to a non-member: the peer may have just been revoked.
@@ -108,6 +114,10 @@ impl Presence {
             last_sent: None,
             belongs: false,
             members: BTreeMap::new(),
+            expected: BTreeSet::new(),
+            gone_changes: BTreeSet::new(),
+            is_ephemeral: false,
+            departure: None,
             write_offs: WriteOffs::default(),
             connected: BTreeSet::new(),
             last_loss: None,
@@ -130,6 +140,7 @@ impl Presence {
         self.belongs &= author != self.own;
         if let Some(sighting) = self.members.remove(&author) {
             self.dirty.insert(author);
+            self.expected.remove(&author);
             self.deadlines.cancel(author, &sighting);
             self.schedule.cancel_report(author);
         }
@@ -146,7 +157,10 @@ impl Presence {
         } else {
             (State::Away, Reason::NeverHeard)
         };
-        self.members.entry(author).or_insert_with(|| Sighting::new(now, state, reason));
+        self.members.entry(author).or_insert_with(|| {
+            self.expected.insert(author);
+            Sighting::new(now, state, reason)
+        });
     }
 
     /// Applies a heartbeat for this space. Heartbeats from non-members or with a stale counter are ignored.
@@ -162,7 +176,7 @@ impl Presence {
     ) -> Vec<StateChange> {
         let author = beacon.author;
         if author == self.own && beacon.space == self.space && beacon.counter > self.schedule.counter {
-            self.schedule.overtaken(now, beacon.counter, self.members.len());
+            self.schedule.overtaken(now, beacon.counter, self.expected.len());
         }
         let Some(sighting) = self.members.get_mut(&author) else {
             return Vec::new();
@@ -278,7 +292,10 @@ impl Presence {
                 }
                 State::Alive => self.set_state(author, now, State::Suspect, Reason::Silent),
                 State::Suspect => self.set_state(author, now, State::Away, reason),
-                State::Away | State::Left => None,
+                State::Away | State::Left => {
+                    self.update_gone(now, author);
+                    None
+                }
             });
         }
         changes
@@ -288,7 +305,7 @@ impl Presence {
     /// heartbeat is then due within the space's base interval, with jitter so that nodes do not all send at once.
     #[doc(alias = "reset_backoff")]
     pub fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings) {
-        self.schedule.notice(now, rng, holdings, self.members.len());
+        self.schedule.notice(now, rng, holdings, self.expected.len());
     }
 
     /// Returns true if this node's next heartbeat is due.
@@ -313,8 +330,8 @@ impl Presence {
         facts: Facts,
     ) -> VerifiedBeacon {
         let fingerprints = (facts.statements, facts.documents);
-        self.schedule.on_sent(now.monotonic, rng, fingerprints, self.members.len());
-        self.sign_heartbeat(now, identity, facts, None)
+        self.schedule.on_sent(now.monotonic, rng, fingerprints, self.expected.len());
+        self.sign_heartbeat(now, identity, facts, self.departure)
     }
 
     /// Returns true if another process is sending heartbeats in this space with this node's identity.
@@ -358,14 +375,14 @@ impl Presence {
         sighting.is_some_and(|sighting| sighting.heartbeats.take(now, HEARTBEAT_RATE, 1).is_ok())
     }
 
-    /// Every member but this node, ordered by key.
+    /// Every member but this node, ordered by key. Short-lived hosts that are gone are omitted.
     pub fn members(&self) -> impl Iterator<Item = (AuthorKey, &Sighting)> {
-        self.members.iter().map(|(author, sighting)| (*author, sighting))
+        self.expected.iter().filter_map(|author| Some((*author, self.members.get(author)?)))
     }
 
-    /// Number of other members.
+    /// Number of other members that are not gone.
     pub(crate) fn member_count(&self) -> usize {
-        self.members.len()
+        self.expected.len()
     }
 
     /// The other members that are not known to support a feature. Away and left members count, because they may return,
@@ -421,7 +438,7 @@ impl Presence {
     /// This node's current heartbeat interval.
     #[doc(alias = "heartbeat_interval")]
     pub fn own_period(&self) -> Duration {
-        self.schedule.period(self.members.len())
+        self.schedule.period(self.expected.len())
     }
 
     pub(crate) fn sign_heartbeat(
@@ -500,6 +517,9 @@ impl Presence {
         let was_seen = !matches!(sighting.reason, Reason::NeverHeard | Reason::Remembered);
         sighting.reason = reason;
         if from == to {
+            // A second leave announcement may be the final one.
+            self.dirty.extend((to == State::Left).then_some(author));
+            self.update_gone(now, author);
             return None;
         }
         sighting.modified = true;
@@ -516,6 +536,7 @@ impl Presence {
         if !change.is_doubt() {
             self.dirty.insert(author);
         }
+        self.update_gone(now, author);
         Some(change)
     }
 }

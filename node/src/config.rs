@@ -4,6 +4,7 @@
 //! later by the network layer, and tickets by the core.
 
 mod address;
+mod drain;
 mod error;
 mod extras;
 mod file;
@@ -24,6 +25,7 @@ use starling_api::address::{SOCKET_FILE, User, default_data_dir};
 use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
 
 pub use address::{HttpAddress, HttpAddressError};
+pub use drain::DrainTimeout;
 pub use error::ConfigError;
 pub use extras::{ExtraKey, Extras};
 use file::ConfigFile;

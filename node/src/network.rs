@@ -93,7 +93,7 @@ pub use handle::{NetworkHandle, SendError};
 pub(crate) use listen::probe_listeners;
 pub use liveness::Patience;
 pub use proxy::{Proxy, ProxyError};
-pub(crate) use sweep::sweep_seeds;
+pub(crate) use sweep::{direct_seeds, sweep_seeds};
 pub use traffic::{PeerBytes, TrafficByPeer};
 
 use crate::metrics::Registry;

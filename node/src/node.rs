@@ -1,5 +1,7 @@
 //! Node startup and shutdown: assembles the identity, store, replica, network and HTTP server.
 
+mod drain;
+
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -112,6 +114,7 @@ pub struct Node {
     service: Service,
     /// Ends the service's watches and batches, also when the node is dropped.
     stop_service: ShutdownTrigger,
+    drain_timeout: Duration,
     _directory: DirectoryLock,
 }
 
@@ -338,6 +341,7 @@ impl NodeBuilder {
             http,
             service,
             stop_service,
+            drain_timeout: self.extras.drain_timeout.map_or(Duration::ZERO, |timeout| timeout.0),
             _directory: directory,
         };
         tokio::join!(
@@ -359,8 +363,9 @@ impl NodeBuilder {
             if let Some((_, error)) = failed.into_iter().find(|(path, _)| paths.contains(path)) {
                 return Err(unusable(error.to_string()));
             }
-            if self.extras.proxy.is_none() && !self.extras.is_leaf && !self.extras.is_metered {
-                tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), config.join.clone()));
+            if !self.extras.is_leaf && !self.extras.is_metered {
+                let seeds = network::direct_seeds(&config.join, &self.extras.egress());
+                tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), seeds));
             }
         }
         if let Some(hangups) = hangups {
@@ -449,7 +454,8 @@ impl Node {
         self.http.tcp_address()
     }
 
-    /// Serves until shutdown is requested. Then sends a leave announcement and closes everything, within five seconds.
+    /// Serves until shutdown is requested. Then sends a leave announcement and closes everything, within five seconds
+    /// plus any [`Extras::drain_timeout`].
     ///
     /// # Errors
     /// [`NodeDied`] if a component failed. A service manager should restart the node.
@@ -477,7 +483,7 @@ impl Node {
             return Err(NodeDied);
         }
         tracing::info!(event = "stopping", "stopping");
-        log_overdue(self.handle.reader());
+        let drain_deadline = tokio::time::Instant::now() + self.drain_timeout;
         // Finish requests in progress, then let the replica announce its departure, then close the network.
         let served = match end {
             StopCause::Requested => (&mut serving).await.is_ok(),
@@ -486,6 +492,10 @@ impl Node {
         if !served {
             tracing::error!(event = "http_failed", "the API server stopped after an internal error");
         }
+        if !self.drain_timeout.is_zero() {
+            drain::drain(&self.handle, drain_deadline, &mut shutdown).await;
+        }
+        drain::log_overdue(self.handle.reader());
         // The record names the last commit, so it is written while the replica still has the store open.
         let saving = async { tokio::join!(service.save_sync_record(), service.save_entries()) };
         tokio::time::timeout(SYNC_RECORD_TIMEOUT, saving).await.ok();
@@ -515,8 +525,8 @@ async fn dial_seed_hosts(service: Service, network: NetworkHandle, seeds: Vec<St
     let member_addresses = || async {
         let spaces = service.spaces().await.unwrap_or_default().items;
         let Some(space) = spaces.iter().max_by_key(|space| space.members) else { return Vec::new() };
-        let members = service.members(&space.id).await.unwrap_or_default();
-        members.items.into_iter().flat_map(|member| member.addresses).collect()
+        let members = service.expected_members(&space.id).await.unwrap_or_default();
+        members.items.into_iter().flat_map(|full| full.member.addresses).collect()
     };
     let mut stopping = service.stopping();
     tokio::select! {
@@ -538,15 +548,6 @@ enum StopCause {
     Replica,
     /// The network task exited. A node without its network should restart.
     Network,
-}
-
-/// Logs the edits that stay behind on a stopping node.
-fn log_overdue(reader: &starling_crdt::view::Reader) {
-    for space in crate::service::read::space_names(reader).unwrap_or_default().into_keys() {
-        if let Ok(edits @ 1..) = starling_crdt::internal::count_overdue(reader, space) {
-            tracing::warn!(event = "overdue_at_stop", %space, edits, "overdue edits are not delivered; keep this node's data");
-        }
-    }
 }
 
 /// Waits for a shutdown request or for a component to stop. A requested stop is not a failure.

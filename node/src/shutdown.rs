@@ -25,29 +25,37 @@ pub fn exit_soon(code: i32) {
     });
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Running,
+    Requested,
+    /// A second signal has arrived.
+    Repeated,
+}
+
 /// The sender of the shutdown signal.
 #[derive(Clone, Debug)]
-pub struct ShutdownTrigger(watch::Sender<bool>);
+pub struct ShutdownTrigger(watch::Sender<Stage>);
 
 /// A receiver of the shutdown signal.
 #[derive(Clone, Debug)]
-pub struct Shutdown(watch::Receiver<bool>);
+pub struct Shutdown(watch::Receiver<Stage>);
 
 /// Creates a trigger and its receiver.
 #[must_use]
 pub fn channel() -> (ShutdownTrigger, Shutdown) {
-    let (sender, receiver) = watch::channel(false);
+    let (sender, receiver) = watch::channel(Stage::Running);
     (ShutdownTrigger(sender), Shutdown(receiver))
 }
 
 impl ShutdownTrigger {
     /// Requests shutdown.
     pub fn request(&self) {
-        self.0.send_replace(true);
+        self.0.send_modify(|stage| *stage = Stage::Requested.max(*stage));
     }
 
     /// Requests shutdown at the first SIGTERM or SIGINT (Ctrl-C). The handlers are installed before this returns, and
-    /// the returned task ends at that signal. SIGHUP is logged and ignored.
+    /// the returned task ends at that signal. A second one cuts a drain short. SIGHUP is logged and ignored.
     ///
     /// # Errors
     /// If a signal handler cannot be installed.
@@ -68,6 +76,14 @@ impl ShutdownTrigger {
             };
             tracing::info!(event = "signal", signal = name, "stopping");
             self.request();
+            tokio::spawn(async move {
+                tokio::select! {
+                    _ = terminate.recv() => {}
+                    _ = interrupt.recv() => {}
+                    () = self.0.closed() => {}
+                }
+                self.0.send_replace(Stage::Repeated);
+            });
         }))
     }
 }
@@ -76,13 +92,20 @@ impl Shutdown {
     /// Waits until shutdown is requested.
     pub async fn requested(&mut self) {
         // An error means that the trigger was dropped, which counts as a request.
-        let _ = self.0.wait_for(|stop| *stop).await;
+        let _ = self.0.wait_for(|stage| *stage > Stage::Running).await;
+    }
+
+    /// Waits for a second signal.
+    pub(crate) async fn repeated(&mut self) {
+        if self.0.wait_for(|stage| *stage == Stage::Repeated).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Returns true if shutdown has been requested.
     #[must_use]
     pub fn is_requested(&self) -> bool {
-        *self.0.borrow() || self.0.has_changed().is_err()
+        *self.0.borrow() > Stage::Running || self.0.has_changed().is_err()
     }
 }
 

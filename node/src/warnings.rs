@@ -331,11 +331,15 @@ fn mib(bytes: u64) -> f64 {
 }
 
 fn not_joined(space: &SpaceReport) -> Option<Warning> {
-    if space.membership.is_some() {
+    if space.membership.is_some() && (space.has_ticket || space.join_refused.is_none()) {
         return None;
     }
     // Suggest adding an address only if no member has been reached yet.
     let (why, command) = match &space.join_refused {
+        // It approved its own join, with a secret.
+        Some(reason) if space.membership.is_some() => {
+            (format!("the join was refused: {reason}; its writes reach nobody"), "starling export")
+        }
         _ if !space.has_ticket => (
             "its key is not on the member list (was identity.pem replaced?); ask an admin for a ticket, and run \
              `starling join TICKET`"

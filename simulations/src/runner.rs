@@ -102,6 +102,9 @@ impl<'a> Stage<'a> {
     fn found(scenario: &'a Scenario, extensions: Extensions, toml: String) -> Result<Self, RunError> {
         let mut plans = layout::spaces(scenario, &extensions);
         plans[layout::SHARED].data = extensions.application.documents().into_iter().collect();
+        plans[layout::SHARED].gone_after = extensions
+            .ephemeral
+            .map(|time| std::time::Duration::from_secs(time.0.div_ceil(1_000_000).max(1)));
         let layout = Layout::new(plans).map_err(|error| RunError(error.to_string()))?;
         let (founding, spaces) = remembering(|| Founding::of_spaces(&layout.spaces, extensions.secret))
             .map_err(|error| RunError(error.to_string()))?;

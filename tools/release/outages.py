@@ -40,18 +40,22 @@ class Site:
         Path("starling").symlink_to(BINARY)
         subprocess.run(CERTIFICATE.split(), check=True, capture_output=True)
         # The manual's addresses and paths, and what stands in for them.
-        examples = ["127.0.0.1:4700", "10.0.0.1:4711", "10.0.0.2:4711", "10.0.0.5:80"]
+        examples = ["127.0.0.1:4700", "10.0.0.5:80"]
         self.local = {example: f"127.0.0.1:{free_loopback_port()}" for example in examples}
         self.local |= {"/var/lib/starling": "east", "/etc/starling": ".", "/etc/nginx/conf.d": "."}
+        self.local |= {f"10.0.0.{host}:4711": f"127.0.0.{host}:{free_loopback_port()}" for host in (1, 2)}
+        self.local["4712"] = str(free_loopback_port())
         self.east = self._start("east", self.local["10.0.0.1:4711"])
         self.west = self._start("west", self.local["10.0.0.2:4711"])
         self.east.run("space", "create", "app")
         self.west.run("join", "--wait", self.east.run("invite"))
         expect("the nodes know each other", lambda: "east" in self.west.run("members"))
+        expect("both are ready", lambda: self.west.request("GET", "/readyz?synced&confirmed")[0] == 200)
 
     def _start(self, name: str, api: str) -> Node:
         flags = [f"--name={name}", f"--listen={free_loopback_address()}", f"--http={api}"]
         flags += ["--tls-cert=api.crt", "--tls-key=api.key"]
+        flags.append(f"--metrics-listen={api.partition(':')[0]}:{self.local['4712']}")
         return Node(str(BINARY), self.home / name, flags, timeout=TIMEOUT).start_in(self.stack)
 
     def recipe(self, page: str, text: str) -> str:

@@ -60,6 +60,8 @@ pub(crate) struct Agreement {
     /// The node whose documents are read: its key, and the ID of its store.
     own_key: Option<String>,
     store: Option<String>,
+    /// True once a comparison has shown that both belong to one node.
+    is_pinned: bool,
 }
 
 impl Agreement {
@@ -162,7 +164,7 @@ impl CatchUp<'_> {
         for members in open.chunks(MEMBERS_PER_REQUEST) {
             let nodes = members.iter().map(|member| member.key.clone()).collect();
             let request = Compare { nodes, doc: None, timeout_ms: u64::try_from(time.as_millis()).ok() };
-            for answer in self.compare(&request).await? {
+            for answer in self.compare(state, &request).await? {
                 self.take(state, answer);
             }
             if state.is_reached(self.quorum) {
@@ -174,13 +176,26 @@ impl CatchUp<'_> {
         Ok(self.read_documents(state).await? && state.is_reached(self.quorum))
     }
 
-    async fn compare(&self, request: &Compare) -> Result<Vec<Compared>, ClientError> {
+    async fn compare(&self, state: &mut Agreement, request: &Compare) -> Result<Vec<Compared>, ClientError> {
         let prefix = Some(self.prefix).filter(|prefix| !prefix.is_empty());
         for _ in 0..TRIES_MAX {
-            match self.client.compare_under(self.space, prefix, request).await {
+            let answers = match self.client.compare_under(self.space, prefix, request).await {
                 // A load balancer chose one of the members to compare with.
-                Err(ClientError::Refused(problem)) if problem.code == Code::WithoutEffect => {}
-                answer => return Ok(answer?.items),
+                Err(ClientError::Refused(problem)) if problem.code == Code::WithoutEffect => continue,
+                answers => answers?.items,
+            };
+            let store = answers.iter().find_map(|answer| match &answer.outcome {
+                Outcome::Equal(found) | Outcome::Differs(found) => Some(store_of(&found.ours.from)),
+                Outcome::Unasked { .. } => None,
+            });
+            let was_pinned = state.is_pinned;
+            state.is_pinned |= store.is_some();
+            if store.is_none() || state.store.is_none() || store == state.store {
+                return Ok(answers);
+            }
+            if !was_pinned {
+                state.store = store;
+                self.read_documents(state).await?;
             }
         }
         Ok(Vec::new())
@@ -198,12 +213,6 @@ impl CatchUp<'_> {
                 return;
             }
         };
-        let store = store_of(&found.ours.from);
-        if state.store.replace(store.clone()).is_some_and(|listed| listed != store) {
-            state.equal.clear();
-            state.differing.insert(key, true);
-            return;
-        }
         let is_selected = |doc: &String| doc.starts_with(self.prefix) && (self.selects)(doc);
         let runs =
             Vec::from_iter(found.differences.iter().filter(|run| run.doc.as_ref().is_none_or(is_selected)));
@@ -216,8 +225,7 @@ impl CatchUp<'_> {
 
     async fn read_members(&self, state: &mut Agreement) -> Result<(), ClientError> {
         let fresh_for = self.began.elapsed();
-        let listed = self.client.full_members(self.space).await?.items.into_iter();
-        let mut members = Vec::from_iter(listed.filter(|full| !full.gone).map(|full| full.member));
+        let mut members = self.client.expected_members(self.space).await?.items;
         let own_key =
             members.iter().find(|member| member.state == MemberState::Own).map(|own| own.key.clone());
         state.own_key = state.own_key.take().or(own_key.clone());
@@ -237,6 +245,10 @@ impl CatchUp<'_> {
     /// Returns true if the documents are unchanged. Otherwise the answers so far no longer count.
     async fn read_documents(&self, state: &mut Agreement) -> Result<bool, ClientError> {
         let documents = self.list(&mut state.store).await?;
+        if documents.is_none() {
+            // The node has restarted, or another has taken over.
+            *state = Agreement::default();
+        }
         let is_unchanged = documents.as_ref() == Some(&state.documents);
         if !is_unchanged {
             state.differing.extend(std::mem::take(&mut state.equal).into_iter().map(|key| (key, true)));

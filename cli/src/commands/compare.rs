@@ -81,7 +81,7 @@ pub(crate) async fn run(global: &Global, args: CompareArgs, out: &mut Output) ->
 
 /// The keys of the members that are alive. Those that are left out are named on stderr.
 async fn live_members(session: &Session, space: &str) -> Result<Vec<String>, Failure> {
-    let mut members = session.client.members(space).await?.items;
+    let mut members = session.client.expected_members(space).await?.items;
     members.retain(|member| member.state != MemberState::Own && !health::is_written_off(member));
     let (alive, absent): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|it| it.state == MemberState::Alive);

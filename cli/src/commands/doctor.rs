@@ -146,7 +146,10 @@ async fn running(
     let mut spaces = Vec::new();
     for space in &status.spaces {
         // A space that is still being joined has no member list.
-        spaces.push((space, client.members(&space.id).await.unwrap_or_else(|_| MemberList::default())));
+        spaces.push((
+            space,
+            client.expected_members(&space.id).await.unwrap_or_else(|_| MemberList::default()),
+        ));
     }
     let node = RunningNode {
         status: &status,

@@ -23,7 +23,7 @@ States, as seen from this node:
   alive    connected, or its heartbeats are arriving
   suspect  may be down: a heartbeat is overdue or a connection was lost
   away     considered down; `--confirm all` does not wait for it
-  left     shut down cleanly or left the space
+  left     shut down cleanly, left the space, or is an ephemeral host that is gone
   unknown  not seen yet
 
 A member's data is compared by its last report, so it is `unknown` if the member
@@ -51,7 +51,15 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
     if out.is_json() {
         out.json(&list)?;
     } else if out.is_terminal() && !args.verbose {
+        let is_folded = |full: &mut FullMember| full.gone && full.overdue.is_none() && args.state.is_none();
+        let gone = list.items.extract_if(.., is_folded).count();
         print_summary(&list.items, session.client.space(&space).await?.changes, out)?;
+        if gone > 0 {
+            out.sentence(&format!(
+                "{} gone; --state left lists them",
+                super::counted(gone as u64, "member")
+            ))?;
+        }
     } else {
         print_all_columns(&list.items, out)?;
         out.flush()?;
@@ -70,7 +78,9 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
         vec![
             format!("{} {}", health::of(member).mark(), member.name),
             rights(full, out),
-            if health::is_written_off(member) {
+            if full.gone {
+                "gone".to_owned()
+            } else if health::is_written_off(member) {
                 "written off".to_owned()
             } else {
                 health::state(member.state, member.since_ms)

@@ -145,6 +145,9 @@ pub(crate) async fn remove(
             suggest("dismiss members-away").option("--member", key)
         ));
     }
+    if request.away_for_s.is_some() && !change.closed_invites.is_empty() {
+        note("--away-for also closes the secrets of these hosts, unless you pass --keep-invite");
+    }
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));
         confirm("revoking", "nobody was revoked")?;

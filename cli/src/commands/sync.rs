@@ -143,7 +143,8 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     let (mut files, layout) = match template {
         None => (Files::in_directory(&args.to, source, existing)?, Layout::Directory),
         Some(mut template) => {
-            let members = past_proxy("sync", async || session.client.members(&space).await).await?.items;
+            let members =
+                past_proxy("sync", async || session.client.expected_members(&space).await).await?.items;
             let own = members.into_iter().find(|member| member.state == MemberState::Own);
             own.into_iter().for_each(|own| template.set_node_name(&own.name));
             let (files, name) = Files::single(&args.to, source, existing)?;

@@ -60,7 +60,9 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
         stop_at_end_of_input(trigger.clone());
     }
     let config = &explained.config;
-    let builder = Node::builder(config.clone()).extras(explained.extras()).raise_file_limit();
+    let mut extras = explained.extras();
+    extras.drain_timeout.get_or_insert_default();
+    let builder = Node::builder(config.clone()).extras(extras).raise_file_limit();
     let node = match builder.wait_for_store(shutdown.clone()).start().await {
         Err(StartError::Store(OpenError::AlreadyOpen { .. })) if shutdown.is_requested() => {
             return Ok(Exit::Done);

@@ -11,6 +11,9 @@ pub(super) fn document(text: &str, origin: &Origin, warnings: &mut Vec<Fault>) -
     let mut variables = Map::new();
     let mut lines = text.lines().zip(1..);
     while let Some((line, number)) = lines.next() {
+        if line.contains('\r') {
+            return Err(origin.at(number).fault("a line ends with CR alone; convert the file to LF or CRLF"));
+        }
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -44,7 +47,7 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
 /// Parses the text after `=`. A quoted value may continue on the `next` lines.
 fn value<'a>(text: &'a str, mut next: impl Iterator<Item = &'a str>) -> Result<String, &'static str> {
     let mut rest = text.trim_start().chars();
-    let Some(quote @ ('"' | '\'')) = rest.next() else {
+    let Some(quote @ ('"' | '\'' | '`')) = rest.next() else {
         let comment = [" #", "\t#"].iter().filter_map(|start| text.find(start)).min();
         return Ok(text[..comment.unwrap_or(text.len())].trim().to_owned());
     };
@@ -88,6 +91,7 @@ mod tests {
             ("A='open\nB=1", None),
             ("A='a'b", None),
             ("A", None),
+            ("A=1\rB=2", None),
             ("$text=1", None),
             ("# empty", None),
         ] {

@@ -2,6 +2,7 @@
 //
 // Where the new node's version differs, its update is held back until it includes the heads that the follower has shown.
 // Heads can vanish for good, so the wait is limited. A node that was restored keeps its key, and is followed at once.
+// So is one whose fleet was started anew.
 
 import { Refused, StarlingError } from "./errors.js";
 import type { Update, Version } from "./local-copy.js";
@@ -55,8 +56,10 @@ export class Failover {
     const earlier: Updates = new Map(coversAll && !isSwitch ? this.#held : []);
     for (const name of isSwitch ? this.#deletions.keys() : []) earlier.set(name, {});
     const review: Review = { node, released: new Map(), held: new Map(), coversAll };
+    const unrelated = isSwitch ? await this.#unrelatedSpaces() : undefined;
     for (const [name, update] of new Map([...earlier, ...updates])) {
-      const shown = (isSwitch || this.#held.has(name)) && (this.#documents.get(name) ?? this.#deletions.get(name));
+      const known = this.#documents.get(name) ?? this.#deletions.get(name);
+      const shown = known && (unrelated ? !unrelated.has(known.spacePath) : this.#held.has(name)) && known;
       const version = shown ? await this.#versionIncluding(shown, update) : update.version;
       if (!shown || version) {
         review.released.set(name, update.value ? update : { version });
@@ -84,6 +87,19 @@ export class Failover {
       if (this.#deletions.size <= DELETIONS_MAX) break;
       this.#deletions.delete(oldest);
     }
+  }
+
+  /** The spaces in which the previous node is no member, so that its changes will never arrive. */
+  async #unrelatedSpaces(): Promise<Set<string>> {
+    const paths = new Set([...this.#documents.values(), ...this.#deletions.values()].map(({ spacePath }) => spacePath));
+    for (const path of paths) {
+      const isRelated = await this.#transport.attempt<{ items: { key: string }[] }>({ method: "GET", path: `${path}/members` }).then(
+        ({ body }) => !this.#node || body.items.some(({ key }) => key === this.#node),
+        (error: unknown) => !(error instanceof Refused && error.code === "unknown-space"),
+      );
+      if (isRelated) paths.delete(path);
+    }
+    return paths;
   }
 
   /** Returns the update's version if merging `shown` leaves its value as it is. Any node can answer that. */

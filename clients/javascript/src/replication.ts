@@ -27,7 +27,7 @@ interface LastSync {
 }
 
 export async function readFreshness(transport: Transport, path: string): Promise<Freshness> {
-  const { body } = await transport.call<{ items: Member[] }>({ method: "GET", path: `${path}/members` });
+  const { body } = await transport.call<{ items: Member[] }>({ method: "GET", path: `${path}/members`, query: { gone: "false" } });
   const others = body.items.filter(({ state }) => state !== "self");
   const last = await lastSync(transport, path);
   const ages = [last, ...others.filter((member) => member.in_sync)].flatMap((match) => match?.age_ms ?? []);

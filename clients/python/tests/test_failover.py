@@ -13,7 +13,7 @@ from starling_client import Space
 class Failover(NodeTest):
     def setUp(self) -> None:
         super().setUp()
-        for name in ["changed", "deleted", "unmatched", "other"]:
+        for name in ["changed", "deleted", "unmatched", "other", "deleted-there"]:
             self.space.put(name, {"n": 0})
         self.backup = self.start("two")
         self.backup.run("join", "--wait", self.node.run("invite"))
@@ -28,6 +28,7 @@ class Failover(NodeTest):
         self.remote.delete("deleted")
         self.follower.catch_up()
         self.backup.run("put", "other", '{"n": 2}')
+        self.backup.run("rm", "deleted-there")
         self.proxy.node = self.backup
         self.node.stop()
         until("other documents flow", lambda: self.follower.get("other") == {"n": 2}, TIMEOUT)

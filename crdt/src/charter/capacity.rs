@@ -104,6 +104,14 @@ impl Charter {
         }
     }
 
+    /// Returns true for a valid join of `member` that only the limits keep out.
+    pub(crate) fn has_no_room_for_join(&self, member: AuthorKey, statement: &VerifiedStatement) -> bool {
+        statement.is_join_of(member)
+            && self.check_capacity(statement).is_err()
+            && !self.graph.is_known(statement.id())
+            && self.check(statement).is_ok()
+    }
+
     /// Checks that the charter has capacity for a statement.
     pub(super) fn check_capacity(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
         let is_in = |past: &MissingAncestors| past.0.contains(&statement.id());

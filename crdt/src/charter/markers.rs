@@ -7,8 +7,10 @@
 //! - A *dismissal* lists the IDs of incidents that an operator has reviewed.
 //! - A *write-off* dismisses the absence of one member.
 //! - One before a revocation says that it is meant for all of its issuer's spaces.
+//! - One makes a bootstrap secret [ephemeral](super::ephemeral).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::StatementKind;
 use super::{Accepted, Charter, Drafts};
@@ -19,6 +21,7 @@ use crate::limits::TIPS_MAX;
 use crate::time::WallTime;
 
 const WRITE_OFF: &str = "starling/write-off";
+const EPHEMERAL: &str = "starling/ephemeral";
 const ALL_SPACES: &str = "starling/all-spaces";
 
 fn marker_id(domain: &'static str, member: AuthorKey) -> [u8; 16] {
@@ -41,6 +44,12 @@ pub(crate) struct WriteOff {
 pub(crate) struct WriteOffs(BTreeMap<[u8; 16], WriteOff>);
 
 impl WriteOffs {
+    /// The time in the marker of an ephemeral secret, which takes the place of the counter.
+    pub(super) fn gone_after(&self, secret: AuthorKey) -> Option<Duration> {
+        let marker = if self.0.is_empty() { None } else { self.0.get(&marker_id(EPHEMERAL, secret)) }?;
+        Some(Duration::from_secs(marker.counter.min(u32::MAX.into())))
+    }
+
     pub(crate) fn of(&self, member: AuthorKey) -> Option<&WriteOff> {
         if self.0.is_empty() { None } else { self.0.get(&marker_id(WRITE_OFF, member)) }
     }
@@ -58,6 +67,13 @@ impl Accepted {
     pub(crate) fn write_off(member: AuthorKey, counter: u64, is_forced: bool) -> Self {
         let hash = (u128::from(is_forced) << 64 | u128::from(counter)).to_be_bytes();
         Self { hash, ..Self::marker(marker_id(WRITE_OFF, member)) }
+    }
+
+    pub(super) fn ephemeral(secret: AuthorKey, gone_after: Duration) -> Self {
+        Self {
+            hash: u128::from(gone_after.as_secs()).to_be_bytes(),
+            ..Self::marker(marker_id(EPHEMERAL, secret))
+        }
     }
 
     pub(crate) fn all_spaces(member: AuthorKey) -> Self {
@@ -91,6 +107,13 @@ impl Charter {
         let counts =
             |at: usize| self.authority.is_by_admin(at) || own_keys.contains(&self.graph.statement(at).issuer);
         self.markers().filter(|(at, _)| counts(*at)).map(|(_, entry)| entry.item.0).collect()
+    }
+
+    /// The statements that mark secrets as ephemeral.
+    pub(super) fn ephemeral_markers(&self) -> BTreeSet<usize> {
+        let secrets =
+            BTreeSet::from_iter(self.offline_keys.iter().map(|(key, _)| marker_id(EPHEMERAL, *key)));
+        self.markers().filter(|(_, entry)| secrets.contains(&entry.item.0)).map(|(at, _)| at).collect()
     }
 
     /// The standing markers, each with the position of its statement.
@@ -158,6 +181,11 @@ mod tests {
             (Accepted::write_off(member, 0x0102, false), write_off, 0x0102_u128),
             (Accepted::write_off(member, 0x0102, true), write_off, 0x0001_0000_0000_0000_0102),
             (Accepted::all_spaces(member), all_spaces, 0),
+            (
+                Accepted::ephemeral(member, Duration::from_secs(3_600)),
+                0x32e1_ea36_37a4_61d9_b6ae_7e2a_c7c3_9631,
+                3_600,
+            ),
         ] {
             // A CBOR array of the item, the sequence number 0 and the hash.
             let bytes = [&[0x83, 0x50][..], &item.to_be_bytes(), &[0x00, 0x50], &hash.to_be_bytes()].concat();

@@ -13,7 +13,7 @@ use crate::id::{AuthorKey, StatementId};
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
 pub const OFFLINE_KEY_NAME: &str = "(offline key)";
 
-/// Maximum number of statements that precede a join in an introduction. Each secret takes two, or three if it has a prefix.
+/// Maximum number of statements that precede a join in an introduction. Each secret takes two to four.
 const INTRODUCTION_STATEMENTS_MAX: usize = 16;
 
 pub(super) fn marked_by(statement: &VerifiedStatement) -> Option<AuthorKey> {
@@ -44,7 +44,7 @@ impl Charter {
     }
 
     /// Returns true if the key of any invite is itself a member.
-    pub(super) fn has_bootstrap_secret(&self) -> bool {
+    pub(crate) fn has_bootstrap_secret(&self) -> bool {
         self.invites().any(|state| self.is_member(state.invite().invite_key))
     }
 
@@ -58,10 +58,11 @@ impl Charter {
         };
         let Some(join) = (0..self.len()).rev().find(is_own_join) else { return Vec::new() };
         let past = self.graph.closure_bits(self.graph.parents(join));
+        let markers = self.ephemeral_markers();
         let issues_secret = |at: &usize| {
             let statement = self.graph.statement(*at);
             let is_secrets_invite = matches!(statement.kind(), StatementKind::Invite(invite) if self.is_offline_key(invite.invite_key));
-            past.contains(*at) && (is_secrets_invite || has_offline_name(statement))
+            past.contains(*at) && (is_secrets_invite || markers.contains(at) || has_offline_name(statement))
         };
         let secrets = Vec::from_iter((0..join).rev().filter(issues_secret).take(INTRODUCTION_STATEMENTS_MAX));
         secrets.into_iter().rev().chain([join]).map(|at| self.graph.statement(at).id()).collect()

@@ -8,6 +8,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::attempts::Attempts;
 use super::retry::Retry;
+use super::wanted::Worth;
 use super::{PRUNE_RETURN_MAX, SPARED_TIME};
 use crate::address::{Address, decode_addresses};
 use crate::id::AuthorKey;
@@ -17,6 +18,8 @@ use crate::time::{Moment, Now, WallTime};
 /// Time for which an address keeps the rank of its source without being seen again. It is twice the longest heartbeat
 /// interval; heartbeats list all of a member's addresses.
 const ADDRESS_TRUSTED: Duration = Duration::from_secs(2 * 60 * 60);
+/// Places among the addresses of a peer that mDNS can always take. After a move, it has the only ones that work.
+const LOCAL_PLACES: usize = 4;
 
 /// The source of an address, from least to most trusted.
 ///
@@ -129,9 +132,17 @@ impl KnownPeer {
                 .addresses
                 .iter()
                 .map(|(address, (stored_source, last_seen))| (rank(*stored_source, *last_seen), address));
-            let worst = ranked.min().map(|((stored_source, _), address)| (stored_source, address.clone()));
+            let is_local = |source| source == AddressSource::LocalNetwork;
+            let has_place = is_local(source)
+                && ranked.clone().filter(|((other, _), _)| is_local(*other)).count() < LOCAL_PLACES;
+            let worst = ranked
+                .filter(|((other, _), _)| !(has_place && is_local(*other)))
+                .min()
+                .map(|((stored_source, _), address)| (stored_source, address.clone()));
             match worst {
-                Some((stored_source, worst)) if stored_source <= source => self.addresses.remove(&worst),
+                Some((stored_source, worst)) if has_place || stored_source <= source => {
+                    self.addresses.remove(&worst)
+                }
                 _ => return false,
             };
         }
@@ -171,6 +182,10 @@ impl KnownPeers {
         if let Some(known) = self.peers.get_mut(&peer) {
             if has_left || known.attempts.pause().is_none() {
                 addresses.retain(|address| known.has_answered(address));
+            }
+            // Only a few addresses are dialled at once, and those of earlier networks may take long to fail.
+            if let Some(rest) = addresses.get_mut(LOCAL_PLACES..) {
+                rest.sort_by_key(|address| known.addresses[address].0 != AddressSource::LocalNetwork);
             }
             known.attempts.on_dial(now);
         }
@@ -269,12 +284,17 @@ impl KnownPeers {
         addresses.into_iter().map(|(address, _)| address.clone()).collect()
     }
 
+    /// Orders peers by their last sign of life.
+    pub(super) fn recency(&self, peer: AuthorKey) -> Option<(Moment, Option<WallTime>)> {
+        self.peers.get(&peer).map(|known| (known.updated_at, known.last_contact))
+    }
+
     pub(super) fn last_contact(&self, peer: AuthorKey) -> Option<WallTime> {
         self.peers.get(&peer).and_then(|known| known.last_contact)
     }
 
     /// Records addresses, and returns true if the peer may now be worth dialling. At capacity, evicts the stalest peer
-    /// that `keep` does not protect.
+    /// of the least `worth`.
     pub(super) fn learn(
         &mut self,
         now: Moment,
@@ -282,9 +302,9 @@ impl KnownPeers {
         peer: AuthorKey,
         addresses: &[Address],
         source: AddressSource,
-        keep: impl Fn(&AuthorKey) -> bool,
+        worth: impl Fn(&AuthorKey) -> Worth,
     ) -> bool {
-        if !self.ensure_capacity(peer, keep) {
+        if !self.ensure_capacity(peer, worth) {
             return false;
         }
         let known = self.peers.entry(peer).or_default();
@@ -320,8 +340,13 @@ impl KnownPeers {
     }
 
     /// Records a connection. Returns the number of preceding failed dials.
-    pub(super) fn on_contact(&mut self, now: Now, peer: AuthorKey, keep: impl Fn(&AuthorKey) -> bool) -> u32 {
-        if !self.ensure_capacity(peer, keep) {
+    pub(super) fn on_contact(
+        &mut self,
+        now: Now,
+        peer: AuthorKey,
+        worth: impl Fn(&AuthorKey) -> Worth,
+    ) -> u32 {
+        if !self.ensure_capacity(peer, worth) {
             return 0;
         }
         let known = self.peers.entry(peer).or_default();
@@ -407,14 +432,15 @@ impl KnownPeers {
         self.peers.contains_key(&peer)
     }
 
-    /// Returns true if `peer` fits in the table, evicting the stalest unprotected peer if necessary.
-    fn ensure_capacity(&mut self, peer: AuthorKey, keep: impl Fn(&AuthorKey) -> bool) -> bool {
+    /// Returns true if `peer` fits in the table, evicting one that is unwanted or worth less if necessary.
+    fn ensure_capacity(&mut self, peer: AuthorKey, worth: impl Fn(&AuthorKey) -> Worth) -> bool {
         if self.peers.len() < PEERS_KNOWN_MAX || self.peers.contains_key(&peer) {
             return true;
         }
-        let evictable = self.peers.iter().filter(|(peer, _)| !keep(peer));
-        let stalest = evictable.min_by_key(|(_, known)| (known.last_contact, known.updated_at));
-        match stalest.map(|(peer, _)| *peer) {
+        let stalest =
+            self.peers.iter().min_by_key(|(peer, known)| (worth(peer), known.last_contact, known.updated_at));
+        let is_evictable = |other: &AuthorKey| worth(other) == Worth::Unwanted || worth(other) < worth(&peer);
+        match stalest.map(|(peer, _)| *peer).filter(is_evictable) {
             Some(stalest) => {
                 self.peers.remove(&stalest);
                 self.mark_dirty(stalest);

@@ -57,7 +57,11 @@ pub(super) fn tick(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng
         let next_dial = dial(policy, now, rng, &mut actions);
         next_dial.into_iter().chain(redial(policy, now, rng, &mut actions)).min()
     };
-    policy.wakeup = next_wakeup(policy, next_dial);
+    let occasional = [
+        super::gone::dial(policy, now, rng, &mut actions),
+        super::strangers::tick(policy, now, &mut actions),
+    ];
+    policy.wakeup = next_wakeup(policy, occasional.into_iter().flatten().chain(next_dial).min());
     actions
 }
 
@@ -154,11 +158,7 @@ pub(super) fn candidates_among(
     needed: Need,
     wanted: impl Iterator<Item = AuthorKey>,
 ) -> Vec<Candidate> {
-    let is_dialable = |peer: AuthorKey| {
-        !policy.connected.contains_key(&peer)
-            && !policy.is_blocked(now, peer)
-            && !policy.dialling.contains_key(&DialTarget::Peer(peer))
-    };
+    let is_dialable = |peer| is_dialable(policy, now, peer);
     // Peers that are already being dialled at a seed's address.
     let mut in_flight = BTreeSet::new();
     let mut found = Vec::new();
@@ -186,9 +186,30 @@ pub(super) fn candidates_among(
     if needed == Need::Connections && may_lack_a_hub(policy) {
         // Also dial the non-members that were reached before. One may be a revoked hub whose address now leads to its
         // replacement, or the replacement itself, whose admission has not reached this node yet.
-        policy.known.reached().filter(|peer| !policy.wanted.contains(*peer)).for_each(&mut add);
+        policy
+            .known
+            .reached()
+            .filter(|peer| !policy.wanted.contains(*peer) && !policy.gone.may_run.contains_key(peer))
+            .for_each(&mut add);
     }
     found
+}
+
+pub(super) fn is_dialable(policy: &ConnectPolicy, now: Moment, peer: AuthorKey) -> bool {
+    !policy.connected.contains_key(&peer)
+        && !policy.is_blocked(now, peer)
+        && !policy.dialling.contains_key(&DialTarget::Peer(peer))
+}
+
+/// Dials a peer that is not wanted, whatever its backoff. The caller limits the rate.
+pub(super) fn dial_once(policy: &mut ConnectPolicy, now: Moment, peer: AuthorKey) -> Option<ConnectAction> {
+    let taken = taken_addresses(policy, now);
+    let mut addresses = policy.known.addresses(peer);
+    addresses.retain(|address| !taken.contains(address));
+    addresses.first()?;
+    let target = DialTarget::Peer(peer);
+    policy.dialling.insert(target.clone(), now + DIAL_TIMEOUT);
+    Some(ConnectAction::Dial { target, peer: Some(peer), addresses })
 }
 
 /// Returns true if this node may have lost its *hub*, the well connected member through which it reaches the others:

@@ -1,6 +1,7 @@
 //! Tests of the connection policy: single decisions, and whole networks in virtual time.
 
 mod backoff;
+mod churn;
 mod leaves;
 mod network;
 mod pruning;

@@ -15,7 +15,25 @@ pub(super) struct WantedPeers {
     left: BTreeSet<AuthorKey>,
 }
 
+/// The value of a peer's place in a full address book.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Worth {
+    Unwanted,
+    ConnectedStranger,
+    Absent,
+    Running,
+}
+
 impl WantedPeers {
+    pub(super) fn worth(&self, peer: AuthorKey, is_connected: bool) -> Worth {
+        match (self.contains(peer), is_connected) {
+            (false, false) => Worth::Unwanted,
+            (false, true) => Worth::ConnectedStranger,
+            (true, false) if !self.is_present(peer) || self.has_left(peer) => Worth::Absent,
+            (true, _) => Worth::Running,
+        }
+    }
+
     /// Adds or updates a member. Returns true if a dial may be needed: the member is new or has just become away.
     pub(super) fn insert(&mut self, peer: AuthorKey, away: bool) -> bool {
         let was_away = self.peers.insert(peer, away);

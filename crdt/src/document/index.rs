@@ -335,10 +335,15 @@ impl Index {
             + self.base().map_or(0, |base| base.retired.len()) * RETIRED_BYTES
     }
 
-    /// Returns true if `heads` is not empty and each head is a known deletion.
+    /// Returns true if `heads` is not empty and each head is a known deletion, or precedes one of them.
     pub(super) fn all_deletions(&self, heads: &[ChangeHash]) -> bool {
-        let deletion = |hash| self.by_hash.get(hash).is_some_and(|node| self.nodes[*node as usize].deletion);
-        !heads.is_empty() && heads.iter().all(deletion)
+        let nodes = heads.iter().map(|hash| self.node_of(hash));
+        let deletions = Vec::from_iter(nodes.clone().flatten().filter(|node| self.is_deletion(*node)));
+        if deletions.is_empty() || deletions.len() == heads.len() {
+            return !deletions.is_empty();
+        }
+        let deleted = self.clock(deletions);
+        nodes.into_iter().all(|node| node.is_some_and(|node| self.covers(&deleted, node)))
     }
 
     /// The largest operation counter of a change.

@@ -67,6 +67,7 @@ impl Presence {
                 sighting.since = Seen::from_wall(now, record.since);
             }
         }
+        self.update_gone(now.monotonic, author);
     }
 
     /// Takes the member records to store, as selected by `everybody`. `None` means that a former member's record should
@@ -134,7 +135,7 @@ fn wall_of(now: Now, age: std::time::Duration) -> WallTime {
 
 impl Seen {
     /// Converts a stored wall-clock time. A time in the future counts as now.
-    fn from_wall(now: Now, wall: WallTime) -> Self {
+    pub(super) fn from_wall(now: Now, wall: WallTime) -> Self {
         let before = u64::try_from(now.wall.0.saturating_sub(wall.0)).unwrap_or(0);
         Self { at: now.monotonic, before: std::time::Duration::from_millis(before) }
     }

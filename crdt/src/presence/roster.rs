@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Decoder, Encode};
 
-use super::view::{ENTRIES_MAX, liveness};
+use super::view::ENTRIES_MAX;
 use super::{Beacon, Hearsay, Liveness, Presence, Reason, ShortKey, State, StateChange, View};
 use crate::bounded::decode_list;
 use crate::codec::Signable;
@@ -43,9 +43,14 @@ impl Presence {
         own.chain(self.members().filter_map(|(key, sighting)| Some((key, sighting.summary?))))
     }
 
-    /// The digest of the roster without the leaf `except`.
+    /// The digest of the roster without the leaf `except`. It omits ephemeral members, because a leaf does not know
+    /// which are gone.
     pub(crate) fn roster_digest(&self, except: AuthorKey) -> u64 {
-        self.summaries().filter(|(key, _)| *key != except).map(|(_, summary)| u64::from(summary)).sum()
+        let is_ephemeral = |key| self.member(key).map_or(self.is_ephemeral, |seen| seen.gone_after.is_some());
+        self.summaries()
+            .filter(|(key, _)| *key != except && !is_ephemeral(*key))
+            .map(|(_, summary)| u64::from(summary))
+            .sum()
     }
 
     pub(crate) fn roster(&self) -> Roster {
@@ -71,7 +76,7 @@ impl Presence {
 
     /// A request for heartbeats is a membership view that lists only their authors, and asks for no view in reply.
     fn request(&self, is_wanted: impl Fn(ShortKey, &super::Sighting) -> bool) -> Option<View> {
-        let all = self.members().map(|(key, sighting)| (ShortKey::from(key), sighting));
+        let all = self.all_members().map(|(key, sighting)| (ShortKey::from(key), sighting));
         let wanted = all.filter(|(key, sighting)| is_wanted(*key, sighting));
         let entries = wanted.map(|(key, sighting)| (key, sighting.counter(), Liveness::Unknown));
         let entries = Vec::from_iter(entries.take(ENTRIES_MAX));
@@ -84,10 +89,8 @@ impl Presence {
             request.entries.iter().map(|(key, counter, _)| (*key, *counter)).collect();
         let own = self.last_sent.clone().zip(self.schedule.last);
         let own = own.map(|(beacon, sent)| Hearsay { beacon, age: now.since(sent), liveness: Liveness::Up });
-        let others = self.members.values().filter_map(|sighting| {
-            let (beacon, heard) = sighting.beacon.clone().zip(sighting.heard)?;
-            Some(Hearsay { beacon, age: heard.age(now), liveness: liveness(sighting) })
-        });
+        let asked_for = self.all_members().filter(|(key, _)| theirs.contains_key(&(*key).into()));
+        let others = asked_for.filter_map(|(_, sighting)| sighting.hearsay(now));
         let is_newer = |hearsay: &Hearsay| {
             theirs.get(&hearsay.beacon.author.into()).is_some_and(|theirs| hearsay.beacon.counter > *theirs)
         };
@@ -104,7 +107,9 @@ impl Presence {
     pub(crate) fn adopt_liveness(&mut self, now: Moment, hub: AuthorKey, view: &View) -> Vec<StateChange> {
         let theirs: BTreeMap<_, _> =
             view.entries.iter().map(|(key, _, liveness)| (*key, *liveness)).collect();
-        let remote = self.members().filter(|(key, _)| !self.is_connected(*key));
+        let remote = self
+            .all_members()
+            .filter(|(key, _)| theirs.contains_key(&(*key).into()) && !self.is_connected(*key));
         let remote = Vec::from_iter(remote.map(|(key, sighting)| (key, sighting.state)));
         let adopt = |(key, state): (AuthorKey, State)| match (theirs.get(&key.into())?, state) {
             (Liveness::Up, _) => self.set_state(key, now, State::Alive, Reason::Heard),

@@ -183,6 +183,8 @@ pub struct Sighting {
     pub(super) former_neighbour: bool,
     /// Number of loss reports since the member's last heartbeat or connection.
     pub(super) loss_reports: u8,
+    /// For an ephemeral member, the absence after which it is gone.
+    pub(super) gone_after: Option<Duration>,
 }
 
 impl Sighting {
@@ -208,6 +210,7 @@ impl Sighting {
             second_hand: false,
             former_neighbour: false,
             loss_reports: 0,
+            gone_after: None,
             recoveries: Recoveries::default(),
             heartbeats: Bucket::full(now, HEARTBEAT_RATE),
         }

@@ -32,6 +32,15 @@ impl From<AuthorKey> for ShortKey {
     }
 }
 
+impl ShortKey {
+    /// The keys that start with these bytes.
+    fn range(self) -> std::ops::RangeInclusive<AuthorKey> {
+        let filled =
+            |fill| AuthorKey(std::array::from_fn(|at| self.0.to_be_bytes().get(at).copied().unwrap_or(fill)));
+        filled(0)..=filled(u8::MAX)
+    }
+}
+
 /// A member's liveness according to one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(index_only)]
@@ -98,6 +107,12 @@ pub(super) fn liveness(sighting: &Sighting) -> Liveness {
     }
 }
 
+impl Sighting {
+    pub(super) fn hearsay(&self, now: Moment) -> Option<Hearsay> {
+        Some(Hearsay { beacon: self.beacon.clone()?, age: self.heard?.age(now), liveness: liveness(self) })
+    }
+}
+
 impl Presence {
     pub(crate) fn view(&self) -> View {
         let others =
@@ -114,21 +129,38 @@ impl Presence {
             self.schedule.repeat(now);
         }
         let (mut merged, mut differs) = (Merged::default(), false);
-        for author in self.members.keys().copied().collect::<Vec<_>>() {
+        let mut returned = Vec::new();
+        for author in Vec::from_iter(
+            theirs.keys().flat_map(|key| self.members.range(key.range())).map(|(author, _)| *author),
+        ) {
             let Some((&(counter, reported), sighting)) = theirs.get(&author.into()).zip(self.member(author))
             else {
                 continue;
             };
             if counter > sighting.counter() {
                 differs = true;
+                // An older neighbour passes a heartbeat on only if the reply lists its author.
+                if reported == Liveness::Up && self.is_gone(author) {
+                    returned.push((author.into(), sighting.counter(), Liveness::Unknown));
+                }
             } else if counter == sighting.counter() {
                 differs |= reported != liveness(sighting);
                 merged.changes.extend(self.merge_liveness(now, from, author, reported));
-            } else if let Some((beacon, heard)) = sighting.beacon.clone().zip(sighting.heard) {
-                merged.newer.push(Hearsay { beacon, age: heard.age(now), liveness: liveness(sighting) });
+            } else {
+                merged.newer.extend(sighting.hearsay(now));
             }
         }
-        merged.reply = (differs && !view.is_reply).then(|| self.view().into_reply());
+        // A whole view omits the members that its sender takes for gone, perhaps only because it never heard of them.
+        if theirs.get(&from.into()).is_some_and(|(counter, _)| *counter < u64::MAX) {
+            let omitted = self
+                .members()
+                .filter(|(key, seen)| seen.gone_after.is_some() && !theirs.contains_key(&(*key).into()));
+            merged.newer.extend(omitted.filter_map(|(_, seen)| seen.hearsay(now)));
+        }
+        merged.reply = (differs && !view.is_reply).then(|| View {
+            entries: self.view().entries.into_iter().chain(returned).take(ENTRIES_MAX).collect(),
+            is_reply: true,
+        });
         merged
     }
 
@@ -147,19 +179,21 @@ impl Presence {
         }
         sighting.store_heartbeat(beacon, Seen { at: now, before: age });
         sighting.second_hand = true;
-        let is_gone = matches!(sighting.state, State::Away | State::Left);
+        let is_absent = matches!(sighting.state, State::Away | State::Left);
         let is_away = sighting.state == State::Away && sighting.reason != Reason::NeverHeard;
         self.dirty.insert(author);
-        match liveness {
+        let change = match liveness {
             // A direct connection is better evidence than a relayed heartbeat.
-            _ if self.is_connected(author) && !is_gone => None,
+            _ if self.is_connected(author) && !is_absent => None,
             _ if leaving => self.set_state(author, now, State::Left, Reason::Farewell),
             Liveness::Up => self.mark_alive(now, author),
             _ if is_away => None,
             // The member had left or was never heard from. It has run since, but the neighbour does not see it up.
-            _ if is_gone => self.set_state(author, now, State::Away, Reason::ReportedLost(from)),
+            _ if is_absent => self.set_state(author, now, State::Away, Reason::ReportedLost(from)),
             reported => self.merge_liveness(now, from, author, reported),
-        }
+        };
+        self.date_absence(now, author);
+        change
     }
 
     /// Merges the liveness reported by a neighbour that has the same heartbeat as this node.

@@ -86,6 +86,10 @@ pub enum Command {
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Join(Box<Ticket>, AwaitedSync),
+    /// Announces that this node is stopping, and waits up to this long for a member that stays to confirm the space.
+    /// The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    Drain(Duration),
 }
 
 /// A request to wait for confirmation.

@@ -152,7 +152,7 @@ impl Core {
                 (space.join_refused, space.freshness) =
                     (old.join_refused, old.freshness.reloaded(meta.commit));
                 space.all_spaces = old.all_spaces;
-                space.members_changed(now.monotonic);
+                space.members_changed(now);
             }
             // The space may have survived a failed attempt to leave it, or have regained a member.
             for (peer, _) in self.anti_entropy.peers().iter().filter(|(_, peer)| peer.has_sent) {

@@ -211,6 +211,11 @@ impl Core {
                 self.start_wait(step, ticket, space, request);
                 return Ok(None);
             }
+            Command::Drain(timeout) => {
+                self.waits.start_draining(self.now, ticket, self.spaces.require(space)?, timeout)?;
+                self.membership().begin_drain(step, space);
+                return Ok(None);
+            }
             Command::Submit(statements) => {
                 self.space(space)?.check_erasures(self.identity.key(), &statements)?;
                 self.submit(step, space, statements)?;
@@ -266,7 +271,7 @@ impl Core {
                 .actions
                 .push(Action::Charter(ticket, self.reporter().select(self.now, space, selection)?)),
             Command::Retention => {
-                let status = self.space(space)?.retention_status(self.now, self.identity.key());
+                let status = self.space(space)?.retention_status(self.now);
                 step.actions.push(Action::Retention(space, Box::new(status)));
             }
             Command::PutEntry(put) => {
@@ -301,6 +306,9 @@ impl Core {
         self.server.on_peer_up(now, peer);
         self.peers.on_route(now, &mut self.rng, peer, &address, inbound);
         self.anti_entropy.connect(now, peer, address, inbound);
+        if self.peers.policy().is_trying(peer) {
+            self.sessions().mark_stranger(peer);
+        }
         self.set_memberships(peer, self.spaces.of_member(peer).count());
     }
 

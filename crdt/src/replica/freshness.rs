@@ -36,6 +36,7 @@ use crate::address::Address;
 use crate::charter::{Charter, InviteState};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
+use crate::presence::Presence;
 use crate::time::{Moment, Now};
 
 pub(crate) use self::claim::{Claim, Claimed};
@@ -147,16 +148,11 @@ impl Freshness {
     }
 
     /// The members that this node has not synced with, or that wait for other seeds than its own, unless the copy is current.
-    pub(crate) fn awaited_members(
-        &self,
-        charter: &Charter,
-        own: AuthorKey,
-    ) -> impl Iterator<Item = AuthorKey> {
+    pub(crate) fn awaited_members(&self, presence: &Presence) -> impl Iterator<Item = AuthorKey> {
         let is_final =
             |theirs: Claimed| theirs.awaited_seeds.is_none_or(|digest| digest == self.seeds.digest);
-        let members = charter.nodes().take_while(|_| !self.is_current()).map(|member| member.key);
-        members
-            .filter(move |key| *key != own && !self.answers.get(key).copied().flatten().is_some_and(is_final))
+        let members = presence.members().take_while(|_| !self.is_current()).map(|(key, _)| key);
+        members.filter(move |key| !self.answers.get(key).copied().flatten().is_some_and(is_final))
     }
 
     pub(crate) fn claim(&self) -> Claimed {
@@ -218,7 +214,7 @@ impl Freshness {
     }
 
     /// Applies the events that follow from the seeds and the answers so far.
-    fn review(&mut self, charter: &Charter, own: AuthorKey, seeds: Seeds) {
+    fn review(&mut self, charter: &Charter, presence: &Presence, own: AuthorKey, seeds: Seeds) {
         self.seeds = Seeds { has_own: self.seeds.has_own || seeds.has_own, ..seeds };
         if self.withholds() {
             return;
@@ -230,7 +226,7 @@ impl Freshness {
         let claims = || self.answers.values().flatten().map(|theirs| theirs.claim);
         if claims().next().is_some()
             && self.missing_seeds().next().is_none()
-            && self.awaited_members(charter, own).next().is_none()
+            && self.awaited_members(presence).next().is_none()
         {
             self.apply(Event::ComparedAll {
                 has_met_restored: claims().any(|claim| claim == Claim::Restored),
@@ -275,6 +271,8 @@ impl Space {
             self.review_kept_out(step, peer, answer.began, &ahead);
         }
         let Some(theirs) = answer.theirs else { return };
+        // A member has accepted this node after all.
+        self.join_refused.take_if(|_| self.ticket.is_none());
         self.retention.on_session(step, self.index, peer);
         let freshness = &mut self.freshness;
         freshness.apply(Event::Heard(theirs.claim));
@@ -314,7 +312,7 @@ impl Space {
     }
 
     fn situation(&self, now: Now, own: AuthorKey, peers: &Connected, seeds: &Seeds) -> Situation {
-        let Self { freshness, charter, .. } = self;
+        let Self { freshness, charter, presence, .. } = self;
         let connected = peers.iter().filter(|(key, _)| self.accepts_answer_of(**key));
         let has_seeds = freshness.missing_seeds().next().is_none();
         Situation {
@@ -322,11 +320,11 @@ impl Space {
             age: freshness.copy.confirmed.map(|(_, time)| Duration::from_millis(now.wall.0.abs_diff(time.0))),
             has_kept_out: !self.kept_out.is_empty(),
             is_sole: is_closed(charter, own)
-                || (!seeds.has_other && charter.nodes().all(|member| member.key == own)),
-            uncompared: freshness.awaited_members(charter, own).filter(|_| has_seeds).collect(),
-            is_everyone_connected: charter
-                .nodes()
-                .all(|member| member.key == own || peers.contains_key(&member.key)),
+                || (!seeds.has_other
+                    && presence.member_count() == 0
+                    && (!presence.has_gone_members() || freshness.is_current())),
+            uncompared: freshness.awaited_members(presence).filter(|_| has_seeds).collect(),
+            is_everyone_connected: presence.members().all(|(key, _)| peers.contains_key(&key)),
             first_connected: connected.clone().map(|(_, peer)| peer.since).min(),
             connected: connected.map(|(key, _)| *key).collect(),
         }
@@ -360,7 +358,7 @@ pub(super) fn tick(
     let mut must_greet = Vec::new();
     spaces.each_awake(|space| {
         if !space.freshness.is_current() {
-            space.freshness.review(&space.charter, own, seeds.clone());
+            space.freshness.review(&space.charter, &space.presence, own, seeds.clone());
         }
         space.resume_readmission();
         if space.freshness.copy.is_joining {

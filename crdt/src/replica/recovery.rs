@@ -56,8 +56,8 @@ pub struct Recovery {
     pub overdue: std::collections::BTreeMap<AuthorKey, u64>,
     /// The members that are written off, and no longer hold back newer features.
     pub forced_write_offs: BTreeSet<AuthorKey>,
-    /// The members that have left for good.
-    pub gone: BTreeSet<AuthorKey>,
+    /// The members that have deleted their copy with `space leave`.
+    pub left_space: BTreeSet<AuthorKey>,
     /// How full the membership log is, in percent of the nearest of its limits.
     pub log_used_percent: usize,
 }

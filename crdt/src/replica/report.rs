@@ -58,7 +58,7 @@ impl Reporter<'_> {
             membership: space.charter.member(self.own),
             has_ticket: space.ticket.is_some(),
             join_refused: space.join_refused.clone().or_else(|| self.own_removal(space)),
-            members: space.charter.nodes().count(),
+            members: space.presence.member_count() + usize::from(space.presence.belongs()),
             documents: space.totals.documents,
             changes: space.totals.changes,
             bytes: if self.options.space_bytes_max.is_some() {
@@ -108,7 +108,7 @@ impl Reporter<'_> {
             has_other_seed: seeds.has_other,
             missing_seeds: space.freshness.missing_seeds().cloned().collect(),
             silent_members: space.freshness.guard.silent.clone(),
-            awaited_members: space.freshness.awaited_members(&space.charter, self.own).collect(),
+            awaited_members: space.freshness.awaited_members(&space.presence).collect(),
             is_alone: super::freshness::is_closed(&space.charter, self.own),
             refused: space.all_spaces.refused().clone(),
             closed_joins: space
@@ -125,7 +125,7 @@ impl Reporter<'_> {
                 .overdue_summaries(self.own)
                 .map(|(holder, summary)| (holder, summary.changes))
                 .collect(),
-            gone: space
+            left_space: space
                 .presence
                 .members()
                 .filter(|(_, seen)| seen.has_left_for_good())
@@ -142,10 +142,16 @@ impl Reporter<'_> {
         })
     }
 
-    /// Reports a space's members, sorted by key.
+    /// Reports a space's members that are not gone, sorted by key.
     pub(super) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.spaces.require(id)?;
-        Ok(space.charter.nodes().map(|member| self.member_report(now, space, member)).collect())
+        let own = space.presence.belongs().then_some(self.own);
+        let keys = BTreeSet::from_iter(space.presence.members().map(|(key, _)| key).chain(own));
+        Ok(keys
+            .into_iter()
+            .filter_map(|key| space.charter.member(key))
+            .map(|member| self.member_report(now, space, member))
+            .collect())
     }
 
     pub(super) fn former_members(
@@ -177,8 +183,9 @@ impl Reporter<'_> {
 
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let sighting = space.presence.member(member.key);
-        let followed = sighting.filter(|_| self.peers.policy().follows(member.key));
-        let is_written_off = space.presence.write_off(member.key).is_some();
+        let is_gone = space.presence.is_gone(member.key);
+        let followed = sighting.filter(|_| is_gone || self.peers.policy().follows(member.key));
+        let is_written_off = is_gone || space.presence.write_off(member.key).is_some();
         let lacking = self.connected.get(&member.key).filter(|peer| peer.lacking.contains(&space.id));
         let standing = followed.map(|sighting| match space.presence.isolated_since() {
             _ if is_written_off => (State::Left, sighting.reason, sighting.since.age(now)),

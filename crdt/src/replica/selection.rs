@@ -19,6 +19,8 @@ pub struct Selection {
     pub texts: Vec<String>,
     /// The members whose release predates removals.
     pub outdated: bool,
+    /// The ephemeral members that are gone.
+    pub gone: bool,
 }
 
 /// A charter, with reports on the selected members.
@@ -35,7 +37,12 @@ pub struct Selected {
 impl Selection {
     /// The selected keys. Some may never have been members of `space`.
     pub(super) fn keys_in(self, space: &Space, spaces: &Spaces) -> BTreeSet<AuthorKey> {
-        let Self { mut keys, texts, outdated } = self;
+        let Self { mut keys, texts, outdated, gone } = self;
+        if gone {
+            keys.extend(
+                space.presence.all_members().map(|(key, _)| key).filter(|key| space.presence.is_gone(*key)),
+            );
+        }
         keys.extend(texts.iter().flat_map(|text| space.charter.keys_starting_with(text)));
         // A report takes the name from another space if this one has no heartbeat.
         for other in spaces.values() {
@@ -43,9 +50,11 @@ impl Selection {
             if !outdated && texts.is_empty() {
                 continue;
             }
-            keys.extend(other.presence.members().filter_map(|(key, sighting)| {
+            keys.extend(other.presence.all_members().filter_map(|(key, sighting)| {
                 let facts = &sighting.beacon.as_ref()?.facts;
-                let is_old = outdated && !Feature::RELEASE_0_2.is_supported_by(facts.version.as_str());
+                let is_old = outdated
+                    && !other.presence.is_gone(key)
+                    && !Feature::RELEASE_0_2.is_supported_by(facts.version.as_str());
                 (is_old || texts.iter().any(|text| text == facts.name.as_str())).then_some(key)
             }));
             keys.extend(texts.iter().flat_map(|text| other.charter.keys_named(text)));

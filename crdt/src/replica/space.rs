@@ -20,6 +20,7 @@ use super::retention::Retention;
 use super::retention::report::Usage;
 use super::step::Step;
 use super::sync::confirm::routes::Routes;
+use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
 use crate::document::{Deletion, Rewrite};
@@ -65,6 +66,7 @@ pub(super) struct Space {
     pub(super) items: Items,
     /// The failure detector.
     pub(super) presence: Presence,
+    pub(super) ephemeral: EphemeralSecrets,
     /// The schedule for sending membership views.
     pub(super) views: ViewSchedule,
     pub(super) leaves: LeafNeighbours,
@@ -179,6 +181,7 @@ impl Space {
 
             review: Review::default(),
             forks: Forks::default(),
+            ephemeral: EphemeralSecrets::default(),
             all_spaces: AllSpaces::default(),
             freshness: Freshness::new(),
             kept_out: KeptOut::default(),
@@ -202,7 +205,7 @@ impl Space {
             unsummarised_documents: Vec::new(),
             writers: BTreeMap::new(),
         };
-        space.members_changed(now.monotonic);
+        space.members_changed(now);
         space
     }
 
@@ -265,7 +268,7 @@ impl Space {
         if space.charter.revision() > 0 || !space.forks.is_empty() {
             space.review.restart();
         }
-        space.members_changed(now.monotonic);
+        space.members_changed(now);
         space.load_sightings(store, now)?;
         Ok(space)
     }
@@ -432,25 +435,34 @@ impl Space {
     }
 
     /// Passes the charter's members to the failure detector.
-    pub(super) fn members_changed(&mut self, now: Moment) {
+    pub(super) fn members_changed(&mut self, now: Now) {
         let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
-        self.presence.set_members(now, members);
-        self.read_markers();
+        self.presence.set_members(now.monotonic, members);
+        self.read_markers(now);
+        self.apply_terms(now);
     }
 
     /// Like [`Self::members_changed`], if no other key is affected.
-    pub(super) fn member_changed(&mut self, now: Moment, key: AuthorKey) {
+    pub(super) fn member_changed(&mut self, now: Now, key: AuthorKey) {
         if self.charter.is_member(key) && !self.charter.is_offline_key(key) {
-            self.presence.add_member(now, key);
+            self.presence.add_member(now.monotonic, key);
+            self.presence.set_terms(now, key, self.ephemeral.terms(&self.charter, key));
         } else {
             self.presence.remove_member(key);
         }
     }
 
-    /// Reads the write-offs and the revocations from all spaces.
-    pub(super) fn read_markers(&mut self) {
+    /// Reads the write-offs, the ephemeral secrets and the revocations from all spaces.
+    pub(super) fn read_markers(&mut self, now: Now) {
         self.presence.set_write_offs(self.charter.write_offs());
         self.all_spaces.read(&self.charter);
+        if std::mem::replace(&mut self.ephemeral, EphemeralSecrets::of(&self.charter)) != self.ephemeral {
+            self.apply_terms(now);
+        }
+    }
+
+    fn apply_terms(&mut self, now: Now) {
+        self.presence.set_all_terms(now, |key| self.ephemeral.terms(&self.charter, key));
     }
 
     /// Returns an actor's incarnation: this process's own from memory, any other from the store.

@@ -20,12 +20,14 @@ impl Core {
         self.sweep_tick(step);
         self.rekey_tick(step);
         step.attempt(|step| self.forks_tick(step));
-        self.membership().tick(step);
+        for space in self.membership().tick(step) {
+            self.merge_tips(step, space);
+        }
         if let Some(memberships) = self.peers.update_members(step, &self.spaces, self.anti_entropy.peers()) {
             super::authority::all_spaces::update(&mut self.spaces);
             memberships.into_iter().for_each(|(peer, count)| self.set_memberships(peer, count));
         }
-        self.peers.tick(step, &mut self.rng);
+        self.peers.tick(step, &mut self.rng, &self.spaces);
         self.server.tick(step, &self.spaces, &mut self.peers);
         let changed = freshness::tick(
             step,

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use starling_crdt::charter::{Grant, Role, StatementBody};
+use starling_crdt::charter::{Grant, JoinRequest, Label, Role, StatementBody};
 use starling_crdt::exchange::{Greeting, Request, Response, encode_message, greeting_tag};
 use starling_crdt::id::{AuthorKey, SpaceId};
 use starling_crdt::replica::Command;
@@ -59,4 +59,36 @@ fn a_stranger_who_knows_the_id_of_a_bootstrapped_space_is_sent_no_statement_or_i
         sent.iter().all(|request| matches!(request, Request::Hello(_) | Request::Statements { .. })),
         "{sent:?}"
     );
+}
+
+#[test]
+fn a_host_of_another_space_that_dials_in_is_sent_no_introduction() {
+    let mut mesh = Mesh::new(2, 1);
+    let space = mesh.create_space(0);
+    let ticket = mesh.invite(0, space, Role::Writer);
+    let secret = ticket.invite_identity();
+    let mut charter = mesh.charter(0, space);
+    let grant =
+        StatementBody::Grant(Grant { member: secret.key(), role: Role::Writer, prefix: None, name: None });
+    charter.insert(charter.issue(&mesh.nodes[0].identity(), WallTime(1), grant).unwrap()).unwrap();
+    let request = JoinRequest::new(&ticket, &mesh.nodes[1].identity(), Label::new("host").unwrap());
+    let join = charter.witness(&request, secret.key(), WallTime(1)).unwrap().unwrap();
+    charter.insert(charter.issue(&secret, WallTime(1), join).unwrap()).unwrap();
+    let statements = charter.statements().cloned().collect();
+    mesh.command(1, space, Command::Bootstrap { ticket: Box::new(ticket), statements, awaited: None })
+        .unwrap();
+
+    let sent = Rc::new(RefCell::new(Vec::new()));
+    let record = Rc::clone(&sent);
+    mesh.rogue_up(
+        1,
+        AuthorKey([0xff; 32]),
+        Box::new(move |request| {
+            record.borrow_mut().push(request.ok()?);
+            Some(encode_message(&Response::Hello(Vec::new())))
+        }),
+    );
+    mesh.run(Duration::from_secs(60));
+    let sent = sent.take();
+    assert!(!sent.is_empty() && sent.iter().all(|request| matches!(request, Request::Hello(_))), "{sent:?}");
 }

@@ -17,6 +17,7 @@ mod document_json;
 mod document_past;
 mod document_patch;
 mod entries;
+mod ephemeral;
 mod fleets;
 mod fork_recovery;
 mod freshness;

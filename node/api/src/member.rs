@@ -154,7 +154,7 @@ pub struct FullMember {
     /// The number of its overdue edits by its last report, if it has any. They may exist nowhere else.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue: Option<u64>,
-    /// True if it has left for good, so that nothing waits for it.
+    /// True if it has left the space, or is an ephemeral host that is gone.
     #[serde(default, skip_serializing_if = "is_false")]
     pub gone: bool,
 }
@@ -168,6 +168,15 @@ impl From<Member> for FullMember {
             member,
         }
     }
+}
+
+/// Query of `GET /v1/spaces/{space}/members`. Nodes before 0.5.0 ignore it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct MemberQuery {
+    /// Only the members that have left for good, or only the others. Default: both.
+    pub gone: Option<bool>,
 }
 
 /// Response of `GET /v1/spaces/{space}/members`.

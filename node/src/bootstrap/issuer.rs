@@ -1,6 +1,6 @@
 //! Issues tickets and bootstrap secrets with an admin key, outside any node.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use starling_api::{
     Code, Problem,
@@ -16,6 +16,7 @@ use starling_crdt::{
     },
     id::{AuthorKey, StatementId},
     identity::Identity,
+    internal::{charter_for_secret, mark_ephemeral},
     seal::EpochKey,
     time::WallTime,
 };
@@ -177,19 +178,69 @@ impl<'a> Issuer<'a> {
 
     /// Issues a bootstrap secret for readers or writers. It contains no addresses, because they would go stale.
     pub fn bootstrap_as(&mut self, role: Role, prefix: Option<&str>) -> Result<Bootstrap, ServiceError> {
+        self.secret(role, prefix, None)
+    }
+
+    /// Like [`Self::bootstrap_as`], for short-lived hosts. Nothing waits for one that has been absent for `gone_after`.
+    pub fn bootstrap_ephemeral(
+        &mut self,
+        role: Role,
+        prefix: Option<&str>,
+        gone_after: Duration,
+    ) -> Result<Bootstrap, ServiceError> {
+        if gone_after < Duration::from_secs(1) {
+            return Err(refused(Code::BadRequest, "the time of an ephemeral secret must be at least 1s"));
+        }
+        self.secret(role, prefix, Some(gone_after))
+    }
+
+    /// Issues a secret on the part of the charter that it needs, because it must contain all that it cites.
+    fn secret(
+        &mut self,
+        role: Role,
+        prefix: Option<&str>,
+        gone_after: Option<Duration>,
+    ) -> Result<Bootstrap, ServiceError> {
+        let charter = if self.replaces.is_some() {
+            self.charter.clone()
+        } else {
+            charter_for_secret(&self.charter, self.admin.key())
+        };
+        let known = charter.len();
+        let part = Self {
+            charter,
+            gossip_key: self.gossip_key.clone(),
+            addresses: Vec::new(),
+            issued: Statements::default(),
+            ..*self
+        };
+        let secret = part.into_secret(role, prefix, gone_after)?;
+        secret
+            .charter
+            .statements()
+            .skip(known)
+            .try_for_each(|statement| self.add(statement.clone()).map(drop))?;
+        Ok(secret)
+    }
+
+    fn into_secret(
+        mut self,
+        role: Role,
+        prefix: Option<&str>,
+        gone_after: Option<Duration>,
+    ) -> Result<Bootstrap, ServiceError> {
         if role == Role::Admin {
             return Err(refused(
                 Code::BadRequest,
                 "a bootstrap secret admits readers or writers, not admins",
             ));
         }
-        let mut ticket = self.invite(&CreateInvite {
+        let ticket = self.invite(&CreateInvite {
             role,
             prefix: prefix.map(str::to_owned),
             uses: None,
             expires_in_s: None,
         })?;
-        ticket.addresses.clear();
         let (member, prefix) =
             (ticket.invite_identity().key(), prefix.map(Prefix::new).transpose().map_err(internal)?);
         // Only a grant on the whole space marks a key as offline. Every member reads all of it anyway.
@@ -198,7 +249,12 @@ impl<'a> Issuer<'a> {
             let name = Some(Label::new(OFFLINE_KEY_NAME).map_err(internal)?);
             self.issue(StatementBody::Grant(Grant { member, role: role_for_core(role), prefix, name }))?;
         }
-        Ok(Bootstrap { ticket, charter: self.charter.clone(), replaces: self.replaces })
+        let marker =
+            gone_after.map(|time| mark_ephemeral(&self.charter, self.admin.key(), self.now, member, time));
+        for draft in marker.into_iter().flatten() {
+            self.add(draft.sign(self.admin).map_err(internal)?)?;
+        }
+        Ok(Bootstrap { ticket, charter: self.charter, replaces: self.replaces })
     }
 
     /// Sets the retention policy. The request names the keepers by their full keys. They need not be members yet, and

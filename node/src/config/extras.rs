@@ -91,6 +91,8 @@ extras! {
     ignore_certificate_dates: bool = "STARLING_IGNORE_CERTIFICATE_DATES", "BOOL";
     /// Dial only these transports: tcp, quic, websocket (default: all; with the profile metered, all but quic).
     dial_transports: Transports = "STARLING_DIAL_TRANSPORTS", "LIST";
+    /// At a stop, wait this long for a member to confirm this node's writes; 0 turns it off (default of `up`: 5s).
+    drain_timeout: super::DrainTimeout = "STARLING_DRAIN_TIMEOUT", "TIME";
 }
 
 /// The text of a value for display. That of a proxy may hold a password.

@@ -4,7 +4,7 @@ use axum::http::{StatusCode, request::Parts};
 use starling_api::{
     Code, Problem,
     compare::{Compare, CompareQuery, ComparedList},
-    member::{FullMemberList, FullWaited, Wait, WaitQuery},
+    member::{FullMemberList, FullWaited, MemberQuery, Wait, WaitQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Space, SpaceLeft, SpaceList,
     },
@@ -65,8 +65,9 @@ pub(super) async fn join(service: Service, JsonBody(request): JsonBody<Join>) ->
 pub(super) async fn members(
     service: Service,
     PathParams(space): PathParams<String>,
+    QueryParams(query): QueryParams<MemberQuery>,
 ) -> JsonResult<FullMemberList> {
-    service.full_members(&space).await.map(ok)
+    service.list_members(&space, &query).await.map(ok)
 }
 
 pub(super) async fn wait(

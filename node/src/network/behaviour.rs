@@ -35,6 +35,8 @@ pub(super) struct Protocols {
     pub(super) identify: identify::Behaviour,
     pub(super) ping: Pings,
     pub(super) mdns: Toggle<mdns::tokio::Behaviour>,
+    /// One instance serves only one address family.
+    pub(super) mdns_v6: Toggle<mdns::tokio::Behaviour>,
     pub(super) directory: NonDiallingKademlia,
     pub(super) nat: Nat,
 }
@@ -58,6 +60,10 @@ impl Protocols {
         let announced = [DEFLATE_PROTOCOL].into_iter().chain(link.is_metered.then_some(METERED_PROTOCOL));
         let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
         let exchange = request_response::Config::default().with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
+        let [mdns, mdns_v6] = [false, true].map(|enable_ipv6| {
+            let family = config.mdns.then(|| mdns::Config { enable_ipv6, ..mdns::Config::default() });
+            family.and_then(|family| local_discovery(family, keypair.public().to_peer_id())).into()
+        });
         Ok(Self {
             blocked: allow_block_list::Behaviour::default(),
             places: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
@@ -73,19 +79,17 @@ impl Protocols {
             ),
             identify: identify::Behaviour::new(identify),
             ping: Pings::new(config.patience),
-            mdns: local_discovery(config.mdns, keypair.public().to_peer_id()).into(),
+            mdns,
+            mdns_v6,
             directory: directory(keypair.public().to_peer_id(), !config.listen.is_empty() && !link.is_leaf),
         })
     }
 }
 
-/// Starts mDNS if it is enabled. A failure, such as a network without multicast, is only logged, because nodes can
+/// Starts mDNS. A failure, such as a network without multicast, is only logged, because nodes can
 /// still connect by address.
-fn local_discovery(wanted: bool, local: PeerId) -> Option<mdns::tokio::Behaviour> {
-    if !wanted {
-        return None;
-    }
-    match mdns::tokio::Behaviour::new(mdns::Config::default(), local) {
+fn local_discovery(config: mdns::Config, local: PeerId) -> Option<mdns::tokio::Behaviour> {
+    match mdns::tokio::Behaviour::new(config, local) {
         Ok(behaviour) => Some(behaviour),
         Err(error) => {
             tracing::warn!(event = "mdns_failed", %error, "mDNS is unavailable; nodes on the local network will not be discovered");

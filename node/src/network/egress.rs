@@ -224,7 +224,8 @@ impl Egress {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
             socket.set_nodelay(true)?;
             if self.uses_small_segments.load(Ordering::Relaxed) {
-                SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+                // Only a hint: macOS refuses it before the connection exists.
+                let _ = SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES);
             }
             let stream = socket.connect(address).await?;
             crate::platform::limit_unsent_bytes(&stream, super::limits::UNSENT_BYTES_MAX);

@@ -208,7 +208,7 @@ where
         if let Some(reason) = self.egress.refusal_of(TransportKind::of(&address)).filter(|_| !is_relayed) {
             return Err(TransportError::Other(io::Error::other(reason)));
         }
-        if is_relayed || name_of(&address).is_none() || self.egress.proxy().is_some() {
+        if is_relayed || name_of(&address).is_none() || self.egress.proxy_to(&address).is_some() {
             return Ok(self.inner().dial(address, options)?.boxed());
         }
         let (inner, lookup, is_own) = (self.inner.clone(), self.lookup.clone(), self.is_own.clone());

@@ -2,7 +2,7 @@
 //!
 //! Dialling a name reaches only one host. Bootstrapped hosts join without contacting a member, so they can form
 //! separate groups that each reach the name and never discover each other. One connection between two groups merges
-//! them. A node behind a proxy cannot look the name up, and does not do this.
+//! them. A name that only a proxy resolves is left out.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use starling_crdt::internal::Backoff;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
-use super::{Command, NetworkHandle, address};
+use super::{Command, Egress, NetworkHandle, address};
 
 /// The pause between rounds doubles.
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(30));
@@ -50,6 +50,14 @@ pub(crate) async fn sweep_seeds<F: Future<Output = Vec<String>>>(
             }
         }
     }
+}
+
+/// The seeds that are dialled without a proxy.
+pub(crate) fn direct_seeds(seeds: &[String], egress: &Egress) -> Vec<String> {
+    let is_direct = |seed: &&String| {
+        targets(std::slice::from_ref(seed)).all(|target| egress.proxy_to(&target.address).is_none())
+    };
+    seeds.iter().filter(is_direct).cloned().collect()
 }
 
 fn targets(texts: &[String]) -> std::vec::IntoIter<address::Target> {

@@ -309,9 +309,12 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
         request.members.iter().map(|text| find_member(charter, roster, text)).collect::<Result<_, _>>()?;
     let named = removal.members.clone();
     removal.is_from_all_spaces = request.all_spaces;
-    removal
-        .members
-        .extend(request.away_for_s.iter().flat_map(|seconds| roster.away_for(Duration::from_secs(*seconds))));
+    if let Some(seconds) = request.away_for_s {
+        removal.members.extend(starling_crdt::internal::lasting_members(
+            charter,
+            roster.away_for(Duration::from_secs(seconds)),
+        ));
+    }
     let invite =
         |text: &String| find_statement(charter.invites().map(InviteState::statement), "invite", text);
     removal.invites = request.invites.iter().map(invite).collect::<Result<_, _>>()?;

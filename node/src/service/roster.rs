@@ -23,19 +23,22 @@ pub(super) const PREFIX_DIGITS_MIN: usize = 4;
 
 pub(super) struct Roster {
     members: BTreeMap<AuthorKey, MemberReport>,
-    /// These members count as having every feature.
-    forced_write_offs: BTreeSet<AuthorKey>,
+    /// The members that count as having every feature: those that are gone, or were written off by force.
+    exempt: BTreeSet<AuthorKey>,
     /// The members that this node does not sync with. Only [`Self::select`] reads them.
     pub(super) refused: BTreeSet<AuthorKey>,
 }
 
 impl Roster {
     pub(super) async fn load(node: &Backend, space: SpaceId) -> Result<Self, ServiceError> {
-        let (current, former) = tokio::try_join!(node.members(space), node.former_members(space))?;
+        let (current, former, gone) =
+            tokio::try_join!(node.members(space), node.former_members(space), node.gone_members(space))?;
         let mut roster = Self::new(current.into_iter().chain(former));
         if roster.members.values().any(|report| report.state == Some(State::Left)) {
-            roster.forced_write_offs = node.recovery(space).await.forced_write_offs;
+            roster.exempt = node.recovery(space).await.forced_write_offs;
         }
+        roster.exempt.extend(gone.iter().map(|report| report.member.key));
+        roster.members.extend(gone.into_iter().map(|report| (report.member.key, report)));
         Ok(roster)
     }
 
@@ -59,7 +62,7 @@ impl Roster {
     pub(super) fn new(reports: impl IntoIterator<Item = MemberReport>) -> Self {
         Self {
             members: reports.into_iter().map(|report| (report.member.key, report)).collect(),
-            forced_write_offs: [].into(),
+            exempt: [].into(),
             refused: [].into(),
         }
     }
@@ -149,7 +152,7 @@ impl Roster {
     pub(super) fn supports(&self, key: AuthorKey, feature: Feature) -> bool {
         self.members.get(&key).is_some_and(|report| {
             report.this_node
-                || self.forced_write_offs.contains(&key)
+                || self.exempt.contains(&key)
                 || report
                     .last_word
                     .as_ref()

@@ -1,10 +1,11 @@
 //! Creating, listing, joining and leaving spaces; invites, members and waiting for replication.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use starling_api::{
     Code,
-    member::{FullMemberList, Member, MemberList},
+    member::{FullMemberList, Member, MemberList, MemberQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
         SpaceList,
@@ -13,6 +14,7 @@ use starling_api::{
 use starling_crdt::{
     charter::{Label, Prefix, Ticket},
     id::{AuthorKey, SpaceId},
+    internal::Selection,
     replica::MemberReport,
 };
 
@@ -105,22 +107,56 @@ impl Service {
 
     /// Like [`Self::members`], with the rights and the overdue edits of each member.
     pub async fn full_members(&self, space: &str) -> Result<FullMemberList, ServiceError> {
+        self.list_members(space, &MemberQuery::default()).await
+    }
+
+    /// Like [`Self::full_members`], without the members that have left for good.
+    pub(crate) async fn expected_members(&self, space: &str) -> Result<FullMemberList, ServiceError> {
+        let mut query = MemberQuery::default();
+        query.gone = Some(false);
+        self.list_members(space, &query).await
+    }
+
+    pub(crate) async fn list_members(
+        &self,
+        space: &str,
+        query: &MemberQuery,
+    ) -> Result<FullMemberList, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
-        let (reports, mut list) = (node.members(space).await?, FullMemberList::default());
-        let members = node.describe_members(space, &reports).into_iter().zip(&reports);
+        let mut reports = node.members(space).await?;
+        let expected = BTreeSet::from_iter(reports.iter().map(|report| report.member.key));
+        let mut members = node.describe_members(space, &reports);
+        if query.gone != Some(false) {
+            reports.extend(
+                node.gone_members(space)
+                    .await?
+                    .into_iter()
+                    .filter(|gone| !expected.contains(&gone.member.key)),
+            );
+            members.extend(reports[expected.len()..].iter().map(report::member));
+        }
+        let mut list = FullMemberList::default();
+        let members = members.into_iter().zip(&reports);
         list.items =
             members.map(|(member, report)| report::with_rights(member, &report.member.rights)).collect();
         let recovery = node.recovery(space).await;
         for (item, report) in list.items.iter_mut().zip(&reports) {
             item.overdue = recovery.overdue.get(&report.member.key).copied();
-            item.gone = recovery.gone.contains(&report.member.key);
+            item.gone =
+                recovery.left_space.contains(&report.member.key) || !expected.contains(&report.member.key);
         }
+        list.items.retain(|item| query.gone.is_none_or(|gone| item.gone == gone));
         list.items.sort_by(|a, b| (&a.member.name, &a.member.key).cmp(&(&b.member.name, &b.member.key)));
         Ok(list)
     }
 }
 
 impl Backend {
+    /// The ephemeral members that are gone, which [`Self::members`] omits.
+    pub(super) async fn gone_members(&self, space: SpaceId) -> Result<Vec<MemberReport>, ServiceError> {
+        Ok(self.select(space, Selection { gone: true, ..Selection::default() }).await?.reports)
+    }
+
     /// Converts the reports on a space's members, in the same order.
     pub(super) fn describe_members(&self, space: SpaceId, reports: &[MemberReport]) -> Vec<Member> {
         report::members(reports, self.handle.unchanged_for(space), self.host.clock.uptime())

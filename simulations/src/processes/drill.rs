@@ -10,6 +10,7 @@ mod arrival;
 mod decisions;
 mod documents;
 mod effects;
+mod ephemeral;
 mod errands;
 mod followers;
 mod forgetting;

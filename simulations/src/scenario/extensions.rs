@@ -40,6 +40,8 @@ pub(crate) struct Extensions {
     pub(crate) bootstrap: bool,
     /// True if simulated hosts hold a bootstrap secret, and their commands are guarded.
     pub(crate) secret: bool,
+    /// The absence after which a host with that secret is gone.
+    pub(crate) ephemeral: Option<Span>,
     /// True if each host behind NAT also has a space of its own.
     pub(crate) sites: bool,
     /// The number of random rounds of a drill.

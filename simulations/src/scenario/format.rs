@@ -68,6 +68,11 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         "Hosts start as a new fleet, and rejoin with a bootstrap secret after a wipe. Revocations and erasures wait for a current copy. Default false.",
     ),
     added(
+        "ephemeral",
+        Shape::Span,
+        "Writers of the whole space, except the first and the keepers, are gone after this absence. Default: never.",
+    ),
+    added(
         "sites",
         Shape::Flag,
         "In a drill, each host behind NAT also has its own space with the hubs. Default false.",

@@ -52,6 +52,8 @@ pub(crate) struct SpacePlan {
     documents: BTreeMap<Option<String>, Range<u32>>,
     /// The user's own initial documents.
     pub(crate) data: Vec<(DocumentName, Json)>,
+    /// Set if the writers of the whole space are ephemeral.
+    pub(crate) gone_after: Option<std::time::Duration>,
 }
 
 impl SpacePlan {
@@ -64,6 +66,7 @@ impl SpacePlan {
             members,
             documents: BTreeMap::from([(None, 0..documents)]),
             data: Vec::new(),
+            gone_after: None,
         }
     }
 
@@ -130,8 +133,14 @@ pub(crate) fn spaces(scenario: &Scenario, extensions: &Extensions) -> Vec<SpaceP
     for (table, space) in extensions.spaces.iter().enumerate() {
         let writers = writers(&space.workload);
         for (name, members) in copies(scenario, space) {
-            let mut plan =
-                SpacePlan { name, table: Some(table), members, documents: BTreeMap::new(), data: Vec::new() };
+            let mut plan = SpacePlan {
+                name,
+                table: Some(table),
+                members,
+                documents: BTreeMap::new(),
+                data: Vec::new(),
+                gone_after: None,
+            };
             plan.add_documents(&writers, space.workload.documents, &mut next);
             all.push(plan);
         }

@@ -48,6 +48,7 @@ embed![
     "prune-restores",
     "expire-absent-keepers",
     "wiped-hosts",
+    "autoscaling",
     "prune-revoked-keeper",
     "prune-power-cuts",
     "churning-laptops",

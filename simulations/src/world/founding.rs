@@ -153,9 +153,7 @@ impl Founder {
     /// Lets the holders of a ticket approve their own joins. Returns the charter so far.
     fn make_secret(&mut self, own: &Identity, ticket: &Ticket) -> Result<Charter, FoundingError> {
         let space = ticket.genesis.space_id();
-        let reader = Reader::new(self.replica.store_reader(), 0);
-        let mut charter =
-            Charter::load(reader.store(), &reader.space(space).map_err(failed)?).map_err(failed)?;
+        let mut charter = self.charter(space)?;
         let name = Some(label(OFFLINE_KEY_NAME)?);
         let grant = Grant { member: ticket.invite_identity().key(), role: Right::Writer, prefix: None, name };
         let now = self.clock.now(self.at);
@@ -165,6 +163,30 @@ impl Founder {
             Event::Command { ticket: RequestTicket(0), space, command: Command::Submit(vec![grant]) };
         self.replica.advance(now, vec![submit]).map_err(failed)?;
         Ok(charter)
+    }
+
+    fn mark_ephemeral(
+        &mut self,
+        ticket: &Ticket,
+        gone_after: std::time::Duration,
+    ) -> Result<(), FoundingError> {
+        let space = ticket.genesis.space_id();
+        let now = self.clock.now(self.at);
+        let secret = ticket.invite_identity().key();
+        let drafts = starling_crdt::internal::mark_ephemeral(
+            &self.charter(space)?,
+            self.replica.key(),
+            now.wall,
+            secret,
+            gone_after,
+        );
+        let issue = Event::Command { ticket: RequestTicket(0), space, command: Command::Issue(drafts) };
+        self.replica.advance(now, vec![issue]).map(drop).map_err(failed)
+    }
+
+    fn charter(&self, space: SpaceId) -> Result<Charter, FoundingError> {
+        let reader = Reader::new(self.replica.store_reader(), 0);
+        Charter::load(reader.store(), &reader.space(space).map_err(failed)?).map_err(failed)
     }
 
     /// Admits the node with this index to the space.
@@ -263,6 +285,9 @@ impl FoundedSpace {
         let (ticket, readers, admins) =
             (invite(Right::Writer)?, invite(Right::Reader)?, invite(Right::Admin)?);
         let bootstrap = has_secret.then(|| founder.make_secret(&identities[place], &ticket)).transpose()?;
+        if let Some(time) = plan.gone_after {
+            founder.mark_ephemeral(&ticket, time)?;
+        }
         let mut restricted = BTreeMap::new();
         for (&node, rights) in plan.members.iter().filter(|(node, _)| **node != place) {
             let own = match (rights.role, rights.prefix.as_deref()) {

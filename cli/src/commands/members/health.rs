@@ -20,7 +20,7 @@ pub(crate) fn of_state(state: MemberState) -> Health {
     }
 }
 
-/// Only a member that was written off has left without a reason.
+/// Only a member that was written off or is gone has left without a reason.
 pub(crate) fn is_written_off(member: &Member) -> bool {
     member.state == MemberState::Left && member.reason.is_none()
 }

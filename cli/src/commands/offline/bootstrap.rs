@@ -77,10 +77,13 @@ enum SecretRole {
 }
 
 impl RightArgs {
-    fn issue(&self, issuer: &mut Issuer<'_>) -> Result<Bootstrap, Failure> {
+    fn issue(&self, issuer: &mut Issuer<'_>, gone_after: Option<Duration>) -> Result<Bootstrap, Failure> {
         let role = if self.role == SecretRole::Reader { Role::Reader } else { Role::Writer };
         warn_of_reader_prefix(role, self.prefix.as_deref());
-        Ok(issuer.bootstrap_as(role, self.prefix.as_deref())?)
+        Ok(match gone_after {
+            Some(time) => issuer.bootstrap_ephemeral(role, self.prefix.as_deref(), time)?,
+            None => issuer.bootstrap_as(role, self.prefix.as_deref())?,
+        })
     }
 }
 
@@ -92,6 +95,10 @@ pub(crate) struct BootstrapArgs {
     /// Issue it from this earlier secret, without a node. Give the newest that you have, even if it is closed.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
+    /// Make a secret for short-lived hosts. Nothing waits for one that has stopped with its writes delivered, or has been
+    /// away for TIME (default 1h).
+    #[arg(long, value_name = "TIME", value_parser = duration, num_args = 0..=1, require_equals = true, default_missing_value = "1h")]
+    ephemeral: Option<Duration>,
     /// Proceed although the node has not synced since it joined or was restored.
     #[arg(long, conflicts_with = "from")]
     allow_stale: bool,
@@ -149,7 +156,7 @@ pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
         let shortest = request.expire.iter().flatten().map(|rule| rule.age_s).min();
         short_periods(request.period_s, request.grace_s, shortest).for_each(|warning| note(&warning));
     }
-    let secret = args.right.issue(&mut issuer)?;
+    let secret = args.right.issue(&mut issuer, None)?;
     let (key_path, secret_path) = (args.out.join("admin.pem"), args.out.join("bootstrap"));
     DirBuilder::new().recursive(true).mode(0o700).create(&args.out).map_err(unwritable(&args.out))?;
     // The key comes first: a secret without it would start a space that nobody can administer.
@@ -196,7 +203,7 @@ async fn export_current(
 pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Output) -> Outcome {
     let key = required(&args.key)?;
     if let Some(old) = &args.from {
-        let secret = args.right.issue(&mut Issuer::from_file(old, &key.0)?)?;
+        let secret = args.right.issue(&mut Issuer::from_file(old, &key.0)?, args.ephemeral)?;
         Staged::new(&args.out, &secret.to_text())?.publish()?;
         hint(
             "the fleet learns of this secret from the first host that uses it; only then can you withdraw it",
@@ -215,7 +222,7 @@ pub(crate) async fn issue(global: &Global, args: &BootstrapArgs, out: &mut Outpu
     )
     .await?;
     let mut issuer = Issuer::from_export(&export, &key.0)?;
-    let secret = args.right.issue(&mut issuer)?;
+    let secret = args.right.issue(&mut issuer, args.ephemeral)?;
     let file = Staged::new(&args.out, &secret.to_text())?;
     // Register the secret with the fleet before creating its file, or it could not be withdrawn.
     session.client.submit(&space, issuer.issued()).await?;
@@ -261,7 +268,7 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
     )
     .await?;
     let is_old = |version: &str| !Feature::RELEASE_0_2.is_supported_by(version);
-    let mut outdated = session.client.members(&space).await?.items;
+    let mut outdated = session.client.expected_members(&space).await?.items;
     outdated.retain(|member| member.version.as_deref().is_some_and(is_old) && !args.force);
     if !outdated.is_empty() {
         return Err(would_stall(outdated.into_iter().map(|member| member.name)).into());

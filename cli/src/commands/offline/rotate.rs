@@ -106,10 +106,20 @@ fn successions(
         }
         let plan = planner.rotate(new).map_err(ServiceError::from)?;
         notes.extend(plan.closed.iter().map(|invite| format!("{name}: invite {invite:.12} no longer works")));
+        let mut rotated = charter.clone();
         for draft in plan.drafts {
             let statement =
                 draft.sign(old).map_err(|error| Failure::failed("cannot sign").caused_by(&error))?;
             batch.put(Table::Statements, space.index.statement(statement.id()), statement.to_bytes());
+            rotated.insert(statement).map_err(|error| {
+                Failure::new(
+                    Exit::Precondition,
+                    "limit-reached",
+                    format!("{name:?} has no room for a rotation; the key is unchanged"),
+                )
+                .caused_by(&error)
+                .next("join with a new data directory instead, and have an admin revoke this key")
+            })?;
         }
     }
     Ok((batch, notes))

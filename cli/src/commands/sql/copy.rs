@@ -109,7 +109,7 @@ impl<'a> Copy<'a> {
         let mut spaces_at = None;
         let mut is_synced = false;
         let mut check_at = Instant::now() + FILE_CHECK_PERIOD;
-        while !(once && is_synced && !self.failover.is_active() && !self.database.is_in_transaction()) {
+        while !(once && is_synced) || self.failover.is_active() || self.database.is_in_transaction() {
             let review_at = self.failover.review_at().filter(|_| is_synced);
             let commit_at = self.commit_at.filter(|_| self.reached.is_some());
             let is_between = !self.database.is_in_transaction();

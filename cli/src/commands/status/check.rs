@@ -94,8 +94,9 @@ async fn absences(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Clie
     let joined = Vec::from_iter(full.status.spaces.iter().filter(|space| space.state == JoinState::Joined));
     let mut absent = BTreeMap::new();
     for spaces in joined.chunks(SPACES_AT_ONCE_MAX) {
-        for (space, members) in
-            spaces.iter().zip(try_join_all(spaces.iter().map(|space| client.members(&space.id))).await?)
+        for (space, members) in spaces
+            .iter()
+            .zip(try_join_all(spaces.iter().map(|space| client.expected_members(&space.id))).await?)
         {
             for member in members.items {
                 if let Some(kind) = absence(full, &member) {

@@ -77,7 +77,7 @@ async fn read_space(
     space: &Space,
     label: &str,
 ) -> Result<Section, ClientError> {
-    let mut members = client.members(&space.id).await?.items;
+    let mut members = client.expected_members(&space.id).await?.items;
     let alive = Vec::from_iter(members.iter().filter(|member| member.state == MemberState::Alive));
     if full.status.spaces.len() <= SPACES_LISTED_MAX
         && members.len() <= MEMBERS_ASKED_MAX
@@ -87,7 +87,7 @@ async fn read_space(
         let wait =
             Wait { doc: None, nodes: Nodes::AtLeast(alive.len() as u32 + 1), timeout_ms: ASK_TIMEOUT_MS };
         if let Ok(Waited { holders, .. }) = client.wait(&space.id, &wait).await {
-            members = client.members(&space.id).await?.items;
+            members = client.expected_members(&space.id).await?.items;
             // No answer is requested if a heartbeat has the same documents, even if it predates a membership change.
             let is_equal = |member: &&mut Member| {
                 member.changes == Some(space.changes) && holders.iter().any(|holder| holder.key == member.key)

@@ -72,7 +72,7 @@ async fn ask(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
 
 async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<(), ClientError> {
     emit(to, Event::Status { status: Box::new(client.status().await?) }).await;
-    emit(to, Event::Members { list: client.members(space).await? }).await;
+    emit(to, Event::Members { list: client.expected_members(space).await? }).await;
     emit(to, Event::Peers { list: client.peers().await? }).await;
     let figures = Metrics::read(&client.metrics().await?);
     emit(to, Event::Metrics { figures }).await;
@@ -83,7 +83,7 @@ async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<
 async fn refresh_lag(client: &Client, space: &str) {
     let is_unknown = |member: &Member| member.state == MemberState::Alive && member.in_sync.is_none();
     loop {
-        if client.members(space).await.is_ok_and(|list| list.items.iter().any(is_unknown)) {
+        if client.expected_members(space).await.is_ok_and(|list| list.items.iter().any(is_unknown)) {
             // Responses update the lag even after the timeout, and `ask` reports a failing node.
             let _ = client.wait(space, &Wait { doc: None, nodes: Nodes::All, timeout_ms: 200 }).await;
         }

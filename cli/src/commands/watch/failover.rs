@@ -2,15 +2,15 @@
 //!
 //! Where the new node's version differs from the copy's, its change is held back until it includes the copy's heads.
 //! Other documents flow. Heads can vanish for good, through a lost disk, pruning or erasure, so the wait is limited. A
-//! node that was restored keeps its key, and is followed at once.
+//! node that was restored keeps its key, and is followed at once. So is one whose fleet was started anew.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use starling_api::document::WatchEvent;
 use starling_api::feed::Change;
 use starling_api::listing::ListingQuery;
-use starling_api::{Client, ClientError, Heads, Position};
+use starling_api::{Client, ClientError, Code, Heads, Position};
 
 use crate::backoff::{RECONNECT, random};
 use crate::commands::counted;
@@ -26,6 +26,8 @@ pub(crate) const DELETIONS_MAX: usize = 10_000;
 pub(crate) struct Failover<Key> {
     filter: Option<String>,
     node: Option<String>,
+    /// The node before it, until the first review.
+    previous: Option<String>,
     /// True while another node than the copy's sends its initial state.
     is_switching: bool,
     /// The copy's heads, and the node's latest change.
@@ -41,6 +43,7 @@ impl<Key: Ord + Clone> Failover<Key> {
         Self {
             filter,
             node: source,
+            previous: None,
             is_switching: false,
             held: BTreeMap::new(),
             held_since: None,
@@ -70,6 +73,8 @@ impl<Key: Ord + Clone> Failover<Key> {
     /// Begins an initial state that replaces the copy.
     pub(crate) fn begin_state(&mut self, node: Option<String>) {
         self.is_switching = node.is_none() || node.as_deref() != self.source();
+        self.previous =
+            self.previous.take().or(self.node.take()).filter(|key| self.is_switching && !key.is_empty());
         self.node = node;
         self.held.clear();
         self.reviews = 0;
@@ -99,9 +104,14 @@ impl<Key: Ord + Clone> Failover<Key> {
     pub(crate) async fn review(&mut self, client: &Client) -> Vec<(Key, Change)> {
         self.is_switching = false;
         let is_late = self.held_since.is_some_and(|since| since.elapsed() >= HOLD_TIME_MAX);
+        let unrelated = self.unrelated_spaces(client).await;
         let mut released = Vec::new();
         let mut given_up = 0;
         for (key, (heads, change)) in &self.held {
+            if unrelated.contains(&change.space) {
+                released.push((key.clone(), change.clone()));
+                continue;
+            }
             let heads = match self.heads_including(client, change, heads).await {
                 // A deletion keeps its heads, for the next failover.
                 Ok(Some(heads)) if change.deleted => heads,
@@ -122,6 +132,20 @@ impl<Key: Ord + Clone> Failover<Key> {
         self.reviews = self.reviews.saturating_add(1);
         self.review_at = Instant::now() + RECONNECT.pause(self.reviews, random());
         released
+    }
+
+    /// The spaces in which the previous node is no member, so that its changes will never arrive.
+    async fn unrelated_spaces(&mut self, client: &Client) -> BTreeSet<String> {
+        let mut unrelated = BTreeSet::new();
+        let Some(previous) = self.previous.take() else { return unrelated };
+        for space in BTreeSet::from_iter(self.held.values().map(|(_, change)| &change.space)) {
+            let is_unrelated = match client.members(space).await {
+                Ok(members) => members.items.iter().all(|member| member.key != previous),
+                Err(error) => error.problem().is_some_and(|problem| problem.code == Code::UnknownSpace),
+            };
+            unrelated.extend(is_unrelated.then(|| space.clone()));
+        }
+        unrelated
     }
 
     fn report(&mut self, given_up: u64) {

@@ -45,7 +45,7 @@ impl ConfirmArgs {
         if self.confirm_from.is_empty() {
             return Ok(());
         }
-        let mut members = session.client.members(space).await?.items;
+        let mut members = session.client.expected_members(space).await?.items;
         members.retain(|member| member.state != MemberState::Own);
         let is_unmatched =
             |pattern: &&String| !members.iter().any(|member| fleet::matches(pattern, &member.name));

@@ -39,6 +39,7 @@ behind_proxy = true
 allow_origin = ["https://app.example.org"]
 metrics_listen = "127.0.0.1:4712"
 max_connections = 200
+drain_timeout = "3s"
 memory_limit = "512MiB"
 proxy = "http://till:secret@localhost:3128"
 no_proxy = ["10.1.0.0/16", "shop.example"]

@@ -32,7 +32,7 @@ class Confirmation:
 class _Write:
     heads: Sequence[str]
     at: float
-    confirmed_by: Nodes = 0
+    confirmed_by: Nodes | None = None
 
     def is_recent(self) -> bool:
         return time.monotonic() - self.at < WRITE_AGE_MAX_S

@@ -2,11 +2,13 @@
 
 Where the new node's version differs, its update is held back until it includes the heads that the follower has shown.
 Heads can vanish for good, so the wait is limited. A node that was restored keeps its key, and is followed at once.
+So is one whose fleet was started anew.
 """
 
 import logging
 import time
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Any
 from urllib.parse import quote
 
@@ -57,9 +59,10 @@ class Failover:
             updates = self._held | updates
         is_late = bool(self._held) and time.monotonic() - self._held_since > HOLD_MAX_S
         review = Review(node, {}, {}, covers_all)
+        is_related = cache(self._is_related)
         for name, update in updates.items():
             shown = self._documents.get(name) or self._deletions.get(name)
-            if not shown or not (is_switch or name in self._held):
+            if not shown or not (is_related(shown.space_path) if is_switch else name in self._held):
                 review.released[name] = update
             elif version := self._version_including(shown, update):
                 review.released[name] = replace(update, version=version) if update.value is None else update
@@ -85,6 +88,14 @@ class Failover:
                 (self._deletions if update.value is None else self._documents)[name] = update.version
             if len(self._deletions) > DELETIONS_MAX:
                 del self._deletions[next(iter(self._deletions))]
+
+    def _is_related(self, space_path: str) -> bool:
+        """Returns false if the previous node is no member here, so that its changes will never arrive."""
+        try:
+            members, _ = self._transport.attempt(Request("GET", f"{space_path}/members"))
+        except Refused as error:
+            return error.code != "unknown-space"
+        return self._node is None or any(member["key"] == self._node for member in members["items"])
 
     def _version_including(self, shown: Version, update: Update) -> Version | None:
         """Returns the update's version if merging `shown` leaves its value as it is. Any node can answer that."""

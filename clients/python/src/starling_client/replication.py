@@ -21,7 +21,7 @@ class Freshness:
 
 
 def read_freshness(transport: Transport, path: str) -> Freshness:
-    members = transport.call(Request("GET", f"{path}/members"))[0]["items"]
+    members = transport.call(Request("GET", f"{path}/members", {"gone": "false"}))[0]["items"]
     others = [member for member in members if member["state"] != "self"]
     last_sync = _last_sync(transport, path)
     matches = [last_sync, *(member for member in others if member.get("in_sync"))]

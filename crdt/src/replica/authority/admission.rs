@@ -165,7 +165,10 @@ impl Core {
             }
         })?;
         if let Some(body) = body {
-            self.issue(step, request.space, body).map_err(|_| WitnessFault::Failed)?;
+            self.issue(step, request.space, body).map_err(|refusal| match refusal {
+                Refusal::CharterFull => WitnessFault::Full,
+                _ => WitnessFault::Failed,
+            })?;
         }
         let space = self.spaces.get(&request.space).ok_or(WitnessFault::UnknownSpace)?;
         let mut bytes_left = EXCHANGE_CHUNK_BYTES;
@@ -211,5 +214,6 @@ pub(crate) enum WitnessFault {
     UnknownSpace,
     Refused(JoinRefused),
     Revoked,
+    Full,
     Failed,
 }

@@ -53,7 +53,7 @@ pub(crate) fn update(spaces: &mut Spaces) {
                 .filter(is_refused)
                 .collect()
         } else {
-            space.presence.members().map(|(key, _)| key).filter(is_refused).collect()
+            space.presence.all_members().map(|(key, _)| key).filter(is_refused).collect()
         };
         (refused != space.all_spaces.refused).then_some((space.id, refused))
     }));

@@ -9,16 +9,20 @@ use super::gossip_key::{KeyMismatch, KeyOffer};
 use crate::admin::FirstSeen;
 use crate::budget::{Offence, Usage};
 use crate::charter::{InsertError, Inserted, IssueError, StatementKind, VerifiedStatement, VoidReason};
-use crate::exchange::Response;
+use crate::exchange::{RefusalCode, Response};
 use crate::gossip::{Frame, ScreenedStatement, statement_offence};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Effect, Note, Refusal, Verdict};
+use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::replica::sync::server::busy;
 use crate::seal::EpochKey;
 use crate::store::tables::first_seen_key;
 use crate::store::{StoreError, Table};
+
+/// The reason that a host is given when its join does not fit.
+pub(crate) const LOG_FULL: &str = "the membership log is full, so the space admits no more hosts";
 
 impl Core {
     pub(crate) fn submit(
@@ -131,6 +135,12 @@ impl Core {
         for statement in statements {
             let space_state = self.spaces.get(&space).map(|space_state| &space_state.charter);
             let may = |statement| space_state.is_some_and(|charter| charter.may_bring(peer, statement));
+            if let Some((charter, statement)) = space_state.zip(statement.as_ref().ok())
+                && !is_member
+                && charter.has_no_room_for_join(peer, statement)
+            {
+                return Response::Refused { code: RefusalCode::JoinRefused, reason: LOG_FULL.to_owned() };
+            }
             if statement.as_ref().map_or(true, |statement| may(statement)) {
                 self.receive_statements(step, space, peer, vec![statement]);
             } else {
@@ -192,17 +202,20 @@ impl Core {
             StatementKind::Revoke(revoke) => Some(revoke.member),
             _ => None,
         }));
+        let named_keepers = space.charter.retention_policy().map_or(&[][..], |policy| policy.keepers());
+        let may_change_keepers = admitted.iter().any(|key| named_keepers.contains(key))
+            || statements.iter().any(|statement| matches!(statement.kind(), StatementKind::Retention(_)));
         let is_reevaluated = space.charter.evaluations() != evaluations;
         if is_reevaluated {
-            space.members_changed(step.now.monotonic);
+            space.members_changed(step.now);
             self.peers.members_changed();
         } else {
             for key in admitted.iter().chain(&revoked) {
-                space.member_changed(step.now.monotonic, *key);
+                space.member_changed(step.now, *key);
                 self.peers.member_changed(space_id, *key);
             }
-            if has_marker || removes {
-                space.read_markers();
+            if has_marker || removes || may_change_keepers {
+                space.read_markers(step.now);
             }
         }
         space.earlier_charters.note(fingerprint, removes);
@@ -245,6 +258,21 @@ impl Core {
             self.wake_statement(step, space_id, id).map_err(StatementFault::Store)?;
         }
         Ok(inserted)
+    }
+
+    /// Merges the tips that ephemeral hosts leave. It runs after a heartbeat, so members seldom do it at the same time.
+    pub(crate) fn merge_tips(&mut self, step: &mut Step<'_>, id: SpaceId) {
+        let is_due = |space: &&Space| !space.ephemeral.is_empty() && !space.freshness.is_awaited();
+        let Some(space) = self.spaces.get(&id).filter(is_due).filter(|_| !self.peers.policy().is_leaf())
+        else {
+            return;
+        };
+        let drafts = space.charter.merge_tips(self.identity.key(), step.now.wall);
+        let anchors = drafts.into_iter().flat_map(|draft| draft.sign(&self.identity)).collect();
+        // A full log has its own warning.
+        if let Err(Refusal::Store(error)) = self.submit(step, id, anchors) {
+            step.note(Note::StoreFault { error });
+        }
     }
 
     /// Stores rotated gossip keys and sends them to members.

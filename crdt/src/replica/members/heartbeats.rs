@@ -47,8 +47,9 @@ pub(crate) enum HeartbeatOutcome {
 }
 
 impl Membership<'_> {
-    /// Advances failure detection and sends the heartbeats that are due.
-    pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
+    /// Advances failure detection and sends the heartbeats that are due. Returns the spaces of those.
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>) -> Vec<SpaceId> {
+        let mut sent = Vec::new();
         let now = step.now.monotonic;
         for space in Vec::from_iter(self.spaces.awake().map(|space| space.id)) {
             let Some(space_state) = self.spaces.for_tick(&space) else { continue };
@@ -65,19 +66,32 @@ impl Membership<'_> {
                 space_state.presence.notice(now, self.rng, (space_state.charter.fingerprint(), documents));
             }
             let is_due = belongs && space_state.presence.beacon_due(now);
+            for member in space_state.presence.take_gone_changes() {
+                self.peers.want(now, self.spaces, member);
+            }
             self.member_changes(step, space, changes);
             if is_due {
                 self.send_heartbeat(step, space, None);
+                sent.push(space);
             }
         }
+        sent
     }
 
     /// Announces this node's departure in every space of which it is a member.
     pub(crate) fn leave_all(&mut self, step: &mut Step<'_>) {
         let own = self.identity.key();
         let joined = self.spaces.values().filter(|space| space.charter.is_member(own));
-        for space in joined.map(|space| space.id).collect::<Vec<_>>() {
-            self.send_heartbeat(step, space, Some(Departure::Temporary));
+        for (space, departure) in Vec::from_iter(joined.map(|space| (space.id, space.presence.departure()))) {
+            self.send_heartbeat(step, space, Some(departure));
+        }
+    }
+
+    /// Tells the members that this node is stopping, so that those that stop too do not wait for it.
+    pub(crate) fn begin_drain(&mut self, step: &mut Step<'_>, id: SpaceId) {
+        if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.presence.belongs()) {
+            space.presence.begin_drain();
+            self.send_heartbeat(step, id, Some(Departure::Temporary));
         }
     }
 

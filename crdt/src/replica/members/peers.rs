@@ -23,7 +23,7 @@ use crate::replica::event::Action;
 use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
-use crate::replica::sync::sessions::Connected;
+use crate::replica::sync::sessions::{Connected, FEW_SPACES_MAX};
 use crate::time::{Moment, Now};
 
 /// Number of spaces above which several changes of membership are applied in one pass over all members.
@@ -222,12 +222,23 @@ impl Peers {
             self.connect.want(now, *member, !present.contains(member));
             self.connect.set_left(now, *member, !staying.contains(member));
         }
+        let members = spaces.values().flat_map(|space| space.presence.all_members());
+        let gone = BTreeMap::from_iter(
+            members
+                .filter(|(key, _)| !counts.contains_key(key))
+                .map(|(key, seen)| (key, !seen.has_left_for_good())),
+        );
+        self.connect.set_all_gone(now, gone);
+        for space in spaces.values().filter(|space| space.presence.has_gone_members()) {
+            let gone = self.connect.connected().filter(|(peer, _)| space.presence.is_gone(*peer));
+            gone.for_each(|(peer, _)| *counts.entry(peer).or_default() += 1);
+        }
         counts
     }
 
     fn list_members(&self, step: &mut Step<'_>, spaces: &Spaces) {
-        step.actions.push(Action::Members(self.connect.wanted().collect()));
-        let members = |space: &Space| space.presence.members().map(|(member, _)| member).collect();
+        step.actions.push(Action::Members(self.connect.wanted().chain(self.connect.gone()).collect()));
+        let members = |space: &Space| space.presence.all_members().map(|(member, _)| member).collect();
         step.actions
             .push(Action::TopicMembers(spaces.values().map(|space| (space.topic, members(space))).collect()));
     }
@@ -235,9 +246,13 @@ impl Peers {
     /// Updates one member in the connection policy. A member that is away in every shared space may be behind a
     /// partition. One that announced its departure is not.
     pub(crate) fn want(&mut self, now: Moment, spaces: &Spaces, member: AuthorKey) {
-        let mut sighting = spaces.values().filter_map(|space| space.presence.member(member)).peekable();
+        let expecting = spaces.values().filter(|space| !space.presence.is_gone(member));
+        let mut sighting = expecting.filter_map(|space| space.presence.member(member)).peekable();
         if sighting.peek().is_none() {
             self.connect.unwant(now, member);
+            if let Some(gone) = spaces.values().find_map(|space| space.presence.member(member)) {
+                self.connect.set_gone(now, member, !gone.has_left_for_good());
+            }
         } else {
             let has_left = sighting.clone().all(|sighting| sighting.state == State::Left);
             self.connect.want(now, member, sighting.all(is_away));
@@ -246,12 +261,17 @@ impl Peers {
     }
 
     /// Opens and closes connections as the policy requires.
-    pub(crate) fn tick(&mut self, step: &mut Step<'_>, rng: &mut ChaCha8Rng) {
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>, rng: &mut ChaCha8Rng, spaces: &Spaces) {
         let now = step.now.monotonic;
 
         if self.connect.next_wakeup().is_none_or(|wakeup| wakeup > now) {
             return;
         }
+        // A node with many spaces does not probe for them, so a stranger could not recognise one.
+        self.connect.seek_strangers(|| {
+            spaces.len() <= FEW_SPACES_MAX
+                && spaces.values().any(|space| space.charter.has_bootstrap_secret())
+        });
         let blocked: Vec<AuthorKey> = self.connect.blocked().map(|(peer, _)| peer).collect();
         for action in self.connect.tick(now, rng) {
             step.effects.push(match action {

@@ -150,7 +150,7 @@ impl Retention {
 }
 
 impl Space {
-    pub(crate) fn retention_status(&self, now: Moment, own: AuthorKey) -> RetentionStatus {
+    pub(crate) fn retention_status(&self, now: Moment) -> RetentionStatus {
         let retention = &self.retention;
         let policy = retention.terms.policy.as_ref().filter(|policy| policy.period().is_some());
         // Late changes belong to documents, which are counted in full.
@@ -195,8 +195,7 @@ impl Space {
                     !status.keepers.is_empty()
                         && (marks.is_empty() || !marks.iter().all(|mark| receipts.has_confirmed(*key, *mark)))
                 };
-                let members =
-                    self.charter.nodes().map(|member| member.key).filter(|key| *key != own).filter(is_behind);
+                let members = self.presence.members().map(|(key, _)| key).filter(is_behind);
                 members.map(|key| (key, absent.contains(&key.into()).then_some(Duration::ZERO))).collect()
             }
         };
@@ -212,6 +211,7 @@ impl Space {
             match self.retention.receipts.of(key).filter(|receipt| receipt.erased.contains(&statement)) {
                 Some(receipt) if receipt.needs_restart => status.needs_restart.push(key),
                 Some(_) => status.erased.push(key),
+                None if self.presence.is_gone(key) => {}
                 None => status.pending.push(key),
             }
         }

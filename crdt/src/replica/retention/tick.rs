@@ -233,7 +233,9 @@ impl Space {
             policy: retention.terms.policy.clone().unwrap_or_default(),
             unconfirmed: self
                 .presence
-                .members()
+                .all_members()
+                // A host that is gone may still return with edits, unless it has drained.
+                .filter(|(key, seen)| !(seen.has_left_for_good() && self.presence.is_gone(*key)))
                 .map(|(key, _)| key)
                 .chain([own])
                 .filter(is_unconfirmed)

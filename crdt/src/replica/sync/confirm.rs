@@ -116,7 +116,7 @@ impl Core {
         self.waits.follow_overdue(step, &self.spaces, &mut self.documents);
         let mut from = 0;
         while let Some(Departure { ticket, space, holders, resume_at }) =
-            self.waits.finish(step, &self.spaces, from)
+            self.waits.finish(step, &mut self.spaces, from)
         {
             let left = self.leave_space(step, space);
             step.reply(ticket, left.map(|()| Reply::Left(holders)));
@@ -144,6 +144,9 @@ impl Core {
             return Ok(Response::Busy { retry_after_ms: UNCERTAIN_COMMIT_RETRY_MS });
         }
         let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
+        if self.waits.is_draining() {
+            return Ok(Response::Confirmed(vec![false; 1 + documents.len().min(CONFIRMED_DOCUMENTS_MAX)]));
+        }
         // The requester may delete its copy once the whole space is confirmed, so a node that is leaving must not
         // confirm it.
         let is_staying = !self.waits.is_leaving(id);

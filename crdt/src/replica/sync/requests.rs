@@ -18,6 +18,7 @@ use crate::exchange::{
 };
 use crate::gossip::{ScreenedNotice, ScreenedRequest};
 use crate::id::{AuthorKey, SpaceId};
+use crate::replica::authority::statements::LOG_FULL;
 use crate::replica::freshness::{Claim, Claimed};
 
 use crate::replica::authority::admission::WitnessFault;
@@ -256,6 +257,7 @@ impl Core {
             }
             Err(WitnessFault::Refused(reason)) => refused(RefusalCode::JoinRefused, reason.to_string()),
             Err(WitnessFault::Revoked) => refused(RefusalCode::JoinRefused, JOIN_OF_REVOKED_KEY),
+            Err(WitnessFault::Full) => refused(RefusalCode::JoinRefused, LOG_FULL),
             Err(WitnessFault::Failed) => refused(RefusalCode::NotAdmitted, "this node cannot witness now"),
         }
     }

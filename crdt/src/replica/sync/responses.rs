@@ -159,12 +159,18 @@ impl Core {
         code: RefusalCode,
         reason: String,
     ) {
-        if let InFlight::Task(Task::Join { space, .. }) = in_flight {
+        // A host with a secret approves its own join, and pushes it.
+        let is_own_join =
+            matches!(in_flight, InFlight::Task(Task::Push { .. })) && code == RefusalCode::JoinRefused;
+        if let InFlight::Task(Task::Join { space, .. } | Task::Push { space, .. }) = in_flight
+            && (is_own_join || matches!(in_flight, InFlight::Task(Task::Join { .. })))
+        {
             // Every peer is asked, but a refusal counts only from a known member (a founder) or a seed.
             let is_seed = self.peers.policy().seeds().any(|(_, peer)| peer == Some(key));
             if code == RefusalCode::JoinRefused
-                && let Some(space) = self.spaces.get_mut(&space).filter(|space| space.ticket.is_some())
-                && (is_seed || space.charter.is_member(key))
+                && let Some(space) =
+                    self.spaces.get_mut(&space).filter(|space| is_own_join || space.ticket.is_some())
+                && (is_seed || is_own_join || space.charter.is_member(key))
             {
                 space.join_refused = Some(reason.clone());
                 step.note(Note::JoinRefused { space: space.id, peer: key, reason });

@@ -30,6 +30,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 use self::backoff::StoreBackoff;
+pub(crate) use self::discovery::FEW_SPACES_MAX;
 use self::failures::SyncFailures;
 use self::listing::{ListTask, Listing};
 use self::peer::Peer;

@@ -7,6 +7,8 @@
 //! A wait that precedes leaving a space accepts only direct responses, because a heartbeat may be stale. A node that is
 //! about to leave never confirms the whole space, so nodes that leave concurrently cannot rely on each other's copies.
 //!
+//! A *drain* is the same wait before a stop. It deletes nothing, and ends at once if nobody could take the data.
+//!
 //! No wait succeeds while this node has an overdue edit in its [`scope`].
 
 mod liveness;
@@ -29,11 +31,13 @@ use crate::gossip::ScreenedAnswer;
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::limits::WAITERS_MAX;
+use crate::presence::State;
 use crate::replica::cause::RefusalCause;
 use crate::replica::command::{OwnWrites, WaitRequest};
 use crate::replica::documents::cache::Documents;
 use crate::replica::effect::{Refusal, Reply, Waited};
 use crate::replica::input::{Nodes, RequestTicket};
+use crate::replica::report::progress_of;
 use crate::replica::retention::Fate;
 use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
@@ -55,6 +59,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Age range of a wait in which a neighbour that lacks the write gets a sync, because it probably missed the gossip.
 /// Beyond this range the cause must be something else.
 const GOSSIP_LOST_AGE: std::ops::Range<Duration> = Duration::from_millis(250)..Duration::from_secs(2);
+/// Timeout of a drain if every member has already reported the same data, so that waiting can deliver nothing.
+const IDLE_DRAIN_TIME: Duration = Duration::from_millis(750);
 /// Maximum retry delay that a busy peer can request.
 const BUSY_MAX: Duration = Duration::from_secs(5);
 
@@ -64,6 +70,8 @@ pub(crate) struct Waits {
     waiters: Vec<Waiter>,
     polls: Polls,
     is_leaf: bool,
+    /// True once this node has begun to stop. It then confirms nothing.
+    is_draining: bool,
 }
 
 /// A space that another node has confirmed in full. The caller leaves it and replies.
@@ -140,6 +148,31 @@ impl Waits {
         Ok(())
     }
 
+    /// Starts the wait that precedes a stop.
+    pub(crate) fn start_draining(
+        &mut self,
+        now: Moment,
+        ticket: RequestTicket,
+        space: &Space,
+        timeout: Duration,
+    ) -> Result<(), Refusal> {
+        self.is_draining = true;
+        self.check_capacity()?;
+        let mut running =
+            space.presence.members().filter(|(_, seen)| matches!(seen.state, State::Alive | State::Suspect));
+        let is_idle = space.overdue_edits(None).next().is_none()
+            && running.all(|(_, seen)| progress_of(space, now, seen).is_some_and(|last| last.in_sync));
+        let timeout = if is_idle { timeout.min(IDLE_DRAIN_TIME) } else { timeout };
+        let mut waiter = Waiter::new(now, ticket, space.id, Nodes::Count(1), timeout);
+        waiter.on_confirmed = OnConfirmed::Stop;
+        self.waiters.push(waiter);
+        Ok(())
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining
+    }
+
     /// Returns true if this node is waiting to leave the space.
     pub(crate) fn is_leaving(&self, space: SpaceId) -> bool {
         self.waiters.iter().any(|waiter| waiter.space == space && waiter.on_confirmed == OnConfirmed::Leave)
@@ -187,7 +220,12 @@ impl Waits {
 
     /// Replies to the waits that have ended, starting at index `from`. Stops at the first space that may be left,
     /// because leaving it changes the outcome of later waits.
-    pub(crate) fn finish(&mut self, step: &mut Step<'_>, spaces: &Spaces, from: usize) -> Option<Departure> {
+    pub(crate) fn finish(
+        &mut self,
+        step: &mut Step<'_>,
+        spaces: &mut Spaces,
+        from: usize,
+    ) -> Option<Departure> {
         let (mut kept, mut departure) = (0, None);
         self.waiters.retain_mut(|waiter| {
             let status = if kept < from || departure.is_some() {
@@ -232,7 +270,7 @@ impl Waits {
     }
 
     /// Checks one waiter, and replies if its wait has ended.
-    fn check(step: &mut Step<'_>, spaces: &Spaces, waiter: &mut Waiter) -> Status {
+    fn check(step: &mut Step<'_>, spaces: &mut Spaces, waiter: &mut Waiter) -> Status {
         let Some(space) = spaces.get(&waiter.space) else {
             step.reply(waiter.ticket, Err(Refusal::UnknownSpace(waiter.space)));
             return Status::Replied;
@@ -244,8 +282,12 @@ impl Waits {
         let not_waited_for = waiter.update_holders(space, fingerprint);
         // An empty space has no data to lose.
         let is_empty =
-            waiter.on_confirmed == OnConfirmed::Leave && space.items.is_empty() && !has_unsigned_writes;
-        let satisfied = waiter.is_satisfied(&not_waited_for) || is_empty;
+            waiter.on_confirmed != OnConfirmed::Reply && space.items.is_empty() && !has_unsigned_writes;
+        let satisfied = waiter.is_satisfied(space) || is_empty;
+        if waiter.on_confirmed == OnConfirmed::Stop && waiter.holders.is_empty() && waiter.has_no_taker(space)
+        {
+            waiter.until = step.now.monotonic;
+        }
         let undelivered = match waiter.scope {
             Scope::GivenUp => Some(RefusalCause::OverdueGivenUp),
             scope => space.undelivered(waiter.name(), |edit| scope.includes(edit)),
@@ -273,7 +315,12 @@ impl Waits {
                 Ok(Reply::Waited(Waited { satisfied, holders, missing, not_waited_for }))
             }
             OnConfirmed::Leave if satisfied => return Status::MayLeave,
-            OnConfirmed::Leave => Err(Refusal::HeldNowhereElse),
+            OnConfirmed::Stop if satisfied => {
+                spaces.entry(waiter.space).and_modify(|space| space.presence.on_drained());
+                Ok(Reply::Done)
+            }
+            OnConfirmed::Stop if space.presence.all_members().next().is_none() => Ok(Reply::Done),
+            OnConfirmed::Leave | OnConfirmed::Stop => Err(Refusal::HeldNowhereElse),
         };
         step.reply(waiter.ticket, reply);
         Status::Replied

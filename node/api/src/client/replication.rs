@@ -8,7 +8,7 @@ use super::{Client, ClientError, ReadOptions, WAIT_TIME_EXTRA};
 use crate::{
     Code, NodeAddress,
     compare::{Compare, ComparedList},
-    member::{FullWaited, Nodes, Wait, WaitQuery, Waited},
+    member::{FullWaited, MemberList, Nodes, Wait, WaitQuery, Waited},
     route,
 };
 
@@ -16,6 +16,14 @@ use crate::{
 const COMPARE_TIME_MAX: Duration = Duration::from_secs(60);
 
 impl Client {
+    /// Like [`Self::members`], without those that have left for good.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn expected_members(&self, space: &str) -> Result<MemberList, ClientError> {
+        self.read_json(&route::with_query(&route::members(space), &[("gone", Some("false"))])).await
+    }
+
     /// Waits until other nodes have this node's current data. An unsatisfied wait is not an error.
     ///
     /// # Errors

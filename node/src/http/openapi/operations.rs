@@ -16,7 +16,7 @@ use starling_api::{
     fleet::Fleet,
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
-    member::{FullMemberList, FullWaited, Wait, WaitQuery},
+    member::{FullMemberList, FullWaited, MemberQuery, Wait, WaitQuery},
     past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
@@ -199,6 +199,7 @@ fn spaces(to: &mut Writer) {
     to.operation(route::SPACE, "delete", operation);
     let members = to.schema::<FullMemberList>();
     let operation = Operation::new("list_members", "List members and their state as seen by this node.")
+        .parameters(to.query::<MemberQuery>())
         .answers(200, "Sorted by name.", members)
         .refuses(&[SPACE, INBOX]);
     to.operation(route::MEMBERS, "get", operation);

@@ -244,9 +244,10 @@ impl SwarmTask {
             }
             ProtocolsEvent::Nat(event) => self.handle_nat_event(event),
             ProtocolsEvent::Ping(event) => self.on_ping(event),
-            ProtocolsEvent::Mdns(mdns::Event::Discovered(found)) => self.found_by_mdns(found),
+            ProtocolsEvent::Mdns(mdns::Event::Discovered(found))
+            | ProtocolsEvent::MdnsV6(mdns::Event::Discovered(found)) => self.found_by_mdns(found),
             ProtocolsEvent::Directory(found) => self.found_in_directory(found),
-            ProtocolsEvent::Identify(_) | ProtocolsEvent::Mdns(_) => {}
+            ProtocolsEvent::Identify(_) | ProtocolsEvent::Mdns(_) | ProtocolsEvent::MdnsV6(_) => {}
         }
     }
 

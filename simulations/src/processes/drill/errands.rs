@@ -17,7 +17,7 @@ use crate::properties::retention::NO_RESURRECTION;
 use crate::scenario::drill::{Kind, Step};
 
 /// Waits until `hosts` all show a document or entry, or all lack it.
-async fn until_shown(
+pub(super) async fn until_shown(
     site: &Site<'_>,
     agreement: &Agreement,
     (hosts, space): (&[usize], usize),

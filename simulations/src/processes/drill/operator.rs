@@ -266,7 +266,10 @@ impl<'a> Operator<'a> {
                 hosts.finish_replacement(step, lost).await
             }
             Rest::Rotation(old) => admin::rotate_sites(&hosts.site, &hosts.agreement, by, &old).await,
-            Rest::Guest(ticket) => errands::host_guest(&mut hosts.site, &hosts.agreement, by, &ticket).await,
+            Rest::Guest(ticket) => {
+                errands::host_guest(&mut hosts.site, &hosts.agreement, by, &ticket).await?;
+                super::ephemeral::visit(&mut hosts.site, &hosts.agreement, step).await
+            }
         }
     }
 

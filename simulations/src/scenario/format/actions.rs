@@ -89,7 +89,11 @@ pub(crate) const KINDS: &[Variant] = &[
     Variant { name: "rotate-admin", words: "The admin key is replaced.", fields: &[BY] },
     Variant { name: "grant", words: "The host becomes an admin.", fields: &[ON, BY] },
     Variant { name: "write-off", words: "The host is written off although it runs.", fields: &[ON, BY] },
-    Variant { name: "invite", words: "A guest joins with a ticket, and is revoked.", fields: &[BY] },
+    Variant {
+        name: "invite",
+        words: "A guest joins with a ticket, and an ephemeral host comes and goes. Both are revoked.",
+        fields: &[BY],
+    },
     Variant { name: "leave", words: "The host joins another space and leaves it.", fields: &[ON] },
     Variant { name: "maintain", words: "The host's store is repaired and compacted.", fields: &[ON] },
     Variant {

@@ -17,7 +17,7 @@ use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
 
 /// Most spaces of a node that probes every peer in every session.
-const FEW_SPACES_MAX: usize = 8;
+pub(crate) const FEW_SPACES_MAX: usize = 8;
 
 /// Ends the `Hello` of a node with more spaces than that.
 const HAS_MANY: Greeting = Greeting { tag: *b"many-spaces\0\0\0\0\0", statements: [0; 8], items: 0 };
@@ -32,6 +32,8 @@ pub(crate) struct Discovery {
     /// Tags in its last `Hello` that no space had. One may be added later.
     unknown_tags: Vec<[u8; 16]>,
     has_many: bool,
+    /// True if this node dialled the peer only because it is on the local network.
+    is_stranger: bool,
     /// The spaces that this node has probed for, if both have many.
     pub(super) probed: BTreeSet<SpaceId>,
 }
@@ -53,7 +55,9 @@ impl Peer {
     pub(super) fn may_learn_of(&self, spaces: &Spaces, space: SpaceId) -> bool {
         // A peer that was dialled without being a member is a seed, or was found through one.
         let is_seed = spaces.len() <= FEW_SPACES_MAX && !self.member && !self.inbound;
-        spaces.len() == 1 || is_seed || self.discovery.named.contains(&space)
+        // Any host on the local network may dial in. It probes for its spaces, unless it has many.
+        let is_only_space = spaces.len() == 1 && (!self.inbound || self.discovery.has_many);
+        ((is_only_space || is_seed) && !self.discovery.is_stranger) || self.discovery.named.contains(&space)
     }
 
     /// Returns true unless the peer is known to have only other spaces.
@@ -75,6 +79,11 @@ pub(crate) fn tagged(greetings: &[Greeting]) -> Tagged {
 }
 
 impl Sessions<'_> {
+    /// Keeps this node from naming any space to a peer that has not probed for it.
+    pub(crate) fn mark_stranger(&mut self, key: AuthorKey) {
+        self.state.peers.entry(key).and_modify(|peer| peer.discovery.is_stranger = true);
+    }
+
     /// Finds the spaces in a peer's `Hello`. It takes at most one hash for each space that this node holds.
     pub(crate) fn recognise(&self, key: AuthorKey, tagged: &Tagged) -> BTreeMap<SpaceId, Greeting> {
         let (own, mut found) = (self.own_key(), BTreeMap::new());
@@ -96,7 +105,9 @@ impl Sessions<'_> {
     /// Records the probes in a peer's request, and schedules a session if they call for an introduction.
     pub(crate) fn on_hello(&mut self, key: AuthorKey, tagged: &Tagged, found: &BTreeMap<SpaceId, Greeting>) {
         let spaces = self.spaces();
-        let Some(Peer { discovery, lacking, .. }) = self.state.peers.get_mut(&key) else { return };
+        let Some(Peer { discovery, lacking, introduced, .. }) = self.state.peers.get_mut(&key) else {
+            return;
+        };
         lacking.retain(|space| !found.contains_key(space));
         let before = discovery.named.len();
         discovery.named.extend(found.keys().filter(|space| spaces.shared_with(key, **space).is_none()));
@@ -105,8 +116,14 @@ impl Sessions<'_> {
             tagged.keys().filter(|tag| !known.contains(*tag)).take(SPACES_PER_PEER_BASE).copied().collect();
         let has_many = tagged.contains_key(&HAS_MANY.tag);
         let must_probe = !std::mem::replace(&mut discovery.has_many, has_many) && has_many;
-        if (must_probe && spaces.len() > FEW_SPACES_MAX)
-            || (discovery.named.len() > before && spaces.len() > 1)
+        let awaits_introduction = || {
+            introduced.is_empty()
+                && spaces
+                    .values()
+                    .any(|space| !space.charter.is_member(key) && space.charter.has_bootstrap_secret())
+        };
+        if (must_probe && (spaces.len() > FEW_SPACES_MAX || (spaces.len() == 1 && awaits_introduction())))
+            || (discovery.named.len() > before && (spaces.len() > 1 || awaits_introduction()))
         {
             self.sync_soon(self.context.now, key);
         }

@@ -51,6 +51,8 @@ pub(super) enum OnConfirmed {
     Reply,
     /// Leave the space. The confirmation must match this node's items at that moment.
     Leave,
+    /// Let the node stop. It writes no more, so any confirmation since the start covers its changes.
+    Stop,
 }
 
 impl Waiter {
@@ -106,6 +108,9 @@ impl Waiter {
             // The items changed after they were confirmed.
             self.holders.clear();
         }
+        if self.on_confirmed != OnConfirmed::Reply {
+            self.holders.retain(|holder| !space.presence.is_gone(*holder));
+        }
         let (mut present, mut absent) = (BTreeSet::new(), Vec::new());
         for (member, sighting) in space.presence.members() {
             if matches!(sighting.state, State::Away | State::Left) {
@@ -122,22 +127,30 @@ impl Waiter {
                 OnConfirmed::Reply if !has_left && sighting.beacon.as_ref().is_some_and(in_sync) => {
                     self.holders.insert(member);
                 }
-                OnConfirmed::Leave if has_left => {
+                OnConfirmed::Leave | OnConfirmed::Stop if has_left => {
                     self.holders.remove(&member);
                 }
-                OnConfirmed::Reply | OnConfirmed::Leave => {}
+                OnConfirmed::Reply | OnConfirmed::Leave | OnConfirmed::Stop => {}
             }
         }
         self.missing = present.difference(&self.holders).copied().collect();
         absent
     }
 
-    pub(super) fn is_satisfied(&self, not_waited_for: &[AuthorKey]) -> bool {
+    /// Returns true if no member that stays can be reached, directly or through one that is stopping too.
+    pub(super) fn has_no_taker(&self, space: &Space) -> bool {
+        self.missing.is_empty() || !space.presence.members().any(|(key, _)| space.presence.is_connected(key))
+    }
+
+    pub(super) fn is_satisfied(&self, space: &Space) -> bool {
         match self.nodes {
             Nodes::Count(count) => self.holders.len() >= count,
             Nodes::All if self.awaits_liveness => false,
             // If every other member is absent, "all" is not satisfied by zero confirmations.
-            Nodes::All => self.missing.is_empty() && (not_waited_for.is_empty() || !self.holders.is_empty()),
+            Nodes::All => {
+                self.missing.is_empty()
+                    && (space.presence.all_members().next().is_none() || !self.holders.is_empty())
+            }
         }
     }
 }

@@ -1,0 +1,149 @@
+//! Short-lived hosts: when they are gone, their drain, and a charter with hundreds of them.
+
+use std::time::Duration;
+
+use starling_crdt::charter::{Charter, JoinRequest, Label, Role, Ticket};
+use starling_crdt::id::SpaceId;
+use starling_crdt::identity::Identity;
+use starling_crdt::internal::{charter_for_secret, mark_ephemeral};
+use starling_crdt::replica::{Command, LocalRequest, Nodes, Reply};
+use starling_crdt::time::WallTime;
+use starling_testkit::mesh::Mesh;
+
+const GONE_AFTER: Duration = Duration::from_secs(120);
+const SETTLE: Duration = Duration::from_secs(20);
+
+/// Node 0 is the founder, nodes 1 and 2 are ephemeral, and node 3 has not joined.
+struct Fleet {
+    mesh: Mesh,
+    space: SpaceId,
+    ticket: Ticket,
+}
+
+impl Fleet {
+    fn new() -> Self {
+        let mut mesh = Mesh::new(4, 1);
+        let space = mesh.create_space(0);
+        let ticket = mesh.invite(0, space, Role::Writer);
+        let marker = mark_ephemeral(
+            &mesh.charter(0, space),
+            mesh.nodes[0].key,
+            mesh.clock().wall,
+            ticket.invite_identity().key(),
+            GONE_AFTER,
+        );
+        mesh.command(0, space, Command::Issue(marker)).unwrap();
+        mesh.put(0, space, "first", "{}");
+        let mut fleet = Self { mesh, space, ticket };
+        fleet.join(1);
+        fleet.join(2);
+        fleet
+    }
+
+    fn join(&mut self, node: usize) {
+        self.mesh.connect(0, node);
+        self.mesh.request(node, LocalRequest::Join { ticket: Box::new(self.ticket.clone()) }).unwrap();
+        self.mesh.run(SETTLE);
+    }
+
+    fn counted_by(&mut self, node: usize) -> Vec<usize> {
+        let Ok(Reply::Members(members)) =
+            self.mesh.request(node, LocalRequest::Members { space: self.space })
+        else {
+            panic!("no members")
+        };
+        (0..4)
+            .filter(|other| members.iter().any(|report| report.member.key == self.mesh.nodes[*other].key))
+            .collect()
+    }
+
+    /// Stops nodes together. Returns for each whether it was confirmed, which must be known long before the timeout.
+    fn drain<const N: usize>(&mut self, nodes: [usize; N]) -> [bool; N] {
+        let tickets =
+            nodes.map(|node| (node, self.mesh.start_command(node, self.space, Command::Drain(GONE_AFTER))));
+        self.mesh.run(Duration::from_secs(1));
+        tickets.map(|(node, ticket)| {
+            self.mesh.announce_leave(node);
+            self.mesh.nodes[node].replies.remove(&ticket).expect("an answer").is_ok()
+        })
+    }
+}
+
+#[test]
+fn a_host_is_gone_after_its_time_for_old_restarted_and_new_members_and_returns() {
+    let mut fleet = Fleet::new();
+    fleet.mesh.partition(&[1], &[0, 2, 3]);
+    fleet.mesh.partition(&[2], &[3]);
+    fleet.mesh.put(1, fleet.space, "late", "{}");
+    fleet.mesh.run(GONE_AFTER - SETTLE);
+    assert_eq!(fleet.counted_by(0), [0, 1, 2]);
+    fleet.mesh.restart(0);
+    fleet.mesh.run(3 * SETTLE);
+    fleet.join(3);
+    assert_eq!([fleet.counted_by(0), fleet.counted_by(3)], [[0, 2, 3]; 2]);
+    fleet.mesh.heal();
+    fleet.mesh.run(GONE_AFTER);
+    assert_eq!(fleet.counted_by(3), [0, 1, 2, 3]);
+    fleet.mesh.assert_shown(&[0, 3], fleet.space, "late", Some("{}"));
+}
+
+#[test]
+fn keepers_and_members_with_a_grant_are_never_gone() {
+    let mut fleet = Fleet::new();
+    fleet.mesh.grant(0, fleet.space, 1, Role::Admin);
+    fleet.mesh.set_retention(fleet.space, [3_600; 2], &[2]);
+    fleet.mesh.partition(&[0], &[1, 2]);
+    fleet.mesh.run(2 * GONE_AFTER);
+    assert_eq!(fleet.counted_by(0), [0, 1, 2]);
+}
+
+#[test]
+fn drained_hosts_are_gone_at_once_and_confirm_nothing() {
+    let mut fleet = Fleet::new();
+    let space = fleet.space;
+    fleet.mesh.put(1, space, "last", "{}");
+    assert_eq!(fleet.drain([1, 2]), [true; 2]);
+    assert_eq!(fleet.counted_by(0), [0]);
+    fleet.mesh.assert_shown(&[0], space, "last", Some("{}"));
+    let wait = LocalRequest::Wait { space, document: None, nodes: Nodes::All, timeout: Duration::ZERO };
+    assert!(matches!(fleet.mesh.request(0, wait), Ok(Reply::Waited(waited)) if !waited.satisfied));
+    fleet.mesh.set_retention(space, [5, 90 * 86_400], &[0]);
+    fleet.mesh.partition(&[0], &[1, 2]);
+    fleet.mesh.run(SETTLE);
+    assert_eq!(fleet.mesh.retention(0, space).waiting_for, []);
+}
+
+#[test]
+fn hosts_that_stop_together_neither_confirm_nor_await_each_other() {
+    let mut fleet = Fleet::new();
+    fleet.mesh.connect(1, 2);
+    fleet.mesh.partition(&[0], &[1, 2]);
+    fleet.mesh.put(1, fleet.space, "last", "{}");
+    fleet.mesh.run(SETTLE);
+    assert_eq!(fleet.drain([1, 2]), [false; 2]);
+    assert_eq!(fleet.counted_by(2), [0, 1, 2]);
+}
+
+#[test]
+fn many_joins_leave_few_tips_and_a_small_secret_with_every_removal() {
+    let Fleet { mut mesh, space, ticket } = Fleet::new();
+    let before = mesh.charter(0, space);
+    let admin = mesh.nodes[0].identity();
+    let join = |number: u16| {
+        let host =
+            Identity::from_seed(&std::array::from_fn(|at| *number.to_be_bytes().get(at).unwrap_or(&99)));
+        let body = before.witness(
+            &JoinRequest::new(&ticket, &host, Label::new("w").unwrap()),
+            admin.key(),
+            WallTime(1),
+        );
+        before.issue(&admin, WallTime(1), body.unwrap().unwrap()).unwrap()
+    };
+    mesh.command(0, space, Command::Submit((0..300).map(join).collect())).unwrap();
+    mesh.run(3 * SETTLE);
+    assert!(mesh.charter(0, space).told_tips().len() < 50);
+    let trimmed = |mesh: &Mesh| -> Charter { charter_for_secret(&mesh.charter(0, space), admin.key()) };
+    assert!(trimmed(&mesh).len() < 100);
+    mesh.revoke(0, space, 1).unwrap();
+    assert!(trimmed(&mesh).is_removed(mesh.nodes[1].key));
+}
