@@ -25,6 +25,9 @@ pub(crate) use colour::{Colour, Health};
 pub(crate) use spaces::{Layout, SpaceLabel};
 use spaces::{Sink, Spaces};
 
+/// The longest word that is never truncated. It covers the longest message of a change.
+const WHOLE_WORD_BYTES_MAX: usize = 400;
+
 /// Digits of a key or hash shown on a terminal.
 const ID_DIGITS: usize = 12;
 
@@ -239,14 +242,18 @@ impl Output {
         Ok(())
     }
 
-    /// Prints wrapped text, with the same prefix on each line. A word that is longer than a line stays whole.
+    /// Prints wrapped text, with the same prefix on each line. A word that is longer than a line, such as a link, stays
+    /// whole unless it would flood the screen.
     pub(crate) fn indented(
         &mut self,
         prefix: &str,
         (colour, text): (Option<Colour>, &str),
     ) -> io::Result<()> {
         let lines = wrapped(text, self.columns().saturating_sub(width(prefix)));
-        lines.iter().try_for_each(|line| self.whole_line(&[(None, prefix), (colour, line)]))
+        lines.iter().try_for_each(|line| {
+            let pieces = [(None, prefix), (colour, line.as_str())];
+            if line.len() > WHOLE_WORD_BYTES_MAX { self.pieces(&pieces) } else { self.whole_line(&pieces) }
+        })
     }
 
     /// Prints a sentence: wrapped on a terminal, one line in a pipe.

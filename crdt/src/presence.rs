@@ -456,7 +456,8 @@ impl Presence {
             counter,
             facts,
             period_ms: match departure {
-                Some(Departure::Final) => departure::NO_NEXT_HEARTBEAT,
+                Some(Departure::Drained) => departure::DRAINED_PERIOD,
+                Some(Departure::LeftSpace) => departure::LEFT_SPACE_PERIOD,
                 _ => u32::try_from(self.own_period().as_millis()).unwrap_or(u32::MAX),
             },
             leaving: departure.is_some(),

@@ -98,7 +98,7 @@ impl Journal {
             unused: (is_own && scenario.workload.rate == 0.0).then(|| document_name(0).as_str().to_owned()),
             stride: scenario.nodes().len().div_ceil(TIMELINE_NODES_MAX).max(1),
             tables: Tallies::new(extensions, writes),
-            data: Data { is_own, ..Data::default() },
+            data: Data { is_own, is_untimed: extensions.forgets(), ..Data::default() },
             ..Self::default()
         }
     }

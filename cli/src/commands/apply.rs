@@ -24,7 +24,7 @@ use plan::Plan;
 /// Most faults, warnings or documents that are named.
 const NAMED_MAX: usize = 20;
 
-/// Make the documents under a prefix equal to a directory on every member, or fail.
+/// Make the documents of the fleet equal to a directory, or fail.
 ///
 /// Files become documents as in `starling import`. The command parses them all, catches up with the other members, and
 /// prints the differences. It then writes them and resolves conflicts, as one unit that `starling undo` takes back, and

@@ -196,3 +196,22 @@ fn a_spare_that_ran_alone_withholds_documents_once_it_has_a_replacement_secret()
         until("a dismissal ends it", TIMEOUT, || stolen.run(&["get", "price"]).code == Some(0));
     }
 }
+
+#[test]
+fn a_drained_ephemeral_host_is_gone_until_it_gets_a_grant() {
+    let home = Home::new();
+    let hub = home.start("hub", "bootstrap");
+    let key = home.path("admin.pem");
+    let as_admin = |args: &[&str]| hub.run(&[args, &["--admin-key", &key]].concat()).expect(0);
+    as_admin(&["space", "bootstrap", "--ephemeral", "--allow-stale", "--out", &home.path("workers")]);
+    let worker = home.start("worker", "workers");
+    connect(&worker, &hub);
+    replicates(&worker, &hub, "first");
+    worker.run(&["put", "last", "{}"]).expect(0);
+    crate::restoring::stop(worker);
+    hub.run(&["get", "last"]).expect(0);
+    let listed = || json(&hub, "members")["items"][1].clone();
+    until("the worker is gone", TIMEOUT, || listed()["gone"] == true);
+    as_admin(&["grant", listed()["key"].as_str().expect("a key"), "--role", "admin"]);
+    assert_ne!(listed()["gone"], true);
+}

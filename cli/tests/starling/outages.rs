@@ -34,7 +34,9 @@ fn a_lost_founder_fails_the_check_until_it_is_revoked_and_keeps_its_name() {
     let doctor = node.run(&["doctor"]).stdout;
     assert!(doctor.lines().any(|line| line.contains("\tmembers\t") && line.contains("east-1")), "{doctor}");
 
-    node.run(&["revoke", "east-1", "--keep-invite", "--yes", "--allow-stale"]).expect(0);
+    let senior = format!("{directory}/identity.pem");
+    node.run(&["revoke", "east-1", "--admin-key", &senior, "--keep-invite", "--yes", "--allow-stale"])
+        .expect(0);
     node.kill();
     let node = Node::start(second.path(), &[]);
     node.run(&["status", "--check"]).expect(0);

@@ -89,6 +89,7 @@ const TALKING: &[&[&str]] = &[
     &["token", "list"],
     &["token", "revoke", "till"],
     &["join", "no-ticket"],
+    &["apply", "files", "--prefix", "applied/", "--allow-empty"],
     &["import", "-", "--key-field", "doc"],
     &["rm", "a"],
     &["space", "leave", "routes", "--yes", "--force"],
@@ -141,6 +142,7 @@ fn every_command_that_talks_to_a_node_uses_a_described_route() {
     let log = ["--log-level", FILTER, "--log-format", "json"];
     let node = Node::start(directory.path(), &[&["--name", "one"], &log[..]].concat());
     let description: Value = serde_json::from_str(&ask(&node, "/openapi.json")).expect("JSON");
+    std::fs::create_dir(directory.path().join("files")).expect("a directory");
     for args in TALKING {
         let lines = node.log().lines().count();
         let asked_for = |end: &str| asked(&node, lines).iter().any(|asked| asked.route.ends_with(end));

@@ -11,26 +11,40 @@ use crate::charter::ephemeral::Terms;
 use crate::id::AuthorKey;
 use crate::time::{Moment, Now};
 
-/// The heartbeat interval in a final leave announcement. The field is signed, and older nodes ignore it there.
-pub(super) const NO_NEXT_HEARTBEAT: u32 = u32::MAX;
+/// The heartbeat intervals in final leave announcements. The field is signed, and older nodes ignore it there.
+pub(super) const DRAINED_PERIOD: u32 = u32::MAX;
+pub(super) const LEFT_SPACE_PERIOD: u32 = u32::MAX - 1;
 
 /// The kind of a leave announcement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Departure {
     /// The node stops, and may return with changes that nobody else has.
     Temporary,
-    /// The node has nothing more to deliver.
-    Final,
+    /// An ephemeral node stops, and has nothing more to deliver.
+    Drained,
+    /// The node has deleted its copy of the space.
+    LeftSpace,
 }
 
 impl Sighting {
     pub(crate) fn has_left_for_good(&self) -> bool {
-        self.state == State::Left
-            && self.beacon.as_ref().is_some_and(|last| last.period_ms == NO_NEXT_HEARTBEAT)
+        self.has_left_with(DRAINED_PERIOD) || self.has_left_space()
+    }
+
+    pub(crate) fn has_left_space(&self) -> bool {
+        self.has_left_with(LEFT_SPACE_PERIOD)
+    }
+
+    fn has_left_with(&self, period_ms: u32) -> bool {
+        self.state == State::Left && self.beacon.as_ref().is_some_and(|last| last.period_ms == period_ms)
     }
 }
 
 impl Presence {
+    pub(crate) fn is_ephemeral(&self) -> bool {
+        self.is_ephemeral
+    }
+
     pub(crate) fn is_gone(&self, member: AuthorKey) -> bool {
         !self.expected.contains(&member) && self.members.contains_key(&member)
     }
@@ -109,7 +123,7 @@ impl Presence {
     /// Records that a member that stays has all of this node's changes.
     pub(crate) fn on_drained(&mut self) {
         if self.is_ephemeral {
-            self.departure = Some(Departure::Final);
+            self.departure = Some(Departure::Drained);
         }
     }
 

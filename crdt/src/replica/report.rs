@@ -128,7 +128,7 @@ impl Reporter<'_> {
             left_space: space
                 .presence
                 .members()
-                .filter(|(_, seen)| seen.has_left_for_good())
+                .filter(|(_, seen)| seen.has_left_space())
                 .map(|(key, _)| key)
                 .collect(),
             forced_write_offs: space

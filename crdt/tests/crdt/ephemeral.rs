@@ -114,6 +114,18 @@ fn drained_hosts_are_gone_at_once_and_confirm_nothing() {
 }
 
 #[test]
+fn a_drain_uses_a_connection_that_has_only_just_opened() {
+    let mut fleet = Fleet::new();
+    fleet.mesh.partition(&[1], &[0, 2]);
+    fleet.mesh.put(1, fleet.space, "last", "{}");
+    fleet.mesh.run(SETTLE);
+    fleet.mesh.heal();
+    fleet.mesh.connect(0, 1);
+    assert_eq!(fleet.drain([1]), [true]);
+    fleet.mesh.assert_shown(&[0], fleet.space, "last", Some("{}"));
+}
+
+#[test]
 fn hosts_that_stop_together_neither_confirm_nor_await_each_other() {
     let mut fleet = Fleet::new();
     fleet.mesh.connect(1, 2);

@@ -48,6 +48,9 @@ pub(crate) struct Data {
     pub(crate) conflicts: Vec<Conflict>,
     /// The groups in which a write took a second or more to arrive.
     pub(crate) stale: Vec<Stale>,
+    /// True if the run does not time deliveries, so that an empty `stale` proves nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_untimed: bool,
     pub(crate) assertions: Vec<Checked>,
     /// The number of writes that were not made because of their `if`.
     pub(crate) skipped_writes: u64,

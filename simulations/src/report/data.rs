@@ -18,14 +18,17 @@ pub(super) fn headline(data: &Data) -> String {
     format!("{} at the end, and {conflicts}", several(data.documents_total, "document"))
 }
 
-pub(super) fn stale(groups: &[Stale]) -> String {
+pub(super) fn stale(data: &Data) -> String {
     let describe = |stale: &Stale| match stale.is_behind {
         true => format!("{} until the end", stale.group),
         false => format!("{} for up to {}", stale.group, time(stale.longest_us)),
     };
-    match groups {
+    match data.stale.as_slice() {
+        [] if data.is_untimed => "delays are not measured in a run that prunes or erases".to_owned(),
         [] => "every write reached every node within a second".to_owned(),
-        _ => format!("old values were read by {}", Vec::from_iter(groups.iter().map(describe)).join(", ")),
+        groups => {
+            format!("old values were read by {}", Vec::from_iter(groups.iter().map(describe)).join(", "))
+        }
     }
 }
 
@@ -47,7 +50,7 @@ pub(crate) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(
     }
     lines.extend(data.conflicts.iter().take(listed_max).map(|one| ("conflict", conflict(one))));
     lines.extend(more(data.conflicts_total, data.conflicts.len()));
-    lines.push((STALE, stale(&data.stale)));
+    lines.push((STALE, stale(data)));
     if data.is_own {
         let documents = data.documents.iter().take(listed_max);
         lines.extend(

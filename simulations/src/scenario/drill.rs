@@ -105,6 +105,7 @@ pub(crate) enum Kind {
     Register,
     Renew,
     UndoAuthor,
+    Apply,
     Put,
     Set,
     SetAlways,

@@ -191,7 +191,7 @@ impl Core {
         }
         step.touched.retain(|(space, _), _| *space != id);
         if is_member {
-            self.membership().send_heartbeat(step, id, Some(crate::presence::Departure::Final));
+            self.membership().send_heartbeat(step, id, Some(crate::presence::Departure::LeftSpace));
         }
         step.effects.push(Effect::Unsubscribe(topic));
         step.transaction.make_room();

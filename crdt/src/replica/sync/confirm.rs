@@ -116,7 +116,7 @@ impl Core {
         self.waits.follow_overdue(step, &self.spaces, &mut self.documents);
         let mut from = 0;
         while let Some(Departure { ticket, space, holders, resume_at }) =
-            self.waits.finish(step, &mut self.spaces, from)
+            self.waits.finish(step, &mut self.spaces, self.peers.policy(), from)
         {
             let left = self.leave_space(step, space);
             step.reply(ticket, left.map(|()| Reply::Left(holders)));

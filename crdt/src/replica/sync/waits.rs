@@ -25,6 +25,7 @@ use self::scope::Scope;
 use self::waiter::{OnConfirmed, PendingRequest, Waiter};
 use super::confirm::CONFIRMED_DOCUMENTS_MAX;
 use super::sessions::{AntiEntropy, Connected, InFlight, Sessions};
+use crate::connect::ConnectPolicy;
 use crate::exchange::{DocumentHeads, Request, Response};
 use crate::feature::Feature;
 use crate::gossip::ScreenedAnswer;
@@ -158,9 +159,13 @@ impl Waits {
     ) -> Result<(), Refusal> {
         self.is_draining = true;
         self.check_capacity()?;
-        let mut running =
-            space.presence.members().filter(|(_, seen)| matches!(seen.state, State::Alive | State::Suspect));
-        let is_idle = space.overdue_edits(None).next().is_none()
+        let mut running = space
+            .presence
+            .members()
+            .filter(|(_, seen)| matches!(seen.state, State::Alive | State::Suspect))
+            .peekable();
+        let is_idle = running.peek().is_some()
+            && space.overdue_edits(None).next().is_none()
             && running.all(|(_, seen)| progress_of(space, now, seen).is_some_and(|last| last.in_sync));
         let timeout = if is_idle { timeout.min(IDLE_DRAIN_TIME) } else { timeout };
         let mut waiter = Waiter::new(now, ticket, space.id, Nodes::Count(1), timeout);
@@ -224,6 +229,7 @@ impl Waits {
         &mut self,
         step: &mut Step<'_>,
         spaces: &mut Spaces,
+        policy: &ConnectPolicy,
         from: usize,
     ) -> Option<Departure> {
         let (mut kept, mut departure) = (0, None);
@@ -231,7 +237,7 @@ impl Waits {
             let status = if kept < from || departure.is_some() {
                 Status::Waiting
             } else {
-                Self::check(step, spaces, waiter)
+                Self::check(step, spaces, policy, waiter)
             };
             match status {
                 Status::Waiting => kept += 1,
@@ -270,7 +276,12 @@ impl Waits {
     }
 
     /// Checks one waiter, and replies if its wait has ended.
-    fn check(step: &mut Step<'_>, spaces: &mut Spaces, waiter: &mut Waiter) -> Status {
+    fn check(
+        step: &mut Step<'_>,
+        spaces: &mut Spaces,
+        policy: &ConnectPolicy,
+        waiter: &mut Waiter,
+    ) -> Status {
         let Some(space) = spaces.get(&waiter.space) else {
             step.reply(waiter.ticket, Err(Refusal::UnknownSpace(waiter.space)));
             return Status::Replied;
@@ -284,7 +295,9 @@ impl Waits {
         let is_empty =
             waiter.on_confirmed != OnConfirmed::Reply && space.items.is_empty() && !has_unsigned_writes;
         let satisfied = waiter.is_satisfied(space) || is_empty;
-        if waiter.on_confirmed == OnConfirmed::Stop && waiter.holders.is_empty() && waiter.has_no_taker(space)
+        if waiter.on_confirmed == OnConfirmed::Stop
+            && waiter.holders.is_empty()
+            && waiter.has_no_taker(space, policy)
         {
             waiter.until = step.now.monotonic;
         }

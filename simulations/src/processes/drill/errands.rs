@@ -111,6 +111,29 @@ pub(super) async fn undo_author(site: &Site<'_>, agreement: &Agreement, step: St
     Ok(())
 }
 
+/// Applies a directory. If that succeeds, every member must already show it, on either side of a partition.
+pub(super) async fn apply(site: &mut Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
+    if site.is_old(step.on) || agreement.is_unaware(step.on) {
+        return Ok(());
+    }
+    let directory = site.unused_path("applied");
+    let prefix = format!("applied/{}/", step.choice);
+    site.write(&format!("{directory}/flags.json"), "{}")?;
+    let command = ["apply", &directory, "--prefix", &prefix, "--timeout", "5s"];
+    let output = site.attempt_in(step.on, step.space, &command).await?;
+    if !output.succeeded_or(&[Exit::Unconfirmed, Exit::TryLater])?.is_success() {
+        return Ok(());
+    }
+    let space = &site.secrets.spaces[step.space].name;
+    for host in [0, 1].into_iter().flat_map(|side| agreement.hosts(site, step.space, side)) {
+        let is_missing = site.fleet.client(host).document(space, &format!("{prefix}flags")).await.is_err();
+        let finding = Finding::at(KEPT, host, "lacks a document after `apply` succeeded").about(step.on);
+        agreement.check(KEPT, is_missing.then_some(finding));
+    }
+    agreement.count_action(Kind::Apply);
+    Ok(())
+}
+
 /// Writes off a member that is running, which must last only until it is heard from.
 pub(super) async fn write_off(site: &Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
     if site.offers(step.by, &["dismiss"], "--member").await? {

@@ -26,8 +26,15 @@ use crate::world::cut::Hearing;
 use crate::world::queue::Time;
 
 /// The procedures that can end without an effect, and so count themselves.
-const MAY_DO_NOTHING: [Kind; 6] =
-    [Kind::Restore, Kind::RollBack, Kind::Outlast, Kind::RetentionOff, Kind::WriteOff, Kind::UndoAuthor];
+const MAY_DO_NOTHING: [Kind; 7] = [
+    Kind::Restore,
+    Kind::RollBack,
+    Kind::Outlast,
+    Kind::RetentionOff,
+    Kind::WriteOff,
+    Kind::UndoAuthor,
+    Kind::Apply,
+];
 
 /// The part of a step that needs all hosts, so that it waits for the heal during a partition.
 enum Rest {
@@ -243,6 +250,7 @@ impl<'a> Operator<'a> {
             Kind::Leave => errands::leave(&mut hosts.site, &hosts.agreement, step).await,
             Kind::Maintain => errands::maintain(&hosts.site, &hosts.agreement, step).await,
             Kind::Register => errands::register(&hosts.site, &hosts.agreement, step).await,
+            Kind::Apply => errands::apply(&mut hosts.site, &hosts.agreement, step).await,
             Kind::UndoAuthor => errands::undo_author(&hosts.site, &hosts.agreement, step).await,
             _ => self.documents.write(&mut hosts.site, &hosts.agreement, step).await,
         }

@@ -32,7 +32,7 @@ const MIXES: [&[Kind]; 8] = [
 const OLD_MIX: &[Kind] = &[Put, Set, Patch, Edit, Insert, Splice, Batch];
 
 /// Other actions, which a round takes before or during its partition.
-const OTHERS: [Kind; 17] = [
+const OTHERS: [Kind; 18] = [
     Kind::Revoke,
     Kind::Revoke,
     Kind::Reissue,
@@ -50,6 +50,7 @@ const OTHERS: [Kind; 17] = [
     Kind::Register,
     Kind::Renew,
     Kind::UndoAuthor,
+    Kind::Apply,
 ];
 
 const ARRIVALS: [Arrival; 6] =

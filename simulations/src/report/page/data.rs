@@ -23,7 +23,7 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
         out,
         "<section class=\"data\"><h2>What happened to the data</h2><p>{}; {}.</p>",
         escape(&words::headline(data)),
-        escape(&words::stale(&data.stale)),
+        escape(&words::stale(data)),
     );
     for checked in &data.assertions {
         let (name, holds) = (escape(&checked.name), escape(&checked.holds));

@@ -96,6 +96,7 @@ pub(crate) const KINDS: &[Variant] = &[
     },
     Variant { name: "leave", words: "The host joins another space and leaves it.", fields: &[ON] },
     Variant { name: "maintain", words: "The host's store is repaired and compacted.", fields: &[ON] },
+    Variant { name: "apply", words: "The host runs `apply` on a directory.", fields: &[ON] },
     Variant {
         name: "register",
         words: "The host keeps an expiring entry alive for a moment.",

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::scope::Scope;
+use crate::connect::ConnectPolicy;
 use crate::exchange::DocumentHeads;
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::presence::{State, VerifiedBeacon};
@@ -137,9 +138,17 @@ impl Waiter {
         absent
     }
 
-    /// Returns true if no member that stays can be reached, directly or through one that is stopping too.
-    pub(super) fn has_no_taker(&self, space: &Space) -> bool {
-        self.missing.is_empty() || !space.presence.members().any(|(key, _)| space.presence.is_connected(key))
+    /// Returns true if no member that stays can be reached, directly or through one that is stopping too. A new
+    /// connection counts before its first message. So does a dial on an ephemeral host, which will get no other chance.
+    pub(super) fn has_no_taker(&self, space: &Space, policy: &ConnectPolicy) -> bool {
+        let presence = &space.presence;
+        !presence.members().any(|(key, seen)| {
+            if presence.is_connected(key) {
+                return !self.missing.is_empty();
+            }
+            policy.is_connected(key)
+                || (presence.is_ephemeral() && seen.state != State::Left && policy.may_be_dialling(key))
+        })
     }
 
     pub(super) fn is_satisfied(&self, space: &Space) -> bool {
