@@ -204,11 +204,6 @@ impl ConnectPolicy {
         self.is_leaf = true;
     }
 
-    /// Returns true if a dial that may reach `peer` is in flight.
-    pub(crate) fn may_be_dialling(&self, peer: AuthorKey) -> bool {
-        self.dialling.keys().any(|target| !matches!(target, DialTarget::Peer(other) if *other != peer))
-    }
-
     pub(crate) fn is_leaf(&self) -> bool {
         self.is_leaf
     }

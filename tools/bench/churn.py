@@ -75,6 +75,8 @@ class Fleet:
         # The hosts that are not its neighbours must dial it for this.
         for node in self.nodes[:-1]:
             node.run("compare", self.nodes[-1].name)
+        for _ in range(3):
+            self.hub.run("inc", "config", "/n", "1")
         self.hub.run("space", "retention", "5s", f"--keeper={self.hub.name}", "--yes", *self.admin)
         until("the keeper prunes", lambda: "last_prune" in self.hub.call("GET", f"{SPACE}/retention"), TIMEOUT)
 
@@ -90,7 +92,7 @@ def main() -> int:
     parser.add_argument("generator", help="the program `departed` of this package")
     parser.add_argument("--departed", type=int, default=18_000)
     parser.add_argument("--hosts", type=int, default=20)
-    parser.add_argument("--idle", type=float, default=120, help="seconds to settle, and seconds to measure")
+    parser.add_argument("--idle", type=float, default=90, help="seconds to settle, and seconds to measure")
     args = parser.parse_args()
     network.isolate()
     with ExitStack() as stack:

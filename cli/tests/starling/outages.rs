@@ -34,9 +34,10 @@ fn a_lost_founder_fails_the_check_until_it_is_revoked_and_keeps_its_name() {
     let doctor = node.run(&["doctor"]).stdout;
     assert!(doctor.lines().any(|line| line.contains("\tmembers\t") && line.contains("east-1")), "{doctor}");
 
+    let members = node.run(&["members", "--output", "json"]).expect(0).json();
+    let key = members["items"][0]["key"].as_str().expect("the founder's key");
     let senior = format!("{directory}/identity.pem");
-    node.run(&["revoke", "east-1", "--admin-key", &senior, "--keep-invite", "--yes", "--allow-stale"])
-        .expect(0);
+    node.run(&["revoke", key, "--admin-key", &senior, "--keep-invite", "--yes", "--allow-stale"]).expect(0);
     node.kill();
     let node = Node::start(second.path(), &[]);
     node.run(&["status", "--check"]).expect(0);

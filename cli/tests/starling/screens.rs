@@ -63,6 +63,9 @@ fn the_screens_of_a_healthy_a_partitioned_and_a_healed_fleet() {
     assert!(holders.iter().any(|holder| holder["name"] == "west-0"), "{written}");
     home.lab("wait", 0);
     until("every member is back", TIMEOUT, || count("alive") == 4 && is_measured());
+    until("the heartbeats report the last write", TIMEOUT, || {
+        !on_terminal(&["status"], COLUMNS, &data, &data).stdout.contains("not in sync")
+    });
     assert_screens(include_str!("screens/healed.txt"), &data, &mut hashes);
     let history = home.lab("on east-0 history config/web --graph", 0).stdout;
     let lost = history.split('*').filter(|change| change.contains("lost: "));

@@ -41,10 +41,6 @@ impl Sighting {
 }
 
 impl Presence {
-    pub(crate) fn is_ephemeral(&self) -> bool {
-        self.is_ephemeral
-    }
-
     pub(crate) fn is_gone(&self, member: AuthorKey) -> bool {
         !self.expected.contains(&member) && self.members.contains_key(&member)
     }

@@ -120,7 +120,8 @@ fn a_drain_uses_a_connection_that_has_only_just_opened() {
     fleet.mesh.put(1, fleet.space, "last", "{}");
     fleet.mesh.run(SETTLE);
     fleet.mesh.heal();
-    fleet.mesh.connect(0, 1);
+    // Long enough for the connection to open, but not for a message.
+    fleet.mesh.run(Duration::from_millis(2));
     assert_eq!(fleet.drain([1]), [true]);
     fleet.mesh.assert_shown(&[0], fleet.space, "last", Some("{}"));
 }

@@ -139,15 +139,10 @@ impl Waiter {
     }
 
     /// Returns true if no member that stays can be reached, directly or through one that is stopping too. A new
-    /// connection counts before its first message. So does a dial on an ephemeral host, which will get no other chance.
+    /// connection counts before its first message.
     pub(super) fn has_no_taker(&self, space: &Space, policy: &ConnectPolicy) -> bool {
-        let presence = &space.presence;
-        !presence.members().any(|(key, seen)| {
-            if presence.is_connected(key) {
-                return !self.missing.is_empty();
-            }
-            policy.is_connected(key)
-                || (presence.is_ephemeral() && seen.state != State::Left && policy.may_be_dialling(key))
+        !space.presence.members().any(|(key, _)| {
+            if space.presence.is_connected(key) { !self.missing.is_empty() } else { policy.is_connected(key) }
         })
     }
 
