@@ -16,9 +16,10 @@ use crate::time::Moment;
 const STRANGERS_MAX: usize = 256;
 /// Least time between two dials. Seeds get the same head start.
 const SPACING: Duration = Duration::from_secs(1);
-/// The time between tries of one host, which may get the secret later, and their number.
-const RETRY: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3_600));
-const TRIES_MAX: u32 = 8;
+/// The time between tries of one host, and their number. A try can fail because both hosts dial at once, or because
+/// the other gets the secret later.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(4), Duration::from_secs(3_600));
+const TRIES_MAX: u32 = 12;
 
 #[derive(Debug, Default)]
 pub(super) struct Strangers {

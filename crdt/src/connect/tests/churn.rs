@@ -41,7 +41,7 @@ fn gone_members_share_one_rate_of_dials() {
 
 #[test]
 fn strangers_are_tried_only_with_a_secret_and_at_a_bounded_rate() {
-    for (hosts, has_secret, expected) in [(1, false, 0), (1, true, 4), (500, true, 600)] {
+    for (hosts, has_secret, expected) in [(1, false, 0), (1, true, 8), (500, true, 600)] {
         let mut policy = ConnectPolicy::new(OWN);
         (0..hosts).for_each(|number| learn(&mut policy, number, AddressSource::LocalNetwork));
         policy.seek_strangers(|| has_secret);
