@@ -129,7 +129,7 @@ impl Agreement {
         hosts.filter(|host| self.roster.keys.contains_key(host) && self.side(*host) == side).collect()
     }
 
-    fn state(&self, node: usize) -> Option<State> {
+    pub(super) fn state(&self, node: usize) -> Option<State> {
         self.partition.as_ref().filter(|_| self.side(node) == 1).map(|partition| partition.state)
     }
 

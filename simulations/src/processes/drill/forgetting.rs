@@ -19,7 +19,7 @@ use super::traffic::INTERVAL;
 use crate::processes::fleet::Outage;
 use crate::properties::Finding;
 use crate::properties::retention::{ERASURE, EXPIRY};
-use crate::scenario::drill::{Kind, Step};
+use crate::scenario::drill::{Kind, State, Step};
 use crate::world::queue::{SECOND, Time};
 
 /// The operator repeats an erasure that is pending for this long in a healthy fleet.
@@ -61,6 +61,8 @@ impl Forgetting {
         }
         let hubs =
             site.fleet.hubs().iter().filter(|hub| **hub != step.by && Some(**hub) != step.with).take(2);
+        // The others do not know the key of a host that started empty in this partition.
+        let hubs = hubs.filter(|hub| agreement.state(**hub) != Some(State::Empty));
         for key in [&step.by].into_iter().chain(hubs).filter_map(|node| agreement.roster.keys.get(node)) {
             command.extend(["--keeper", key]);
         }
