@@ -60,7 +60,7 @@ impl Access {
             && self.owner.group.is_none_or(|group| group == file.gid())
     }
 
-    /// Lets whoever may read the files enter a directory that the sync made.
+    /// Gives the readers of the files execute permission on a directory that the sync created.
     pub(super) fn apply_to_directory(self, directory: &File) -> io::Result<()> {
         let readers = |mode: u32| mode & 0o044;
         Self { mode: self.mode.map(|mode| 0o700 | readers(mode) | readers(mode) >> 2), ..self }
