@@ -244,8 +244,27 @@ pub fn load_verified(
     document: &DocumentName,
     incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
 ) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
-    let tips = frontier(store, space, document)?;
-    let base = if tips.is_empty() { None } else { Source { store, space, name: document }.outline()? };
+    load_whole(Source { store, space, name: document }, id, incarnation, Signatures::All)
+}
+
+/// The signatures that a load verifies.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Signatures {
+    All,
+    /// Those of partly admitted deltas, and each actor's last. That one covers the actor's earlier changes, because
+    /// [`DocumentHistory::check`] requires each change to name the hash of the one before.
+    Last,
+}
+
+/// As [`load_verified`], with a choice of signatures.
+pub(super) fn load_whole(
+    source @ Source { store, space, name: document }: Source<'_>,
+    id: SpaceId,
+    incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
+    signatures: Signatures,
+) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
+    let tips = source.frontier()?;
+    let base = if tips.is_empty() { None } else { source.outline()? };
     let mut history = DocumentHistory::starting_from(base.as_ref());
     let pruned = history.actors().collect();
     for chunk in chunks_up_to(store, space, document, &tips, &pruned, &|hash| history.contains(hash))? {
@@ -253,10 +272,20 @@ pub fn load_verified(
         history.insert(&chunk);
     }
     let mut pending = Vec::new();
-    verify_deltas(store, space, id, document, incarnation, &mut |delta, bytes| {
-        pending.extend(waiting(&mut history, delta, bytes));
+    walk_prefix(store, Table::Deltas, &space.document_rows(document), |key, value| {
+        let (actor, first_seq) =
+            delta_key(key).ok_or_else(|| corrupt(document, "a delta key is malformed"))?;
+        let stored: DeltaRecord = record(value, "delta record")?;
+        let is_covered = stored.admitted == stored.changes.len() as u64
+            && tips.get(&actor).is_some_and(|tip| stored.last_admitted(first_seq) < tip.seq);
+        if is_covered && signatures == Signatures::Last {
+            return Ok(());
+        }
+        verify_delta(id, document, (actor, first_seq), stored, incarnation, &mut |delta, bytes| {
+            pending.extend(waiting(&mut history, delta, bytes));
+        })
     })?;
-    history.exclude(quarantined(Source { store, space, name: document })?);
+    history.exclude(quarantined(source)?);
     Ok((history, pending))
 }
 
@@ -271,28 +300,6 @@ pub(super) fn quarantined(
         Ok(())
     })?;
     Ok(quarantined)
-}
-
-fn verify_deltas(
-    store: &dyn StoreRead,
-    space: SpaceIndex,
-    id: SpaceId,
-    document: &DocumentName,
-    incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
-    unfinished: &mut dyn FnMut(VerifiedDelta, u64),
-) -> Result<(), StoreError> {
-    walk_prefix(store, Table::Deltas, &space.document_rows(document), |key, value| {
-        let (actor, first_seq) =
-            delta_key(key).ok_or_else(|| corrupt(document, "a delta key is malformed"))?;
-        verify_delta(
-            id,
-            document,
-            (actor, first_seq),
-            record(value, "delta record")?,
-            incarnation,
-            unfinished,
-        )
-    })
 }
 
 /// Verifies one stored delta. If it is only partly admitted, passes it to `unfinished` with its pending bytes.

@@ -1,8 +1,8 @@
 //! Loads a long history in bounded memory: from its summary if that is usable, else by streaming all changes into a new
 //! summary. `document_history::archive` explains summaries.
 
-use super::load::{quarantined, verify_delta, waiting};
-use super::{DocumentHistory, Pending, Source, Summary, load_verified, stored_delta};
+use super::load::{Signatures, load_whole, quarantined, verify_delta, waiting};
+use super::{DocumentHistory, Pending, Source, Summary, stored_delta};
 use crate::id::{Actor, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::store::{StoreError, Table, cache};
@@ -33,8 +33,8 @@ impl Source<'_> {
         Ok(changes.saturating_sub(Summary::of(self)?.map_or(0, |summary| summary.held.changes)))
     }
 
-    /// Like [`load_verified`], but a long history without forks is only partly loaded. Only the changes after its
-    /// summary are then verified, by each actor's hash chain and last signature.
+    /// Like [`super::load_verified`], but verifies the changes by each actor's hash chain and last signature. Of a long
+    /// history without forks, only the changes after its summary are loaded.
     pub(crate) fn load(
         self,
         id: SpaceId,
@@ -62,7 +62,8 @@ impl Source<'_> {
                 return Ok((history, pending));
             }
         }
-        load_verified(self.store, self.space, id, self.name, incarnations)
+        let signatures = if start == Start::Whole { Signatures::All } else { Signatures::Last };
+        load_whole(self, id, incarnations, signatures)
     }
 
     /// Inserts the stored changes that `history` lacks, and returns the partly admitted deltas. `None` if the history

@@ -16,7 +16,7 @@ use crate::store::{StoreError, Table};
 use crate::view::{DocumentKey, Effort, Size, SnapshotOffer, WriterView};
 
 impl Core {
-    /// Loads a document's history unless it is cached. Stored deltas are verified again on first load.
+    /// Loads a document's history unless it is cached. Its hash chains and last signatures are verified again.
     pub(crate) fn load_history(
         &mut self,
         step: &Step<'_>,
