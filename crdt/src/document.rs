@@ -60,6 +60,8 @@ mod undo;
 mod validate;
 mod write;
 
+use std::sync::Arc;
+
 use automerge::Automerge;
 
 pub use crate::chunk::{DELETION_MESSAGE, is_deletion};
@@ -108,6 +110,7 @@ pub struct Document {
     damaged: bool,
     capacity: Capacity,
     writes_whole_lines: bool,
+    last_put: Option<Arc<write::LastPut>>,
     /// Number of local changes read back from automerge. Reading one back takes longer the more often a counter in it
     /// has been incremented.
     #[cfg(test)]
@@ -123,6 +126,7 @@ impl Document {
             damaged: false,
             capacity: Capacity::new(),
             writes_whole_lines: false,
+            last_put: None,
             #[cfg(test)]
             collected: 0,
         }
@@ -199,7 +203,7 @@ impl Document {
 
     /// Estimated memory use in bytes, for deciding which documents to keep cached.
     pub fn approximate_bytes(&self) -> usize {
-        self.index.approximate_bytes()
+        self.index.approximate_bytes() + self.last_put.as_ref().map_or(0, |put| put.bytes)
     }
 
     /// Returns true if automerge failed during an edit or an incremental update. Reads and edits are rejected until the

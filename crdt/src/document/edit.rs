@@ -13,7 +13,7 @@ use super::json::Json;
 use super::patch::{Patch, PatchStep};
 use super::pointer::Pointer;
 use super::read::ReadError;
-use super::write::WriteError;
+use super::write::{LastPut, WriteError};
 use super::{DELETION_MESSAGE, Document, is_deletion};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash};
@@ -330,7 +330,15 @@ impl Document {
         edit: &Edit,
         deletion: Deletion,
     ) -> Result<Edited, EditError> {
-        self.make(commit, (edit, None), deletion)
+        let resulting_value = match edit {
+            Edit::Put { value, base } if base.as_ref().is_none_or(|base| same_heads(base, &self.heads())) => {
+                Some(value)
+            }
+            _ => None,
+        };
+        let edited = self.make(commit, (edit, None), deletion)?;
+        self.last_put = resulting_value.and_then(|value| LastPut::new(&self.index, value)).map(Into::into);
+        Ok(edited)
     }
 
     /// Makes an edit, or else runs the script that it outlines.

@@ -12,15 +12,15 @@ use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
 const OPS_MAX: u64 = 4_096;
 
 /// The value that one operation wrote. An object's `value` is empty until `assemble` fills in its contents.
-struct WrittenValue<'a> {
-    value: Json,
+pub(super) struct WrittenValue<'a> {
+    pub(super) value: Json,
     /// For an object, each current field or element, with the counter of the operation that wrote its value.
-    children: Vec<(ChildKey<'a>, u64)>,
+    pub(super) children: Vec<(ChildKey<'a>, u64)>,
 }
 
 /// The key of a value within its object.
 #[derive(Clone, Copy, PartialEq)]
-enum ChildKey<'a> {
+pub(super) enum ChildKey<'a> {
     /// A field name.
     Member(&'a str),
     /// The counter of the operation that inserted the element.
@@ -30,11 +30,19 @@ enum ChildKey<'a> {
 /// Returns the document's value after these changes. Returns `None` if the fast path does not apply: a change is
 /// invalid or deletes the document, the history branches, or there are too many operations.
 pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>) -> Option<Json> {
-    // Operation counters in a linear history run 1, 2, 3 and so on, so they index `values`. The root is at 0.
-    let (mut index, mut values) =
-        (Index::new(), vec![WrittenValue { value: Json::Map(BTreeMap::new()), children: Vec::new() }]);
+    let (_, mut values) = replay(changes)?;
+    Some(assemble(&mut values, 0))
+}
+
+/// Validates and indexes the changes, and returns the value of each operation. Counters in a linear history run 1, 2, 3
+/// and so on, so they index the values. The root is at 0.
+pub(super) fn replay<'a>(
+    changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>,
+) -> Option<(Index, Vec<WrittenValue<'a>>)> {
+    let mut index = Index::new();
+    let mut values = vec![WrittenValue { value: Json::Map(BTreeMap::new()), children: Vec::new() }];
     for (chunk, bytes) in changes {
-        if chunk.deletes() || chunk.max_op() > OPS_MAX {
+        if chunk.deletes() || chunk.max_op() > OPS_MAX || chunk.check_bounds().is_err() {
             return None;
         }
         validate::admit(&mut index, chunk, bytes).ok().filter(|()| index.heads_count() == 1)?;
@@ -44,7 +52,7 @@ pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &
             values.push(WrittenValue { value: value(op.action)?, children: Vec::new() });
         }
     }
-    Some(assemble(&mut values, 0))
+    Some((index, values))
 }
 
 /// Applies one operation. Returns `None` unless its predecessors are exactly the current value at its place.
@@ -79,7 +87,7 @@ fn apply<'a>(values: &mut [WrittenValue<'a>], op: &Operation<'a, '_>, start_op: 
 
 /// Builds the JSON value that operation `counter` wrote, with its contents. Recursion is bounded by the validator's
 /// depth limit.
-fn assemble(values: &mut [WrittenValue<'_>], counter: u64) -> Json {
+pub(super) fn assemble(values: &mut [WrittenValue<'_>], counter: u64) -> Json {
     let WrittenValue { mut value, children } = std::mem::replace(
         &mut values[counter as usize],
         WrittenValue { value: Json::Null, children: Vec::new() },

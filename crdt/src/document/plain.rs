@@ -8,11 +8,14 @@
 //! values, earlier heads and remote changes need the full document.
 
 mod draft;
+mod load;
 
 use std::collections::BTreeMap;
 
 use automerge::legacy::{ObjectId, OpId};
 
+#[cfg(any(doc, test))]
+use super::Document;
 use super::annotation::is_always;
 use super::capacity::Capacity;
 use super::conflicts::DeletionConflict;
@@ -20,10 +23,9 @@ use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
 use super::json::Json;
 use super::pointer::Pointer;
-use super::read::{Entry, Node, View};
 use super::snapshot::Extent;
 use super::tag::{Intent, Tag};
-use super::{Commit, Deletion, Document, Edit, EditError, Edited};
+use super::{Commit, Deletion, Edit, EditError, Edited};
 use crate::id::ChangeHash;
 use draft::Draft;
 
@@ -57,27 +59,15 @@ struct Member {
 enum Value {
     Scalar(Json),
     Map(Members),
-    /// A list or text. It can be replaced or removed, but its contents are not tracked.
-    Sequence,
+    /// A list or text. It can be replaced, removed or left unchanged. Its JSON text is unknown in a document with
+    /// concurrent writes, where writing an equal value may resolve a conflict.
+    Sequence(Option<String>),
 }
 
 impl PlainDocument {
     /// Creates an empty document.
     pub fn new() -> Self {
         Self { index: Index::new(), capacity: Capacity::new(), members: Members::new() }
-    }
-
-    /// Moves the state needed for the fast path out of `document`, leaving it empty. Returns `None` and leaves it
-    /// unchanged if it has concurrent values or too many fields.
-    pub fn take(document: &mut Document) -> Option<Self> {
-        if document.index.names() > FIELDS_MAX {
-            return None;
-        }
-        let mut capacity = FIELDS_MAX;
-        let members =
-            document.with_view(None, |view| members(view, &automerge::ROOT, &mut capacity)).ok()??;
-        let Document { index, capacity, .. } = std::mem::take(document);
-        Some(Self { index, capacity, members })
     }
 
     /// As [`Document::heads`].
@@ -225,7 +215,7 @@ impl PlainDocument {
         Some(place)
     }
 
-    /// Reads the value at `pointer`: `Some(None)` if it is absent, `None` if it contains a list or text or its parent
+    /// Reads the value at `pointer`: `Some(None)` if it is absent, `None` if it contains an unknown list or text or its parent
     /// is not a map.
     fn read(&self, pointer: &Pointer) -> Option<Option<Json>> {
         let mut members = &self.members;
@@ -249,7 +239,7 @@ impl Value {
         match self {
             Self::Scalar(value) => Some(value.clone()),
             Self::Map(members) => json(members),
-            Self::Sequence => None,
+            Self::Sequence(text) => Json::parse(text.as_ref()?).ok(),
         }
     }
 }
@@ -257,40 +247,6 @@ impl Value {
 fn json(members: &Members) -> Option<Json> {
     let members = members.iter().map(|(key, member)| Some((key.clone(), member.value.json()?)));
     members.collect::<Option<_>>().map(Json::Map)
-}
-
-/// Reads a map's fields from automerge. Returns `None` if a field has concurrent values or the field limit is exceeded.
-fn members(
-    view: &View<'_, automerge::Automerge>,
-    map: &automerge::ObjId,
-    capacity: &mut usize,
-) -> Result<Option<Members>, automerge::AutomergeError> {
-    let mut found = Members::new();
-    let maps = std::slice::from_ref(map);
-    for (key, live) in view.live_members(maps)? {
-        let (entry, lost) = view.merge_with_lost_edits(&view.places(maps, &key), live)?;
-        // An edit here may have to settle a dormant conflict, which only the full document can find.
-        if !lost.is_empty() {
-            return Ok(None);
-        }
-        let (Some(Entry { node, id, is_only_value: true, .. }), Some(left)) =
-            (&entry, capacity.checked_sub(1))
-        else {
-            return Ok(None);
-        };
-        *capacity = left;
-        let value = match node {
-            Node::Scalar(value) => Value::Scalar(value.clone()),
-            Node::List(_) | Node::Text(_) => Value::Sequence,
-            Node::Map(_) => match members(view, id, capacity)? {
-                Some(inner) => Value::Map(inner),
-                None => return Ok(None),
-            },
-        };
-        let Some(id) = edit::op_id(id) else { return Ok(None) };
-        found.insert(key, Member { id, value });
-    }
-    Ok(Some(found))
 }
 
 #[cfg(test)]

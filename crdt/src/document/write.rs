@@ -11,6 +11,7 @@
 //! A *declarative* write, such as a put, states the wanted value instead of an action. Equal values from concurrent
 //! declarative writes are *copies*, which are shown once (see `merge`).
 
+mod last_put;
 mod lines;
 mod list;
 mod sequence;
@@ -21,6 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use automerge::legacy::OpType;
 use automerge::transaction::{Transactable, Transaction};
 use automerge::{AutomergeError, ObjId, ObjType, ReadDoc};
+
+pub(super) use last_put::LastPut;
 
 use super::bridge;
 use super::edit::RecordedOps;

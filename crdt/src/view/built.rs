@@ -27,6 +27,8 @@ pub struct BuiltView {
     before: Option<u64>,
     /// The blobs of the base that the history started from when the view was built.
     base: Vec<BlobId>,
+    /// True from a writer's first build until the next edit or refresh.
+    pub(super) may_use_fast_path: bool,
 }
 
 impl BuiltView {
@@ -39,6 +41,7 @@ impl BuiltView {
             own_actor: None,
             before: None,
             base: Vec::new(),
+            may_use_fast_path: false,
         }
     }
 
@@ -172,6 +175,7 @@ impl BuiltView {
     pub fn wrote(&mut self, actor: Actor, seq: u64) {
         self.known.insert(actor, seq);
         self.own_actor = Some(actor);
+        self.may_use_fast_path = false;
     }
 
     /// Estimated memory, in bytes.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::BuiltView;
 use crate::document::{Json, linear_value};
-use crate::history::{Source, changes_up_to, frontier};
+use crate::history::{Source, StoredChange, changes_up_to, frontier};
 use crate::id::DocumentName;
 use crate::store::StoreRead;
 use crate::store::tables::{DocumentRecord, SpaceIndex};
@@ -34,12 +34,22 @@ pub fn peek(
 
 /// Like [`peek`], but never builds the document. A result proves that every change is valid and visible.
 pub(crate) fn peek_linear(source: Source<'_>, record: &DocumentRecord) -> Option<Json> {
-    let (Source { store, space, name }, [head]) = (source, &record.heads[..]) else { return None };
-    if record.deleted || record.bytes? > HISTORY_BYTES_MAX || source.outline().ok()?.is_some() {
+    let changes = linear_history(source, record, HISTORY_BYTES_MAX)?;
+    linear_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
+}
+
+/// Every stored change, if the history is not pruned and ends in the record's only head.
+pub(super) fn linear_history(
+    source @ Source { store, space, name }: Source<'_>,
+    record: &DocumentRecord,
+    bytes_max: u64,
+) -> Option<Vec<StoredChange>> {
+    let [head] = &record.heads[..] else { return None };
+    if record.deleted || record.bytes? > bytes_max || source.outline().ok()?.is_some() {
         return None;
     }
     let tips = frontier(store, space, name).ok()?;
     let changes = changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?;
     changes.last().filter(|last| last.chunk.hash == *head && changes.len() as u64 == record.changes)?;
-    linear_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
+    Some(changes)
 }

@@ -1,11 +1,13 @@
 //! The in-memory document on which the replica thread makes local edits.
 
-use super::{BuiltView, Effort, Refreshed};
+use super::peek::linear_history;
+use super::{BuiltView, Effort, Refreshed, Size};
 use crate::document::{Commit, Deletion, Document, Edit, EditError, Edited, Extent, PlainDocument, Poison};
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
+use crate::limits::CHECK_BYTES_MAX;
 use crate::store::tables::SpaceIndex;
-use crate::store::{StoreError, StoreRead};
+use crate::store::{StoreError, StoreRead, Table};
 
 /// The replica's editable view of a document. It uses the fast path as long as possible. Once it needs the built
 /// document it stays built, so history is read at most once more, however local edits and remote changes alternate.
@@ -49,6 +51,12 @@ impl WriterView {
         space: SpaceIndex,
         name: &DocumentName,
     ) -> Result<Vec<Poison>, StoreError> {
+        if self.is_new()
+            && let Some(plain) = replay(Source { store, space, name })
+        {
+            *self = Self::Plain(Box::new(plain));
+            return Ok(Vec::new());
+        }
         let refreshed = self.refresh_with(|view| {
             Ok(Some(Refreshed { poison: view.refresh(store, space, name)?, offer: None }))
         })?;
@@ -90,23 +98,22 @@ impl WriterView {
         }
     }
 
+    fn is_new(&self) -> bool {
+        matches!(self, Self::Plain(plain) if plain.changes() == 0)
+    }
+
     fn refresh_with(
         &mut self,
         refresh: impl FnOnce(&mut BuiltView) -> Result<Option<Refreshed>, StoreError>,
     ) -> Result<Option<Refreshed>, StoreError> {
-        // Only an empty fast-path view returns to the fast path after the build.
-        let stays_built = !matches!(self, Self::Plain(plain) if plain.changes() == 0);
+        let was_new = self.is_new();
         if let Self::Plain(_) = self {
             *self = Self::to_build();
         }
         let Self::Built(view) = self else { return Ok(None) };
         let refreshed = refresh(view)?;
-        if !stays_built
-            && refreshed.as_ref().is_some_and(|refreshed| refreshed.poison.is_empty())
-            && let Some(plain) = PlainDocument::take(view.document_mut())
-        {
-            *self = Self::Plain(Box::new(plain));
-        }
+        view.may_use_fast_path =
+            was_new && refreshed.as_ref().is_some_and(|refreshed| refreshed.poison.is_empty());
         Ok(refreshed)
     }
 
@@ -124,6 +131,15 @@ impl WriterView {
         edit: &Edit,
         deletion: Deletion,
     ) -> Result<Option<Edited>, EditError> {
+        // The built document is given up only once the fast path has made an edit, so no write builds it twice.
+        if let Self::Built(view) = self
+            && std::mem::take(&mut view.may_use_fast_path)
+            && let Some(mut plain) = PlainDocument::copy_of(view.document())
+            && let Some(edited) = plain.edit_with(commit, edit, deletion)?
+        {
+            *self = Self::Plain(Box::new(plain));
+            return Ok(Some(edited));
+        }
         match self {
             Self::Plain(plain) => plain.edit_with(commit, edit, deletion),
             Self::Built(view) => view.document_mut().edit_with(commit, edit, deletion).map(Some),
@@ -165,4 +181,16 @@ impl WriterView {
             Self::Built(view) => view.approximate_bytes(),
         }
     }
+}
+
+/// Loads a short, linear history into the fast path. A build handles any other history, and reports any fault.
+fn replay(source: Source<'_>) -> Option<PlainDocument> {
+    let record = source.record().ok()??;
+    if (Size { changes: record.changes, bytes: record.bytes? }).is_long()
+        || source.has_rows(Table::Quarantine).ok()?
+    {
+        return None;
+    }
+    let changes = linear_history(source, &record, CHECK_BYTES_MAX)?;
+    PlainDocument::replay(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
 }

@@ -17,7 +17,7 @@ use crate::document::index::Index;
 use crate::document::merge::Scope;
 use crate::document::tag::{Intent, Tag};
 use crate::document::write::Writer;
-use crate::document::{DELETION_MESSAGE, Document, PoisonReason, bridge};
+use crate::document::{DELETION_MESSAGE, Document, Json, PoisonReason, bridge};
 use crate::id::ChangeHash;
 use crate::limits::OP_COUNTER_MAX;
 
@@ -96,13 +96,18 @@ impl Document {
             resolves_conflict: false,
             always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
         };
+        let known = self.last_put.as_ref().and_then(|put| put.fields(&self.index)).filter(|_| base.is_none());
         let write = || {
             if start.clears {
                 writer.clear()?;
             }
-            match start.script {
-                Some(script) => script.write(&mut writer),
-                None => steps::write(&mut writer, edit),
+            match (start.script, known, edit) {
+                (Some(script), ..) => script.write(&mut writer),
+                (None, Some(old), Edit::Put { value: Json::Map(new), .. }) => {
+                    writer.change_known_map(&[automerge::ROOT], old, new)?;
+                    Ok(false)
+                }
+                _ => steps::write(&mut writer, edit),
             }
         };
         let Ok(written) = catch_unwind(AssertUnwindSafe(write)) else {

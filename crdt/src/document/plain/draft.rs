@@ -96,8 +96,10 @@ impl Draft {
                 return None;
             }
             (Value::Scalar(value), wanted) if value == wanted => return Some(()),
-            // Comparing them needs the elements, which are not tracked.
-            (Value::Sequence, Json::List(_) | Json::Text(_)) => return None,
+            // Changing one needs the IDs of its elements, which are not tracked.
+            (Value::Sequence(text), Json::List(_) | Json::Text(_)) => {
+                return (*text.as_ref()? == wanted.to_text()).then_some(());
+            }
             _ => {}
         }
         if let Value::Scalar(old) = &member.value
@@ -156,7 +158,7 @@ impl Draft {
                     self.fill(&element, item)?;
                     before = ElementId::Id(element);
                 }
-                Some(Value::Sequence)
+                Some(Value::Sequence(Some(value.to_text())))
             }
             Json::Text(text) => {
                 let (text_made, mut before) = (made(), ElementId::Head);
@@ -164,7 +166,7 @@ impl Draft {
                     let action = OpType::Put(ScalarValue::Str(String::from(character).into()));
                     before = ElementId::Id(self.push(action, &text_made, Key::Seq(before), None)?);
                 }
-                Some(Value::Sequence)
+                Some(Value::Sequence(Some(value.to_text())))
             }
             scalar => Some(Value::Scalar(scalar.clone())),
         }

@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::chunk::ChangeChunk;
 use crate::document::PoisonReason;
 use crate::id::Actor;
 
@@ -97,6 +98,45 @@ proptest! {
             }
         }
     }
+
+    #[test]
+    fn a_replayed_history_makes_the_change_that_automerge_makes(
+        edits in proptest::collection::vec((0..ACTORS, edit(), any::<bool>()), 1..20)
+    ) {
+        let mut twins = Twins::default();
+        for (actor, edit, as_put) in edits {
+            let changes = twins.whole.automerge.get_changes(&[]);
+            let bytes = changes.iter().map(automerge::Change::raw_bytes);
+            let chunks = Vec::from_iter(bytes.clone().map(|bytes| ChangeChunk::parse(bytes).expect("valid")));
+            twins.plain = PlainDocument::replay(chunks.iter().zip(bytes));
+            prop_assert_eq!(twins.plain.is_none(), chunks.iter().any(ChangeChunk::deletes));
+            twins.edit(actor, &if as_put { equivalent_put(&twins.whole, &edit) } else { edit })?;
+        }
+    }
+
+    #[test]
+    fn the_last_put_does_not_alter_the_next_change(
+        edits in proptest::collection::vec(
+            (edit(), proptest::bool::weighted(0.8), proptest::option::weighted(0.1, edit())), 1..20
+        )
+    ) {
+        let mut twins = Twins::default();
+        for (edit, as_put, concurrent) in edits {
+            let edit = if as_put { equivalent_put(&twins.whole, &edit) } else { edit };
+            let mut before = Document { last_put: None, ..twins.whole.clone() };
+            prop_assert_eq!(twins.whole.edit(by(1), &edit), before.clone().edit(by(1), &edit));
+            if let Some(concurrent) = concurrent {
+                twins.receive_concurrent(&mut before, ACTORS, &concurrent);
+            }
+        }
+    }
+}
+
+/// A put of the value that `edit` gives, most of which is unchanged.
+fn equivalent_put(document: &Document, edit: &Edit) -> Edit {
+    let mut edited = document.clone();
+    edited.edit(by(1), edit).ok();
+    Edit::Put { value: edited.read(None, None).expect("readable"), base: None }
 }
 
 fn put(text: &str) -> Edit {
@@ -116,6 +156,7 @@ fn ordinary_writes_stay_on_the_fast_path() {
             pointer: pointer("/limits"),
             patch: Json::parse(r#"{"cpu": null, "memory": 1.5}"#).expect("JSON"),
         },
+        put(r#"{"colour": "grey", "ports": [80, 443]}"#),
         Edit::Unset { pointer: pointer("/ports") },
         put(r#"{"colour": "red", "note": {"$text": "sea"}}"#),
         Edit::Remove,
@@ -153,9 +194,9 @@ fn the_fast_path_declines_unsupported_edits() {
     let plain = || PlainDocument::take(&mut document.clone()).expect("it has no concurrent values");
     let pointer = |text: &str| text.parse().expect("a pointer");
     for edit in [
-        put(r#"{"list": [1], "deep": {}}"#),
+        put(r#"{"list": [1.0], "deep": {}}"#),
         Edit::Set { pointer: pointer("/list/0"), value: Json::Null },
-        Edit::Merge { pointer: pointer("/deep"), patch: Json::Map(BTreeMap::new()) },
+        Edit::Merge { pointer: pointer("/deep"), patch: Json::parse(r#"{"list": [2]}"#).expect("JSON") },
         Edit::Increment { pointer: pointer("/list"), by: 1 },
         Edit::Resolve { pointer: pointer("/list"), value: None },
     ] {

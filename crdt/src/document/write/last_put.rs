@@ -1,0 +1,72 @@
+//! Speeds up repeated puts of a large document, by comparing with the previous put instead of reading automerge.
+//!
+//! The change is the same either way.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use automerge::ObjId;
+
+use super::{Slot, WriteResult, Writer};
+use crate::document::index::Index;
+use crate::document::json::Json;
+use crate::document::read::Node;
+use crate::id::ChangeHash;
+
+type Fields = BTreeMap<String, Json>;
+
+/// The value that a put gave the document.
+#[derive(Debug)]
+pub(in crate::document) struct LastPut {
+    heads: Vec<ChangeHash>,
+    fields: Fields,
+    /// Estimated memory.
+    pub(in crate::document) bytes: usize,
+}
+
+impl LastPut {
+    /// Returns `None` for a flat document, which is read in one pass anyway, and for one with concurrent writes, in which
+    /// writing an equal value may resolve a conflict.
+    pub(in crate::document) fn new(index: &Index, value: &Json) -> Option<Self> {
+        let Json::Map(fields) = value else { return None };
+        // The nodes of small maps are about half empty.
+        (index.objects() > 1 && !index.has_races() && !index.has_repeats()).then(|| Self {
+            heads: index.heads(),
+            fields: fields.clone(),
+            bytes: 2 * value.weight(),
+        })
+    }
+
+    /// The document's fields, unless it has changed since.
+    pub(in crate::document) fn fields(&self, index: &Index) -> Option<&Fields> {
+        (self.heads == index.heads()).then_some(&self.fields)
+    }
+}
+
+impl Writer<'_, '_> {
+    /// Updates a map whose fields are known to be `old`, and reads only those that differ.
+    pub(in crate::document) fn change_known_map(
+        &mut self,
+        maps: &[ObjId],
+        old: &Fields,
+        new: &Fields,
+    ) -> WriteResult {
+        let differing = old.keys().chain(new.keys().filter(|key| !old.contains_key(*key)));
+        for key in BTreeSet::from_iter(differing.filter(|key| old.get(*key) != new.get(*key))) {
+            let Some(wanted) = new.get(key) else {
+                self.remove_member(maps, key)?;
+                continue;
+            };
+            let current = self.view().member(maps, key)?;
+            match (current.as_ref().map(|entry| &entry.node), old.get(key), wanted) {
+                (Some(Node::Map(inner)), Some(Json::Map(old)), Json::Map(new)) => {
+                    self.change_known_map(inner, old, new)?;
+                }
+                _ => {
+                    let slot = Slot::Member { maps: maps.to_vec(), key: key.clone() };
+                    self.change(&slot, current.as_ref(), current.as_ref(), wanted)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
