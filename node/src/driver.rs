@@ -10,10 +10,12 @@
 mod effects;
 mod inbox;
 mod lanes;
+pub(crate) mod notifier;
 mod precedence;
 mod report;
 mod screening;
 mod timed;
+pub(crate) mod value_cache;
 
 use std::sync::Arc;
 use std::thread::JoinHandle;

@@ -14,9 +14,9 @@ use starling_crdt::{
     entry::Entry,
     id::{DocumentName, SpaceId},
 };
-use tokio::sync::broadcast;
 
 use crate::clock::Clock;
+use crate::driver::notifier::Notifier;
 pub(crate) use arrival::ARRIVAL_MAX;
 use arrival::Arrival;
 pub(crate) use file::{Contents, EntryFile};
@@ -30,7 +30,7 @@ type Entries = BTreeMap<Key, Arc<Entry>>;
 /// The current expiring entries. Reads check each deadline themselves, in case the replica is stalled on its disk.
 pub(crate) struct LiveEntries {
     entries: Mutex<Entries>,
-    changes: broadcast::Sender<(SpaceId, String)>,
+    changes: Notifier<Key>,
     arrival: Mutex<Arrival>,
     file: EntryFile,
     clock: Clock,
@@ -41,7 +41,7 @@ impl LiveEntries {
         let arrival = Mutex::new(Arrival::new(clock.uptime()));
         Self {
             entries: Mutex::default(),
-            changes: broadcast::channel(CHANGES_BUFFERED).0,
+            changes: Notifier::new(CHANGES_BUFFERED),
             arrival,
             file: EntryFile::default(),
             clock,
@@ -68,8 +68,7 @@ impl LiveEntries {
             None => self.lock().remove(&key).is_some(),
         };
         if changed {
-            // There may be no watcher.
-            self.changes.send(key).ok();
+            self.changes.send(key, [(name.as_str(), space)]);
         }
     }
 
@@ -98,9 +97,9 @@ impl LiveEntries {
             .collect()
     }
 
-    /// Subscribes to the names of changed entries.
-    pub(crate) fn changes(&self) -> broadcast::Receiver<(SpaceId, String)> {
-        self.changes.subscribe()
+    /// The names of changed entries.
+    pub(crate) fn changes(&self) -> &Notifier<Key> {
+        &self.changes
     }
 
     pub(crate) fn file(&self) -> &EntryFile {

@@ -10,6 +10,8 @@ use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::clock::Clock;
+use crate::driver::notifier::{Notifier, Subscription};
+use crate::driver::value_cache::ValueCache;
 use crate::driver::{Caller, Inbox, Shared};
 use crate::entries::LiveEntries;
 use crate::metrics::Metrics;
@@ -54,7 +56,8 @@ pub struct NodeHandle {
     inbox: Arc<Inbox>,
     shared: Shared,
     reader: Reader,
-    changes: broadcast::Sender<Arc<Vec<DocumentChange>>>,
+    changes: Arc<Notifier<Arc<Vec<DocumentChange>>>>,
+    values: Arc<ValueCache>,
     entries: Arc<LiveEntries>,
     recovery: Arc<RecoveryReports>,
     clock: Clock,
@@ -72,7 +75,6 @@ impl NodeHandle {
         metrics: Metrics,
         clock: Clock,
     ) -> Self {
-        let (changes, _) = broadcast::channel(CHANGES_BUFFERED);
         let entries = Arc::new(LiveEntries::new(clock));
         Self {
             key,
@@ -81,7 +83,8 @@ impl NodeHandle {
             recovery: Arc::default(),
             shared,
             reader,
-            changes,
+            changes: Arc::new(Notifier::new(CHANGES_BUFFERED)),
+            values: Arc::default(),
             clock,
             metrics,
             traffic: TrafficByPeer::default(),
@@ -213,7 +216,20 @@ impl NodeHandle {
     /// A receiver must catch up from the store if it lags or receives an empty batch. An empty batch means that the
     /// store may have changed, for example through a failed commit that became durable.
     pub fn changes(&self) -> broadcast::Receiver<Arc<Vec<DocumentChange>>> {
-        self.changes.subscribe()
+        self.changes.subscribe_all()
+    }
+
+    /// Like [`NodeHandle::changes`], but other names do not wake the receiver.
+    pub(crate) fn changes_under(
+        &self,
+        space: Option<SpaceId>,
+        prefix: &str,
+    ) -> Subscription<Arc<Vec<DocumentChange>>> {
+        self.changes.subscribe(space, prefix)
+    }
+
+    pub(crate) fn values(&self) -> &ValueCache {
+        &self.values
     }
 
     pub(crate) fn entries(&self) -> &LiveEntries {
@@ -235,7 +251,8 @@ impl NodeHandle {
     }
 
     pub(crate) fn announce_changes(&self, changes: Vec<DocumentChange>) {
-        // There may be no receiver.
-        self.changes.send(Arc::new(changes)).ok();
+        let changes = Arc::new(changes);
+        self.changes
+            .send(changes.clone(), changes.iter().map(|change| (change.document.as_str(), change.space)));
     }
 }

@@ -15,7 +15,7 @@ const MIB: u64 = 1 << 20;
 const PROGRAM_BYTES: u64 = 48 * MIB;
 /// Memory of a bulk write in progress: queued requests, one step, the WAL's rows and the allocator's free pages.
 const WORK_BYTES: u64 = 40 * MIB;
-/// Size of the cache of filtered values: enough for about 100,000 documents of 200 bytes.
+/// Size of the cache of rendered values: enough for about 90,000 documents of 200 bytes.
 const VALUES_BYTES: u64 = 32 * MIB;
 /// All caches at their full sizes. Readers take a further eighth of the document cache for older versions.
 const CACHES_BYTES: u64 = DOCUMENTS_MEMORY_DEFAULT.bytes() / 8 * 9

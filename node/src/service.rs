@@ -50,5 +50,6 @@ pub(crate) use error::unauthenticated;
 pub(crate) use host::Host;
 pub(crate) use token_store::TokenStore;
 pub use verify::verified;
+pub(crate) use watch::Step;
 pub use watch::{Event, Feed, Watch};
 pub use write::{WriteOptions, WriteOutcome};

@@ -11,7 +11,7 @@ use starling_crdt::budget::Offence;
 use starling_crdt::connect::{AddressSource, DialTarget};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
 use starling_crdt::presence::State;
-use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Verdict};
+use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Reply, Verdict};
 
 use super::report::report;
 use super::screening::Unvalidated;
@@ -106,6 +106,7 @@ impl Outlet {
                 Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
                 Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),
                 Action::Pruned(space, prune) => {
+                    self.handle.values().clear();
                     tracing::info!(event = "pruned", %space, keeper = %prune.keeper, height = prune.height, "history pruned");
                 }
                 Action::Reach { peer, addresses } => {
@@ -160,6 +161,9 @@ impl Outlet {
         if !changes.is_empty() {
             let now = Instant::now();
             self.shared.state().last_change_at.extend(changes.iter().map(|change| (change.space, now)));
+        }
+        if must_reread || replies.iter().any(|(_, reply)| matches!(reply, Ok(Reply::Mended(_)))) {
+            self.handle.values().clear();
         }
         self.inbox.reply(replies);
         if must_reread {

@@ -1,6 +1,9 @@
 //! Routes that list and read documents.
 
+use std::sync::Arc;
+
 use axum::{
+    body::Bytes,
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request::Parts},
     response::{IntoResponse as _, Response},
 };
@@ -56,11 +59,11 @@ pub(super) async fn read(
         let kind = [(header::CONTENT_TYPE, AUTOMERGE_MEDIA_TYPE)];
         return Ok((kind, heads_headers(&found.heads), found.bytes).into_response());
     }
-    let found = service.get(&space, &name, selection).await?;
+    let found = service.get_text(&space, &name, selection).await?;
     if let Some(answer) = evaluate_preconditions(&parts, &found.heads)? {
         return Ok(answer);
     }
-    let mut response = json(StatusCode::OK, found.value.to_text());
+    let mut response = json(StatusCode::OK, Bytes::from_owner(Arc::<[u8]>::from(found.text)));
     response.headers_mut().extend(heads_headers(&found.heads));
     Ok(response)
 }

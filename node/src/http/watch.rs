@@ -1,6 +1,6 @@
 //! Watches: changes of documents as Server-Sent Events, resumable at a position.
 
-use std::convert::Infallible;
+use std::{convert::Infallible, task::Poll};
 
 use axum::{
     body::{Body, Bytes},
@@ -11,7 +11,9 @@ use futures::{Stream, StreamExt as _, future::ready, stream};
 use starling_api::{
     Code,
     document::POSITION_HEADER,
-    feed::{FeedQuery, NODE_HEADER, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
+    feed::{
+        Change, FeedQuery, NODE_HEADER, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT,
+    },
 };
 use starling_crdt::id::Position;
 use tokio::time::timeout;
@@ -20,12 +22,12 @@ use super::{
     answer::{PathParams, QueryParams, UNBUFFERED, header_text},
     limits::COMMENT_PERIOD,
 };
-use crate::service::{Service, ServiceError, refused};
+use crate::service::{Service, ServiceError, Step, refused};
 
 const COMMENT: Bytes = Bytes::from_static(b": still here\n\n");
 
-/// Most events that are sent in one chunk of the body, if they are ready.
-const CHUNK_EVENTS_MAX: usize = 64;
+/// Size at which a chunk of the body takes no further event.
+const CHUNK_BYTES: usize = 64 * 1024;
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
@@ -36,7 +38,7 @@ pub(super) async fn watch(
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     query.since = header_text(&parts, &LAST_EVENT_ID)?.or(query.since);
-    let feed = service.follow(&space, &query)?;
+    let feed = service.follow_text(&space, &query)?;
     let (positions, markers) = (feed.positions, query.markers || query.initial || query.entries);
     let began = positions.text(feed.began);
     let headers = [
@@ -47,10 +49,17 @@ pub(super) async fn watch(
         UNBUFFERED,
     ];
     let start = if markers { marker(POSITION_EVENT, &began) } else { beginning(&began) };
-    let events = feed.updates.filter_map(move |(update, id)| {
+    let events = feed.updates.filter_map(move |Step { update, id, text }| {
         ready(match update {
             Update::Change(change) => {
-                Some((event(id.map(|id| format!("id: {}\n", positions.text(id))), &change), id))
+                let line = id.map(|id| format!("id: {}\n", positions.text(id)));
+                Some((
+                    match text {
+                        Some(text) => event_with_value(line, change, &text),
+                        None => event(line, &change),
+                    },
+                    id,
+                ))
             }
             Update::Present(change) => {
                 Some((event(Some(format!("event: {PRESENT_EVENT}\n")), &change), None))
@@ -61,15 +70,29 @@ pub(super) async fn watch(
             _ => id.filter(|_| markers).map(|id| (marker(SYNCED_EVENT, &positions.text(id)), Some(id))),
         })
     });
-    let events = stream::iter([(start, None)]).chain(events.ready_chunks(CHUNK_EVENTS_MAX).map(concatenate));
+    let events = stream::iter([(start, None)]).chain(chunks(events));
     let body = with_comments(events, feed.began, move |sent| feed.progress.beyond(sent));
     Ok((headers, Body::from_stream(body)).into_response())
 }
 
-/// Joins encoded events. The result has the last of their positions.
-fn concatenate(events: Vec<(Bytes, Option<Position>)>) -> (Bytes, Option<Position>) {
-    let bytes = Vec::from_iter(events.iter().map(|(bytes, _)| &bytes[..])).concat();
-    (bytes.into(), events.iter().rev().find_map(|(_, id)| *id))
+/// Joins the encoded events that are ready. A chunk has the last of their positions.
+fn chunks(
+    events: impl Stream<Item = (Bytes, Option<Position>)> + Unpin,
+) -> impl Stream<Item = (Bytes, Option<Position>)> + Unpin {
+    let mut events = events.fuse();
+    stream::poll_fn(move |context| {
+        let Some((first, mut position)) = std::task::ready!(events.poll_next_unpin(context)) else {
+            return Poll::Ready(None);
+        };
+        let mut chunk = Vec::from(first);
+        while chunk.len() < CHUNK_BYTES
+            && let Poll::Ready(Some((bytes, id))) = events.poll_next_unpin(context)
+        {
+            chunk.extend_from_slice(&bytes);
+            position = id.or(position);
+        }
+        Poll::Ready(Some((chunk.into(), position)))
+    })
 }
 
 fn header_value(text: &str) -> Result<HeaderValue, ServiceError> {
@@ -109,4 +132,39 @@ fn event(line: Option<String>, change: &impl serde::Serialize) -> Bytes {
     // Strings and JSON values always serialize.
     let data = serde_json::to_string(change).unwrap_or_default();
     format!("{}data: {data}\n\n", line.unwrap_or_default()).into()
+}
+
+/// Like [`event`], for a change whose value is already JSON text.
+fn event_with_value(line: Option<String>, mut change: Change, value: &str) -> Bytes {
+    change.value = Some(serde_json::Value::Null);
+    let data = serde_json::to_string(&change).unwrap_or_default();
+    // No name can match, because quotes inside strings are escaped.
+    let (before, after) = data.split_once(r#","value":null"#).unwrap_or_default();
+    [&line.unwrap_or_default(), "data: ", before, r#","value":"#, value, after, "\n\n"].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rendered_value_gives_the_same_event_as_a_parsed_one() {
+        let value = json!({"a": "line\nbreak", "value": null});
+        let name = r#"a","value":null,"#;
+        let change = json!({
+            "space": "s", "name": name, "heads": [], "author": "a", "position": "p", "deleted": false,
+            "value": value, "space_name": name,
+        });
+        let change: Change = serde_json::from_value(change).expect("a change");
+        assert_eq!(event(None, &change), event_with_value(None, change, &value.to_string()));
+    }
+
+    #[tokio::test]
+    async fn chunks_are_bounded_by_bytes() {
+        let events = stream::repeat((Bytes::from(vec![0; 40_000]), None)).take(5);
+        let sizes: Vec<_> = chunks(events).map(|(chunk, _)| chunk.len()).collect().await;
+        assert_eq!(sizes, [80_000, 80_000, 40_000]);
+    }
 }

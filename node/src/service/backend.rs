@@ -47,7 +47,7 @@ use super::{
     host::Host,
     limits::{SUBMIT_PAUSE, SUBMIT_TIME_MAX},
     progress::SyncRates,
-    read::{SpaceNames, ValueCache},
+    read::SpaceNames,
     token_store::Credential,
 };
 use crate::{
@@ -80,7 +80,6 @@ impl Deref for Backend {
 pub(super) struct Shared {
     pub(super) handle: NodeHandle,
     pub(super) host: Host,
-    pub(super) values: ValueCache,
     local: Allowances,
     all_tokens: Allowances,
     pub(super) entry_allowances: EntryAllowances,
@@ -141,9 +140,9 @@ impl PendingWrite {
 
 impl Backend {
     pub(super) fn new(handle: NodeHandle, host: Host) -> Self {
+        handle.values().set_capacity(host.memory.values);
         let shared = Arc::new(Shared {
             handle,
-            values: ValueCache::new(host.memory.values),
             host,
             local: Allowances::local(),
             all_tokens: Allowances::all_tokens(),

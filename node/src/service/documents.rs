@@ -13,7 +13,7 @@ use super::{
     backend::turns::ReadTarget,
     read::{self, AutomergeFile, Found, Scan, Selection},
 };
-use crate::inspect::Inspector;
+use crate::{driver::value_cache::Rendered, inspect::Inspector};
 
 impl Service {
     /// One page of the documents that the caller may read, ordered by name.
@@ -24,7 +24,7 @@ impl Service {
         let page = move |inspector: &mut Inspector<'_>| {
             let entries =
                 query.entries.then(|| (backend.handle.entries(), backend.handle.clock().now().monotonic));
-            let cache = query.filter.is_some().then_some(&backend.values);
+            let cache = backend.handle.values();
             Scan { reader: backend.reader(), space, entries, cache }.page(inspector, &query)
         };
         if builds {
@@ -45,6 +45,21 @@ impl Service {
             read::get(inspector, &name, &selection).map_err(|error| error.0)
         })
         .await
+    }
+
+    /// Like [`Service::get`], as JSON text. The whole current version comes from the cache.
+    pub(crate) async fn get_text(
+        &self,
+        space: &str,
+        name: &str,
+        selection: Selection,
+    ) -> Result<Rendered, ServiceError> {
+        if selection.at.is_some() || selection.pointer.is_some() {
+            let Found { value, heads } = self.get(space, name, selection).await?;
+            return Ok(Rendered { text: value.to_text().into(), heads });
+        }
+        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        node.current_text(space, name).await
     }
 
     /// The current heads of a document, without loading it.

@@ -5,7 +5,6 @@
 mod names;
 mod scan;
 mod spaces;
-mod values;
 
 use starling_api::{
     Code, Problem,
@@ -28,13 +27,13 @@ pub(super) use names::SpaceNames;
 pub use names::{find_space, space_names};
 pub(super) use scan::{Scan, parse_value};
 pub use spaces::space_summary;
-pub(super) use values::ValueCache;
 
 use super::{
     error::{ServiceError, refused},
     report,
 };
-use crate::inspect::{self, Inspector};
+use crate::driver::value_cache::{Rendered, ValueCache};
+use crate::inspect::{self, Inspected, Inspector};
 
 /// Which part and version of a document to read. The default is the whole current value.
 #[derive(Clone, Debug, Default)]
@@ -99,7 +98,7 @@ pub fn position(reader: &Reader) -> Result<Position, ServiceError> {
 /// One page of documents, ordered by name.
 pub fn list(reader: &Reader, space: SpaceId, query: &ListingQuery) -> Result<Listing, ServiceError> {
     let mut inspector = Inspector::new(reader, space, Default::default());
-    Scan { reader, space, entries: None, cache: None }.page(&mut inspector, query)
+    Scan { reader, space, entries: None, cache: &ValueCache::default() }.page(&mut inspector, query)
 }
 
 /// Reads a document.
@@ -110,6 +109,12 @@ pub fn get(
 ) -> Result<Found, ServiceError> {
     let read = inspector.read(name, selection.at.as_deref(), selection.pointer.as_ref());
     read.map(|(value, heads)| Found { value, heads }).map_err(ServiceError)
+}
+
+/// Reads the current version of a document as JSON text.
+pub(super) fn render(inspector: &mut Inspector<'_>, name: &DocumentName) -> Inspected<Rendered> {
+    let (value, heads) = inspector.read(name, None, None)?;
+    Ok(Rendered { text: value.to_text().into(), heads })
 }
 
 /// The current heads of a document, without loading it.

@@ -15,6 +15,7 @@ mod selection;
 mod spaces;
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, VecDeque},
     sync::{
         Arc,
@@ -29,7 +30,7 @@ use starling_crdt::{
     store::Timeline,
     view::Reader,
 };
-use tokio::sync::broadcast::{Receiver, error::RecvError};
+use tokio::sync::broadcast::error::RecvError;
 
 use super::{
     Service, ServiceError,
@@ -39,9 +40,10 @@ use super::{
     },
     read,
 };
-use crate::metrics::WatcherGuard;
+use crate::{driver::notifier::Subscription, metrics::WatcherGuard};
 use current::CurrentState;
 pub use feed::Feed;
+pub(crate) use feed::Step;
 use spaces::Followed;
 
 /// Number of past changes read from the store at a time.
@@ -66,7 +68,7 @@ pub struct Watch {
     /// See [`spaces::Page::empty_until`].
     empty_until: BTreeMap<SpaceId, u64>,
     prefix: String,
-    live: Receiver<Arc<Vec<DocumentChange>>>,
+    live: Subscription<Arc<Vec<DocumentChange>>>,
     ready: VecDeque<Event>,
     /// The last commit processed. Live changes up to it are duplicates and are skipped.
     reached: u64,
@@ -107,7 +109,7 @@ impl Service {
         };
         let slot = node.take(Resource::Watches)?;
         // Subscribe before reading the position, so that no change falls between the two.
-        let live = node.handle.changes();
+        let live = node.handle.changes_under(spaces.single(), &prefix);
         let now = read::position(node.reader())?;
         let timeline = Timeline::load(node.store())?;
         let began = match since {
@@ -180,7 +182,7 @@ impl Watch {
             match self.live.recv().await {
                 // An empty list of changes signals a failed commit, whose changes may be in the store anyway.
                 Ok(step) if step.is_empty() => self.behind = true,
-                Ok(step) => self.take(step.iter().cloned()),
+                Ok(step) => self.take(step.iter().map(Cow::Borrowed)),
                 // The watcher fell behind the in-memory buffer; continue from the store.
                 Err(RecvError::Lagged(_)) => {
                     self.node.handle.metrics().watch_behind();
@@ -194,7 +196,7 @@ impl Watch {
     /// Reads a page of whole commits from the store.
     async fn read_past(&mut self) -> Result<(), ServiceError> {
         // Discard the buffered live changes: they are already in the store.
-        self.live = self.live.resubscribe();
+        self.live.clear();
         let (spaces, since, known) = (self.spaces.clone(), self.reached, self.empty_until.clone());
         // Read from a snapshot, so that the last page misses no document that is being changed.
         let needed_from = if self.is_from_start { since.max(self.opened) } else { since };
@@ -218,20 +220,25 @@ impl Watch {
         let page;
         (page, self.current) = self.node.run_blocking(read).await??;
         let timeline = Timeline::load(self.node.store())?;
-        self.take(page.changes.into_iter().map(|(space, document, record)| DocumentChange {
-            space,
-            document,
-            heads: record.heads,
-            author: record.author,
-            position: timeline.position(record.commit),
-            deleted: record.deleted,
-        }));
+        self.take(
+            page.changes
+                .into_iter()
+                .map(|(space, document, record)| DocumentChange {
+                    space,
+                    document,
+                    heads: record.heads,
+                    author: record.author,
+                    position: timeline.position(record.commit),
+                    deleted: record.deleted,
+                })
+                .map(Cow::Owned),
+        );
         (self.behind, self.reached, self.empty_until) = (page.more, page.reached, page.empty_until);
         Ok(())
     }
 
     /// Queues the changes of whole commits, given in commit order.
-    fn take(&mut self, changes: impl Iterator<Item = DocumentChange>) {
+    fn take<'a>(&mut self, changes: impl Iterator<Item = Cow<'a, DocumentChange>>) {
         let reached = self.reached;
         for change in
             changes.filter(|change| change.position.commit > reached && self.spaces.includes(change.space))
@@ -243,7 +250,7 @@ impl Watch {
             if let Some(last) = self.ready.back_mut() {
                 last.completes = last.change.position != change.position;
             }
-            self.ready.push_back(Event { change, completes: true });
+            self.ready.push_back(Event { change: change.into_owned(), completes: true });
         }
     }
 }

@@ -17,6 +17,7 @@ use super::{
     turns::ReadTarget,
 };
 use crate::{
+    driver::value_cache::Rendered,
     inspect::{Inspected, Inspector},
     service::{
         error::{ServiceError, refused},
@@ -28,6 +29,30 @@ impl Backend {
     /// Statistics of the readers' document builds.
     pub(in crate::service) fn built(&self) -> Built {
         self.reader().built()
+    }
+
+    /// The current version of a document as JSON text.
+    pub(in crate::service) async fn current_text(
+        &self,
+        space: SpaceId,
+        name: DocumentName,
+    ) -> Result<Rendered, ServiceError> {
+        if let Some(cached) = self.cached_text(space, &name) {
+            return Ok(cached);
+        }
+        let node = self.clone();
+        self.inspect((space, Some(name.clone())), BTreeMap::new(), move |inspector| {
+            // The reader that held the permit before may have rendered it.
+            match node.cached_text(space, &name) {
+                Some(cached) => Ok(cached),
+                None => node.handle.values().fill(space, &name, || read::render(inspector, &name)),
+            }
+        })
+        .await
+    }
+
+    fn cached_text(&self, space: SpaceId, name: &DocumentName) -> Option<Rendered> {
+        self.handle.values().get(space, name, &read::heads(self.reader(), space, name).ok()?)
     }
 
     /// Exports the current document with its history as an Automerge file.

@@ -88,7 +88,7 @@ async fn restore(node: &Backend, space: SpaceId, mut saved: Vec<Saved>) -> bool 
 pub(in crate::service) async fn track(node: &Backend) {
     let mut paid_until = Duration::ZERO;
     loop {
-        let mut changes = node.handle.entries().changes();
+        let mut changes = node.handle.entries().changes().subscribe_all();
         let bytes = save(node).await;
         let uptime = node.host.clock.uptime();
         if bytes > 0 {

@@ -20,7 +20,7 @@ use starling_crdt::{
     view::{Reader, peek},
 };
 
-use super::{ValueCache, position};
+use super::{Rendered, ValueCache, position, render};
 use crate::{
     entries::LiveEntries,
     inspect::{self, Inspector},
@@ -39,7 +39,7 @@ pub(in crate::service) struct Scan<'a> {
     pub(in crate::service) reader: &'a Reader,
     pub(in crate::service) space: SpaceId,
     pub(in crate::service) entries: Option<(&'a LiveEntries, Moment)>,
-    pub(in crate::service) cache: Option<&'a ValueCache>,
+    pub(in crate::service) cache: &'a ValueCache,
 }
 
 enum Row {
@@ -76,7 +76,7 @@ impl Scan<'_> {
                     value.map(|value| value.to_text().into())
                 }
                 _ if !query.values && filter.is_none() => None,
-                Row::Document(name, record) => self.text(inspector, index, name, record)?,
+                Row::Document(name, record) => self.text(inspector, query, index, name, record)?,
                 Row::Entry(entry, _) => Some(entry.value.as_str().into()),
             };
             let selected = match (&filter, &text) {
@@ -133,6 +133,7 @@ impl Scan<'_> {
     fn text(
         &self,
         inspector: &mut Inspector<'_>,
+        query: &ListingQuery,
         index: SpaceIndex,
         name: &DocumentName,
         record: &mut DocumentRecord,
@@ -140,27 +141,26 @@ impl Scan<'_> {
         if record.deleted {
             return Ok(None);
         }
-        if let Some(text) = self.cache.and_then(|cache| cache.get(&record.heads)) {
-            return Ok(Some(text));
+        if let Some(cached) = self.cache.get(self.space, name, &record.heads) {
+            return Ok(Some(cached.text));
         }
-        let text: Arc<str> = match peek(self.reader.store(), index, name, record) {
-            Some(value) => value.to_text().into(),
-            None => match inspector.read(name, None, None) {
-                Ok((value, heads)) => {
-                    record.heads = heads;
-                    value.to_text().into()
-                }
-                Err(problem) if problem.code == Code::UnknownDocument => {
-                    record.deleted = true;
-                    return Ok(None);
-                }
-                Err(problem) => return Err(ServiceError(problem)),
-            },
+        let peeked = || {
+            let value = peek(self.reader.store(), index, name, record).ok_or(())?;
+            Ok(Rendered { text: value.to_text().into(), heads: record.heads.clone() })
         };
-        if let Some(cache) = self.cache {
-            cache.insert(record.heads.clone(), text.clone());
+        // Filters scan the same small documents repeatedly, whereas an export would only fill the cache.
+        let small = if query.filter.is_some() { self.cache.fill(self.space, name, peeked) } else { peeked() };
+        match small.or_else(|()| self.cache.fill(self.space, name, || render(inspector, name))) {
+            Ok(Rendered { text, heads }) => {
+                record.heads = heads;
+                Ok(Some(text))
+            }
+            Err(problem) if problem.code == Code::UnknownDocument => {
+                record.deleted = true;
+                Ok(None)
+            }
+            Err(problem) => Err(ServiceError(problem)),
         }
-        Ok(Some(text))
     }
 }
 

@@ -13,9 +13,10 @@ use starling_crdt::{
     entry::Entry,
     id::{Position, SpaceId},
 };
-use tokio::sync::broadcast::{Receiver, error::RecvError};
+use tokio::sync::broadcast::error::RecvError;
 
 use super::spaces::Followed;
+use crate::driver::notifier::Subscription;
 use crate::{
     entries::is_refresh,
     service::{ServiceError, backend::Backend, read, report},
@@ -25,7 +26,7 @@ pub(super) struct EntryWatch {
     node: Backend,
     spaces: Followed,
     prefix: String,
-    changes: Receiver<(SpaceId, String)>,
+    changes: Subscription<(SpaceId, String)>,
     reported: BTreeMap<(SpaceId, String), Arc<Entry>>,
     /// Names that may differ from `reported`.
     pending: BTreeSet<(SpaceId, String)>,
@@ -37,7 +38,7 @@ pub(super) struct EntryWatch {
 
 impl EntryWatch {
     pub(super) fn new(node: Backend, spaces: Followed, prefix: String) -> Self {
-        let changes = node.handle.entries().changes();
+        let changes = node.handle.entries().changes().subscribe(spaces.single(), &prefix);
         let mut watch = Self {
             node,
             spaces,
@@ -83,7 +84,7 @@ impl EntryWatch {
 
     /// Marks every live or reported entry for comparison, and discards the queued notifications.
     fn compare_all(&mut self) {
-        self.changes = self.changes.resubscribe();
+        self.changes.clear();
         self.pending.extend(self.live().into_keys().chain(self.reported.keys().cloned()));
     }
 

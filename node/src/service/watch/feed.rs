@@ -7,7 +7,7 @@
 //! expiring entries, the marker, then live changes.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -57,6 +57,12 @@ pub struct Feed {
     pub began: Position,
     /// Each update, with a new position to resume from if there is one. It ends when a [`Watch`] would.
     pub updates: BoxStream<'static, (Update, Option<Position>)>,
+}
+
+/// A feed in which the values of documents are still JSON text.
+pub(crate) struct TextFeed {
+    pub(crate) began: Position,
+    pub(crate) updates: BoxStream<'static, Step>,
     pub(crate) progress: Progress,
     pub(crate) positions: Positions,
     pub(crate) node: starling_crdt::id::AuthorKey,
@@ -86,6 +92,13 @@ impl Service {
     /// Follows the documents and expiring entries that a query selects. The feed includes `Update::Synced` even if the
     /// query does not ask for markers.
     pub fn follow(&self, space: &str, query: &FeedQuery) -> Result<Feed, ServiceError> {
+        let TextFeed { began, updates, .. } = self.follow_text(space, query)?;
+        let parsed = updates.scan((), |(), step| std::future::ready(step.parsed().inspect_err(log_end).ok()));
+        Ok(Feed { began, updates: parsed.boxed() })
+    }
+
+    /// Like [`Service::follow`], without parsing the values.
+    pub(crate) fn follow_text(&self, space: &str, query: &FeedQuery) -> Result<TextFeed, ServiceError> {
         let selection = query.filter.as_deref().map(Selection::new).transpose()?;
         let (since, state) = query.since.as_deref().map(Positions::parse).transpose()?.unzip();
         let mut state = state.flatten();
@@ -147,7 +160,7 @@ impl Service {
             Some((update, source))
         });
         let caller = self.clone();
-        Ok(Feed {
+        Ok(TextFeed {
             node,
             began,
             progress,
@@ -194,14 +207,35 @@ struct Source {
     /// The last reasons that were sent for holding back the marker. `None` if the watcher has not asked for them.
     waiting: Option<Waiting>,
     /// The latest selected change of the commit in progress. A filter may drop the rest, which makes it the last.
-    held: Option<Change>,
+    held: Option<(Change, Option<Arc<str>>)>,
     prefetch: Prefetch,
     /// At most two document events.
     ready: VecDeque<Step>,
 }
 
-/// An update, and the position that it completes.
-type Step = (Update, Option<Position>);
+/// One item of a [`TextFeed`].
+pub(crate) struct Step {
+    pub(crate) update: Update,
+    /// The position that it completes.
+    pub(crate) id: Option<Position>,
+    /// The value of a changed document, which `update` lacks.
+    pub(crate) text: Option<Arc<str>>,
+}
+
+impl From<Update> for Step {
+    fn from(update: Update) -> Self {
+        Self { update, id: None, text: None }
+    }
+}
+
+impl Step {
+    fn parsed(mut self) -> Result<(Update, Option<Position>), ServiceError> {
+        if let (Update::Change(change), Some(text)) = (&mut self.update, &self.text) {
+            change.value = Some(parse_value(text)?);
+        }
+        Ok((self.update, self.id))
+    }
+}
 
 /// Progress towards the marker. On the marker, a client drops the entries that were not resent, so all of them must be
 /// sent first.
@@ -221,7 +255,7 @@ enum Marker {
 impl Source {
     async fn next(&mut self) -> Result<Option<Step>, ServiceError> {
         if let Some(change) = self.next_present().await? {
-            return Ok(Some((Update::Present(change), None)));
+            return Ok(Some(Update::Present(change).into()));
         }
         if let Some(selection) = self.selection.as_mut().filter(|_| self.must_scan) {
             selection.scan(&self.watch).await?;
@@ -244,7 +278,7 @@ impl Source {
             }
             self.earlier = Earlier::Known;
             if let Some(change) = self.next_entry().await? {
-                return Ok(Some((Update::Change(change), None)));
+                return Ok(Some(Update::Change(change).into()));
             }
             // Nothing is ready to send. Advance the marker, or wait and check it again.
             let mut reports = self.watch.node.handle.recovery().all_freshness().subscribe();
@@ -265,11 +299,12 @@ impl Source {
                 }
                 Marker::Due => {
                     self.marker = Marker::Sent;
-                    return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
+                    let update = Update::Synced(report::position(self.position));
+                    return Ok(Some(Step { update, id: Some(self.position), text: None }));
                 }
                 Marker::AwaitingFirstSync { .. } | Marker::AwaitingEntries => {
                     if let Some(waiting) = self.new_reasons(awaited.as_deref())? {
-                        return Ok(Some((Update::Waiting(waiting), None)));
+                        return Ok(Some(Update::Waiting(waiting).into()));
                     }
                 }
                 Marker::Sent => {}
@@ -338,17 +373,21 @@ impl Source {
         if let Some(entries) = &mut self.entries {
             entries.document_reported(stored.space, &change.name);
         }
-        let mut bytes = 0;
+        let mut text = None;
         if (self.values || self.selection.is_some()) && !change.deleted {
-            bytes = self.read_value(stored, &mut change).await?;
+            text = self.read_value(stored, &mut change).await?;
+        }
+        if self.selection.is_some() {
+            change.value = text.as_deref().map(parse_value).transpose()?;
         }
         let is_state = self.positions.state.is_some_and(|state| position.commit <= state.commit);
         let earlier = if is_state { Earlier::Absent } else { self.earlier };
         if let Some(mut change) = self.select(change, earlier).await? {
-            change.value.take_if(|_| !self.values || bytes > VALUE_BYTES_MAX);
+            change.value = None;
+            text.take_if(|text| !self.values || change.deleted || text.len() > VALUE_BYTES_MAX);
             // Resuming after this commit would skip the rest of it, so its other events carry the commit before.
             self.release(Position { commit: position.commit.saturating_sub(1), ..position }, None);
-            self.held = Some(change);
+            self.held = Some((change, text));
         }
         if completes {
             self.release(position, Some(position));
@@ -357,36 +396,28 @@ impl Source {
     }
 
     fn release(&mut self, position: Position, id: Option<Position>) {
-        if let Some(mut change) = self.held.take() {
+        if let Some((mut change, text)) = self.held.take() {
             change.event.position = starling_api::Position(self.positions.text(position));
-            self.ready.push_back((Update::Change(change), id));
+            self.ready.push_back(Step { update: Update::Change(change), id, text });
         }
     }
 
-    /// Adds the document's latest value to its event, and returns the value's size.
+    /// Reads the document's latest value, and gives its event the matching heads.
     async fn read_value(
         &mut self,
         stored: DocumentChange,
         change: &mut Change,
-    ) -> Result<usize, ServiceError> {
+    ) -> Result<Option<Arc<str>>, ServiceError> {
         let name = stored.document;
         let read = match self.prefetch.take(stored.space, &name) {
             Some(value) => Ok(value),
-            None => {
-                let target = (stored.space, Some(name.clone()));
-                let read = self.watch.node.inspect(target, BTreeMap::new(), move |inspector| {
-                    inspector.read(&name, None, None).map(|(value, heads)| (value.to_text(), heads))
-                });
-                read.await
-            }
+            None => self.watch.node.current_text(stored.space, name).await,
         };
         // The document may have changed again. That change follows with its own event.
         match read {
-            Ok((text, heads)) => {
-                change.event.heads = report::heads(&heads);
-                let is_needed = text.len() <= VALUE_BYTES_MAX || self.selection.is_some();
-                change.value = is_needed.then(|| parse_value(&text)).transpose()?;
-                return Ok(text.len());
+            Ok(rendered) => {
+                change.event.heads = report::heads(&rendered.heads);
+                return Ok(Some(rendered.text));
             }
             Err(error) if error.code() == Code::UnknownDocument => change.event.deleted = true,
             // The node has left one of several spaces.
@@ -401,6 +432,6 @@ impl Source {
             ),
             Err(error) => return Err(error),
         }
-        Ok(0)
+        Ok(None)
     }
 }

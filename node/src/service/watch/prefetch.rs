@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use starling_crdt::{
-    id::{ChangeHash, DocumentName, SpaceId},
+    id::{DocumentName, SpaceId},
     store::{Table, tables::document_record},
     view::{Reader, peek},
 };
 
 use super::Event;
+use crate::driver::value_cache::Rendered;
 use crate::service::{ServiceError, backend::Backend};
 
 /// Fewer events are live changes, whose documents are best read from the cache.
@@ -20,13 +21,11 @@ const EVENTS_MAX: usize = 256;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 type Key = (SpaceId, DocumentName);
-/// A document's JSON and its heads.
-type Value = (String, Vec<ChangeHash>);
 
 /// Values that were read ahead of their events.
 #[derive(Default)]
 pub(super) struct Prefetch {
-    values: BTreeMap<Key, Value>,
+    values: BTreeMap<Key, Rendered>,
     /// Number of queued events that the last pass covered.
     covered: usize,
 }
@@ -51,26 +50,29 @@ impl Prefetch {
     }
 
     /// Gives a value to the document's first event only, so that no later event can carry an older one.
-    pub(super) fn take(&mut self, space: SpaceId, name: &DocumentName) -> Option<Value> {
+    pub(super) fn take(&mut self, space: SpaceId, name: &DocumentName) -> Option<Rendered> {
         self.values.remove(&(space, name.clone()))
     }
 }
 
 /// Leaves out the documents that are large, deleted or unreadable. An ordinary read handles those.
-fn read(reader: &Reader, keys: Vec<Key>) -> BTreeMap<Key, Value> {
+fn read(reader: &Reader, keys: Vec<Key>) -> BTreeMap<Key, Rendered> {
     let mut indexes = BTreeMap::new();
     let mut value = |(space, name): &Key| {
         let index = (*indexes.entry(*space).or_insert_with(|| Some(reader.space(*space).ok()?.index)))?;
         let record = reader.store().value(Table::Documents, &index.document(name.as_str())).ok()??;
         let record = document_record(name, &record).ok().filter(|record| !record.deleted)?;
-        Some((peek(reader.store(), index, name, &record)?.to_text(), record.heads))
+        Some(Rendered {
+            text: peek(reader.store(), index, name, &record)?.to_text().into(),
+            heads: record.heads,
+        })
     };
     let (mut values, mut bytes) = (BTreeMap::new(), 0);
     for key in keys {
         if bytes < BYTES_MAX
             && let Some(value) = value(&key)
         {
-            bytes += value.0.len();
+            bytes += value.text.len();
             values.insert(key, value);
         }
     }

@@ -27,6 +27,11 @@ pub(super) enum Followed {
 }
 
 impl Followed {
+    /// The space, unless the watch has a pattern.
+    pub(super) fn single(&self) -> Option<SpaceId> {
+        if let Self::One(space) = self { Some(*space) } else { None }
+    }
+
     pub(super) fn list(&self) -> Result<Vec<SpaceId>, ServiceError> {
         match self {
             Self::One(space) => Ok(vec![*space]),
