@@ -194,8 +194,10 @@ async fn documents_above_their_memory_are_built_again_and_a_larger_memory_ends_t
     }
     let read_all = async |node: &Running| {
         for number in 0..DOCUMENTS {
-            let read = node.client.document("shop", &format!("d/{number}")).await.expect("found");
-            assert_eq!(read.value["text"], text(number), "{number}");
+            // A read of the whole value would be answered from the cache of JSON text.
+            let part = ReadOptions { pointer: Some("/text".to_owned()), ..ReadOptions::default() };
+            let read = node.client.read("shop", &format!("d/{number}"), &part).await.expect("found");
+            assert!(matches!(read, Read::Found(found) if found.value == text(number)), "{number}");
         }
     };
     read_all(&node).await;
@@ -211,6 +213,20 @@ async fn documents_above_their_memory_are_built_again_and_a_larger_memory_ends_t
     assert!(metric("starling_documents_built_bytes") <= MEMORY, "{metrics_text}");
     assert!(metric("starling_documents_dropped_total") >= DOCUMENTS as f64, "{metrics_text}");
     assert!(metric("starling_documents_built_again_total") >= 16.0, "{metrics_text}");
+
+    let read_whole = async || {
+        for number in 0..DOCUMENTS {
+            let read = node.client.document("shop", &format!("d/{number}")).await.expect("found");
+            assert_eq!(read.value["text"], text(number), "{number}");
+        }
+        let metrics = node.client.metrics().await.expect("figures");
+        metrics
+            .lines()
+            .find(|line| line.starts_with("starling_documents_built_again_total"))
+            .expect("a count")
+            .to_owned()
+    };
+    assert_eq!(read_whole().await, read_whole().await, "a version is rendered once");
 
     let node = start_in(node.stop().await).await;
     read_all(&node).await;
