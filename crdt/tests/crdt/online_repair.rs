@@ -272,3 +272,30 @@ fn rows_that_are_kept_nowhere_stay_and_a_disk_that_takes_nothing_loses_nothing()
     assert!(matches!(ask(&mut mesh, kept), Ok(Reply::Mended(repaired)) if *repaired == Default::default()));
     assert_healed(&mut mesh, space, "a full disk");
 }
+
+#[test]
+fn the_last_signature_protects_every_earlier_change_on_load() {
+    // The position of the damaged delta, whether its change is swapped or its signature altered, and whether it loads.
+    for (position, swaps, loads) in [(0, true, false), (1, true, false), (2, false, false), (0, false, true)]
+    {
+        // Equal seeds give both runs the same actor, so a change of one is well formed in the other.
+        let [(mut mesh, space), (twin, _)] = [0, 10].map(|first| {
+            let mut mesh = Mesh::new(1, 24);
+            let space = mesh.shared_space();
+            for n in first..first + 3 {
+                mesh.put(0, space, "d", &format!("{{\"n\": {n}}}"));
+            }
+            (mesh, space)
+        });
+        let source = if swaps { &twin } else { &mesh };
+        let (key, value) = rows(source.nodes[0].store(), Table::Deltas).swap_remove(position);
+        let mut stored: DeltaRecord = record(&value, "delta record").unwrap();
+        stored.signature[7] ^= 1;
+        plant(&mut mesh, 0, Table::Deltas, key, Some(starling_crdt::codec::encode(&stored)));
+        assert_eq!(rows(mesh.nodes[0].store(), Table::Deltas).len(), 3);
+        mesh.restart(0);
+        let written = mesh.write(0, space, "d", starling_crdt::document::Edit::Remove);
+        assert_eq!(written.is_ok(), loads, "{position} {swaps}: {written:?}");
+        assert!(!check(&mesh, 0).is_sound());
+    }
+}
