@@ -9,6 +9,7 @@ pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost,
 pub use crate::replica::selection::{Selected, Selection};
 pub use crate::retention::replaced_base_hash;
 pub use crate::store::retention::DECISIONS_SUFFIX;
+pub use crate::view::peek::is_linear;
 pub use crate::view::preview::{Preview, preview_readmission};
 
 /// The `what` of the `Refusal::TooMany` for an erasure that must be planned again.

@@ -18,7 +18,7 @@ mod cache;
 mod hidden;
 mod kept_out;
 mod large;
-mod peek;
+pub(crate) mod peek;
 mod reader;
 mod replay;
 mod snapshots;

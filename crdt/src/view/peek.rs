@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::BuiltView;
-use crate::document::{Json, linear_value};
+use super::{BuiltView, Size};
+use crate::document::{Json, PlainDocument, linear_value};
 use crate::history::{Source, StoredChange, changes_up_to, frontier};
 use crate::id::DocumentName;
-use crate::store::StoreRead;
+use crate::limits::CHECK_BYTES_MAX;
 use crate::store::tables::{DocumentRecord, SpaceIndex};
+use crate::store::{StoreRead, Table};
 
 /// A document with more history is worth caching.
 const HISTORY_BYTES_MAX: u64 = 16 * 1024;
@@ -39,7 +40,7 @@ pub(crate) fn peek_linear(source: Source<'_>, record: &DocumentRecord) -> Option
 }
 
 /// Every stored change, if the history is not pruned and ends in the record's only head.
-pub(super) fn linear_history(
+fn linear_history(
     source @ Source { store, space, name }: Source<'_>,
     record: &DocumentRecord,
     bytes_max: u64,
@@ -52,4 +53,21 @@ pub(super) fn linear_history(
     let changes = changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?;
     changes.last().filter(|last| last.chunk.hash == *head && changes.len() as u64 == record.changes)?;
     Some(changes)
+}
+
+/// Loads a short, linear history into the fast path. A build handles any other history, and reports any fault.
+pub(super) fn replay(source: Source<'_>) -> Option<PlainDocument> {
+    let record = source.record().ok()??;
+    if (Size { changes: record.changes, bytes: record.bytes? }).is_long()
+        || source.has_rows(Table::Quarantine).ok()?
+    {
+        return None;
+    }
+    let changes = linear_history(source, &record, CHECK_BYTES_MAX)?;
+    PlainDocument::replay(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
+}
+
+/// Returns true if a short history proves to be valid and linear, and so to have no conflict. It builds no document.
+pub fn is_linear(store: &dyn StoreRead, space: SpaceIndex, name: &DocumentName) -> bool {
+    replay(Source { store, space, name }).is_some()
 }

@@ -1,13 +1,12 @@
 //! The in-memory document on which the replica thread makes local edits.
 
-use super::peek::linear_history;
-use super::{BuiltView, Effort, Refreshed, Size};
+use super::peek::replay;
+use super::{BuiltView, Effort, Refreshed};
 use crate::document::{Commit, Deletion, Document, Edit, EditError, Edited, Extent, PlainDocument, Poison};
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
-use crate::limits::CHECK_BYTES_MAX;
 use crate::store::tables::SpaceIndex;
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::{StoreError, StoreRead};
 
 /// The replica's editable view of a document. It uses the fast path as long as possible. Once it needs the built
 /// document it stays built, so history is read at most once more, however local edits and remote changes alternate.
@@ -181,16 +180,4 @@ impl WriterView {
             Self::Built(view) => view.approximate_bytes(),
         }
     }
-}
-
-/// Loads a short, linear history into the fast path. A build handles any other history, and reports any fault.
-fn replay(source: Source<'_>) -> Option<PlainDocument> {
-    let record = source.record().ok()??;
-    if (Size { changes: record.changes, bytes: record.bytes? }).is_long()
-        || source.has_rows(Table::Quarantine).ok()?
-    {
-        return None;
-    }
-    let changes = linear_history(source, &record, CHECK_BYTES_MAX)?;
-    PlainDocument::replay(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
 }

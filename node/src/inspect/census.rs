@@ -26,12 +26,12 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// Documents with open conflicts.
     /// Returns true if only a new change can alter the count.
     pub(crate) fn is_complete(&self) -> bool {
         self.is_at_end && self.waiting.is_empty() && self.deferred.is_empty()
     }
 
+    /// Documents with open conflicts.
     pub(crate) fn count(&self) -> usize {
         self.conflicted.len()
     }
@@ -78,6 +78,8 @@ impl Inspector<'_> {
             reader.recent(space, name, |view, _| any(view), |_| true)?
         } else if record.bytes.is_some_and(|bytes| bytes > BACKGROUND_BUILD_BYTES_MAX) {
             return Ok(None);
+        } else if starling_crdt::internal::is_linear(reader.store(), index, name) {
+            return Ok(Some(false));
         } else {
             // Build outside the cache, so that counting evicts nothing that readers use.
             let mut view = BuiltView::empty();
