@@ -12,6 +12,13 @@ pub use crate::store::retention::DECISIONS_SUFFIX;
 pub use crate::view::peek::is_linear;
 pub use crate::view::preview::{Preview, preview_readmission};
 
+/// The choice of neighbours for each gossip message.
+pub mod router {
+    pub use crate::gossip::router::{
+        Control, DUPLICATE_CACHE_TIME, Message, MessageId, Mode, Packet, Router, TreeId,
+    };
+}
+
 /// The `what` of the `Refusal::TooMany` for an erasure that must be planned again.
 pub const OUTDATED_ERASURE: &str = crate::retention::OUTDATED_ERASURE;
 

@@ -72,7 +72,7 @@ impl<S: Store> Driver<S> {
         self.read_names();
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());
-        self.outlet.release(self.replica.standing_effects());
+        self.outlet.release(self.replica.standing_effects(), &Default::default());
         self.report_size();
         let mut drop_idle_at = Instant::now() + DROP_IDLE_EVERY;
         loop {
@@ -144,7 +144,7 @@ impl<S: Store> Driver<S> {
     }
 
     fn release(&mut self, effects: Vec<Effect>) {
-        self.outlet.release(effects);
+        self.outlet.release(effects, &Default::default());
     }
 }
 
@@ -256,7 +256,7 @@ mod tests {
         };
         let (fault, topic) = (Note::StoreFault { error: StoreError::Full }, Topic([1; 32]));
         for trigger in [Effect::Note(fault), Effect::Subscribe(topic), Effect::Unsubscribe(topic)] {
-            outlet.release(vec![Effect::Changed(change.clone()), trigger]);
+            outlet.release(vec![Effect::Changed(change.clone()), trigger], &Default::default());
             let batch_sizes = [changes.try_recv(), changes.try_recv()].map(|step| step.expect("told").len());
             assert_eq!(batch_sizes, [0, 1]);
         }

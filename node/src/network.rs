@@ -9,7 +9,7 @@
 //!   in order instead. If too many are queued, the swarm pauses.
 //! - Gossip is forwarded only after the driver's [`Verdict`].
 //! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer. `network/topics.rs`
-//!   says which spaces use gossipsub, and which are pushed to their members.
+//!   says which protocol carries it, and the core's router which neighbours get only its ID when it is forwarded.
 //!
 //! The core decides which peers to dial, keep or drop, and interprets messages.
 //!
@@ -170,6 +170,8 @@ pub(crate) struct Link {
     /// True also on a metered node.
     pub(crate) is_leaf: bool,
     pub(crate) is_metered: bool,
+    /// Gossips as release 0.4 does. Only tests set it.
+    pub(crate) lacks_push_streams: bool,
     pub(crate) diagnostics: Diagnostics,
 }
 

@@ -332,13 +332,9 @@ impl World {
             Event::AskTimeout { node, process, peer, id, sent_at } => {
                 self.ask_timed_out(node, process, peer, id, sent_at)
             }
-            Event::Heartbeat { node, process } => self.heartbeat(node, process),
+            Event::GossipTick { node, process } => self.gossip_tick(node, process),
             Event::Silence { connection, cut } => self.silence(connection, cut),
             Event::Lost { node, process, peer, connection } => self.lost(node, process, peer, connection),
-            Event::Offered { node, connection, message } => {
-                self.in_flight -= 1;
-                self.send_gossip(node, connection, message);
-            }
         }
         Progress::Inside
     }

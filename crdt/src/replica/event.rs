@@ -224,6 +224,9 @@ pub enum Action {
     /// The result of a check. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Checked(RequestTicket, Result<(), super::freshness::check::Shortfall>),
+    /// This payload, which the step publishes, goes over every link. The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    Flood(Vec<u8>),
 }
 
 impl Action {

@@ -8,7 +8,7 @@ use super::input::RequestTicket;
 use super::retention::OverdueEvents;
 use crate::chunk::ChangeChunk;
 use crate::document::LocalChange;
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
 use crate::store::tables::Transaction;
 use crate::store::{StoreError, StoreRead};
@@ -115,6 +115,12 @@ impl<'s> Step<'s> {
         if by > 0 {
             self.effects.push(Effect::Count { what, by });
         }
+    }
+
+    /// Publishes a payload that must not wait for the repair of a gossip tree.
+    pub(crate) fn flood(&mut self, topic: Topic, payload: Vec<u8>) {
+        self.actions.push(Action::Flood(payload.clone()));
+        self.effects.push(Effect::Publish { topic, payload });
     }
 
     pub(super) fn note(&mut self, note: Note) {

@@ -1,6 +1,6 @@
 //! Translates the core's effects into network commands, and network events into inputs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -74,6 +74,7 @@ impl Outlet {
     /// Performs the actions of a step.
     pub(crate) fn perform(&self, actions: Vec<Action>) {
         let (mut effects, mut heartbeats) = (Vec::with_capacity(actions.len()), Vec::new());
+        let mut flooded = BTreeSet::new();
         for action in actions {
             match action {
                 Action::Members(members) => {
@@ -114,6 +115,7 @@ impl Outlet {
                     self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();
                 }
                 Action::Publish { topic, payload, except, .. } => heartbeats.push((topic, payload, except)),
+                Action::Flood(payload) => _ = flooded.insert(payload),
                 Action::Withhold(token, peers) => {
                     self.shared
                         .state()
@@ -132,20 +134,20 @@ impl Outlet {
                 action => effects.extend(action.into_effect()),
             }
         }
-        self.release(effects);
+        self.release(effects, &flooded);
         // A heartbeat follows the changes that it reports.
         for (topic, payload, except) in heartbeats {
             self.metrics().gossip_message(Traffic::Out);
-            log_refusal(self.network.publish_except(topic, payload, except));
+            log_refusal(self.network.publish_by_tree(topic, payload, except));
         }
     }
 
     /// Releases a step's effects. Replies and document changes go first, because local clients wait for them. The rest
-    /// follow in order.
+    /// follow in order. `flooded` has the payloads that go over every link.
     ///
     /// If the store may hold unreported changes, watchers first get an empty batch, which makes them read the store.
     /// Otherwise they would see the later changes and skip the unreported ones.
-    pub(crate) fn release(&self, effects: Vec<Effect>) {
+    pub(crate) fn release(&self, effects: Vec<Effect>, flooded: &BTreeSet<Vec<u8>>) {
         let (mut replies, mut others, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         let must_reread = effects.iter().any(may_hide_changes);
         if must_reread {
@@ -172,21 +174,25 @@ impl Outlet {
         if !changes.is_empty() {
             self.handle.announce_changes(changes);
         }
-        others.into_iter().for_each(|effect| self.release_one(effect));
+        others.into_iter().for_each(|effect| self.release_one(effect, flooded));
     }
 
     fn metrics(&self) -> &Metrics {
         self.handle.metrics()
     }
 
-    fn release_one(&self, effect: Effect) {
+    fn release_one(&self, effect: Effect, flooded: &BTreeSet<Vec<u8>>) {
         match effect {
             Effect::Reply { ticket, reply } => self.inbox.reply(vec![(ticket, reply)]),
             Effect::Subscribe(topic) => self.send(Command::Subscribe { topic }),
             Effect::Unsubscribe(topic) => self.send(Command::Unsubscribe { topic }),
             Effect::Publish { topic, payload } => {
                 self.metrics().gossip_message(Traffic::Out);
-                self.send(Command::Publish { topic, payload });
+                if flooded.contains(&payload) {
+                    self.send(Command::Publish { topic, payload });
+                } else {
+                    log_refusal(self.network.publish_by_tree(topic, payload, Vec::new()));
+                }
             }
             Effect::Verdict { token, verdict } => self.send_verdict(token, verdict),
             Effect::Ask { peer, id, body } => {

@@ -16,7 +16,7 @@ use super::members::Members;
 use super::nat::Nat;
 use super::pings::{METERED_PROTOCOL, Pings};
 use super::places::ConnectionLimiter;
-use super::push::PUSH_PROTOCOL;
+use super::push::{PUSH_PROTOCOL, PushStreams};
 use super::{Link, NetworkConfig, NetworkError};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
@@ -31,6 +31,7 @@ pub(super) struct Protocols {
     pub(super) places: ConnectionLimiter,
     pub(super) gossip: DirectOnly<Gossip>,
     pub(super) push: DirectOnly<request_response::Behaviour<FrameCodec>>,
+    pub(super) push_streams: DirectOnly<Toggle<PushStreams>>,
     pub(super) exchange: request_response::Behaviour<FrameCodec>,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: Pings,
@@ -72,6 +73,7 @@ impl Protocols {
                 [(PUSH_PROTOCOL, ProtocolSupport::Full)],
                 exchange.clone().with_request_timeout(REQUEST_TIMEOUT),
             )),
+            push_streams: DirectOnly::new((!link.lacks_push_streams).then(PushStreams::default).into()),
             nat,
             exchange: request_response::Behaviour::new(
                 announced.chain([(EXCHANGE_PROTOCOL, ProtocolSupport::Full)]),

@@ -1,8 +1,7 @@
 //! Commands from the driver to the network.
 
-use std::sync::Arc;
-
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::router::Message;
 
 /// The core's validation result for a gossip message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,10 +18,8 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageToken {
     pub(super) from: AuthorKey,
-    pub(super) topic: Topic,
-    pub(super) id: Vec<u8>,
     /// Kept for forwarding.
-    pub(super) payload: Arc<[u8]>,
+    pub(super) message: Message,
     pub(super) is_pushed: bool,
     /// The neighbours to which it is not pushed on.
     pub(crate) withheld_from: Vec<AuthorKey>,
@@ -34,9 +31,7 @@ impl MessageToken {
     pub(crate) fn of(from: AuthorKey, id: Vec<u8>) -> Self {
         Self {
             from,
-            topic: Topic([0; 32]),
-            id,
-            payload: Arc::default(),
+            message: super::gossip::flooded(Topic([0; 32]), &id),
             is_pushed: false,
             withheld_from: Vec::new(),
         }

@@ -1,4 +1,5 @@
-//! The gossipsub configuration: messages are anonymous, and the core validates each one before it is forwarded.
+//! The gossipsub configuration. gossipsub announces subscriptions, and carries messages to neighbours before release 0.5.
+//! Messages are anonymous, and the core validates each one before it is forwarded.
 //!
 //! A message's ID is the hash of its topic and payload. Oversized messages and messages on unsubscribed topics are
 //! dropped before they are stored. Delivery is best effort; anti-entropy recovers losses.
@@ -11,10 +12,12 @@ use std::time::Duration;
 use libp2p::PeerId;
 use libp2p::gossipsub::{
     AllowAllSubscriptionFilter, Behaviour, ConfigBuilder, DataTransform, MaxCountSubscriptionFilter, Message,
-    MessageAcceptance, MessageAuthenticity, MessageId, RawMessage, TopicHash, ValidationMode,
+    MessageAcceptance, MessageAuthenticity, MessageId, PeerScoreParams, PeerScoreThresholds, RawMessage,
+    TopicHash, ValidationMode,
 };
 use sha2::{Digest, Sha256};
 use starling_crdt::id::Topic;
+use starling_crdt::internal::router::{self, DUPLICATE_CACHE_TIME, Mode, TreeId};
 use starling_crdt::limits::GOSSIP_BYTES_MAX;
 
 use super::limits::{
@@ -30,9 +33,8 @@ const TRANSMIT_BYTES_MAX: usize = GOSSIP_BYTES_MAX + 16 * 1024;
 /// takes about 45 bytes, and the smallest message, a heartbeat, over 300. Without it, each node in a small fleet
 /// receives every message from every neighbour.
 const IDONTWANT_BYTES_MIN: usize = 128;
-/// Lifetime of the duplicate cache, which stops a message from being delivered or sent twice. It is ten times the
-/// period for which a message is advertised (three gossipsub heartbeats). A longer time only costs memory.
-pub(super) const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(30);
+/// The score of a neighbour that is sent nothing by gossipsub. Its own messages are still accepted.
+const BYPASSED_SCORE: f64 = -1.0;
 
 /// gossipsub with the filters below.
 pub(super) type Gossip = Behaviour<SubscribedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
@@ -49,6 +51,13 @@ pub(super) fn id_of(topic: &TopicHash, payload: &[u8]) -> MessageId {
     hash.update(topic.as_str());
     hash.update(payload);
     MessageId::new(hash.finalize().as_slice())
+}
+
+/// A message for the router that follows no tree, as one from an older neighbour.
+pub(super) fn flooded(topic: Topic, payload: &[u8]) -> router::Message {
+    let hash = id_of(&topic_hash(&topic), payload).0;
+    let id = router::MessageId(u64::from_be_bytes(std::array::from_fn(|at| hash[at])));
+    router::Message { id, topic, tree: TreeId::default(), mode: Mode::Flood, payload: payload.into() }
 }
 
 fn message_id(message: &Message) -> MessageId {
@@ -135,22 +144,48 @@ pub(super) fn gossip(subscribed: SubscribedTopics, timeouts: Patience) -> Result
         max_subscribed_topics: TOPICS_MAX,
         max_subscriptions_per_request: TOPICS_MAX,
     };
-    Behaviour::new_with_subscription_filter_and_transform(
+    let mut gossip = Behaviour::new_with_subscription_filter_and_transform(
         MessageAuthenticity::Anonymous,
         config,
         filter,
         SubscribedOnly(subscribed),
     )
-    .map_err(|error| fail(error.to_owned()))
+    .map_err(|error| fail(error.to_owned()))?;
+    // Only `set_bypassed` affects a score.
+    let weights = PeerScoreParams {
+        app_specific_weight: 1.0,
+        ip_colocation_factor_weight: 0.0,
+        behaviour_penalty_weight: 0.0,
+        slow_peer_weight: 0.0,
+        retain_score: Duration::ZERO,
+        ..PeerScoreParams::default()
+    };
+    let thresholds = PeerScoreThresholds {
+        gossip_threshold: 0.0,
+        publish_threshold: 0.0,
+        opportunistic_graft_threshold: 0.0,
+        ..PeerScoreThresholds::default()
+    };
+    gossip.with_peer_score(weights, thresholds).map_err(fail)?;
+    Ok(gossip)
 }
 
-/// Accepts a message and forwards it to the mesh and to every connected member. Returns false if it has expired.
+/// Sets whether gossipsub sends a neighbour no messages. A score is its only way to leave out a subscriber.
+pub(super) fn set_bypassed(gossip: &mut Gossip, peer: &PeerId, is_bypassed: bool) {
+    gossip.set_application_score(peer, if is_bypassed { BYPASSED_SCORE } else { 0.0 });
+}
+
+/// Accepts a message and forwards it to the mesh and to every connected member that is not bypassed. Returns false if
+/// it has expired.
 ///
 /// The mesh alone would leave out most of a hub's leaves. Members are explicit peers only during this call, because
 /// gossipsub redials permanent explicit peers, never offers them missed messages, and logs a warning for each of their
 /// grafts.
 pub(super) fn accept(gossip: &mut Gossip, members: &Members, id: &MessageId, from: &PeerId) -> bool {
-    let connected = gossip.peer_protocol().map(|(peer, _)| *peer);
+    let connected = gossip
+        .peer_protocol()
+        .map(|(peer, _)| *peer)
+        .filter(|peer| gossip.peer_score(peer).is_none_or(|score| score >= 0.0));
     let explicit: Vec<PeerId> = connected.filter(|peer| members.contains(peer)).collect();
     explicit.iter().for_each(|peer| gossip.add_explicit_peer(peer));
     let in_time = gossip.report_message_validation_result(id, from, MessageAcceptance::Accept);

@@ -148,14 +148,18 @@ impl NetworkHandle {
         self.instruct(Instruction::Reach { peer, addresses })
     }
 
-    /// Publishes a heartbeat, but does not push it to the neighbours in `except`.
-    pub(crate) fn publish_except(
+    /// Publishes along this node's tree, whereas [`Command::Publish`] floods. The neighbours in `except` are left out.
+    pub(crate) fn publish_by_tree(
         &self,
         topic: Topic,
         payload: Vec<u8>,
         except: Vec<AuthorKey>,
     ) -> Result<(), SendError> {
-        self.instruct(Instruction::Publish { topic, payload, except })
+        let reservation = Quota::reserve(&self.data, check_size(payload.len(), GOSSIP_BYTES_MAX)?)?;
+        let instruction = Instruction::Publish { topic, payload, except };
+        self.commands
+            .send(Queued { instruction, _reservation: Some(reservation) })
+            .map_err(|_| SendError::Stopped)
     }
 
     /// Makes the next dials to a peer prefer another transport than the last.

@@ -57,8 +57,8 @@ pub(super) const PUSH_SLOW: Duration = Duration::from_secs(2);
 /// Maximum bytes of one topic that stay queued for a slow link. A longer backlog is dropped, because a sync sends it
 /// compressed and does not delay confirmations.
 pub(super) const PUSH_SLOW_BACKLOG_BYTES_MAX: usize = 16 * 1024;
-/// Maximum IDs in the duplicate cache of pushes. Beyond it the oldest are dropped.
-pub(super) const PUSH_SEEN_MAX: usize = 32_768;
+/// Maximum size of a batch on a stream, which allows for the largest last message. A larger one closes the stream.
+pub(super) const PUSH_BATCH_BYTES_MAX: usize = 2 * PUSH_BATCH_BYTES;
 
 /// Maximum outbound requests in flight to one peer. Further requests fail as busy.
 pub(super) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize = 16;

@@ -1,89 +1,93 @@
-//! Pushes gossip to one neighbour at a time, for the spaces that `topics` keeps off gossipsub.
+//! The send queues of the push protocol, which carries gossip to one neighbour at a time.
 //!
-//! Each neighbour has a bounded queue and at most one request in flight, so messages keep their order and a burst is
-//! batched. A request is a series of topics, lengths and payloads, and its response is empty. Delivery is best effort.
-//! Dropped messages are reported when the request in flight ends, so that the neighbour can be told to sync.
+//! Each neighbour has a bounded queue and at most one batch in flight, so messages keep their order and a burst is
+//! batched. Delivery is best effort. Dropped messages are reported when the batch in flight ends, so that the neighbour
+//! can be told to sync.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+mod stream;
+mod wire;
+
+use std::collections::{BTreeMap, VecDeque};
 
 use libp2p::StreamProtocol;
 use libp2p::request_response::{Behaviour, OutboundRequestId};
 use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::limits::GOSSIP_BYTES_MAX;
+use starling_crdt::internal::router::Packet;
 use tokio::time::Instant;
 
+use super::behaviour::Protocols;
 use super::exchange::{Frame, FrameCodec};
-use super::gossip::DUPLICATE_CACHE_TIME;
-use super::limits::{
-    PUSH_BATCH_BYTES, PUSH_QUEUE_BYTES_MAX, PUSH_SEEN_MAX, PUSH_SLOW, PUSH_SLOW_BACKLOG_BYTES_MAX,
-};
+use super::limits::{PUSH_BATCH_BYTES, PUSH_QUEUE_BYTES_MAX, PUSH_SLOW, PUSH_SLOW_BACKLOG_BYTES_MAX};
 use super::peer;
+pub(super) use stream::{PushStreams, STREAM_PROTOCOL, StreamEvent};
+pub(super) use wire::Version;
 
 pub(super) const PUSH_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/push/0");
 
-/// Bytes of a message's topic and length.
-const HEADER_BYTES: usize = 36;
+/// The carrier of a batch in flight.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Carrier {
+    Request(OutboundRequestId),
+    Stream,
+}
 
 #[derive(Default)]
 struct Queue {
-    messages: VecDeque<(Topic, Arc<[u8]>)>,
+    packets: VecDeque<Packet>,
     bytes: usize,
-    /// The request, and when it was sent.
-    in_flight: Option<(OutboundRequestId, Instant)>,
-    /// Messages dropped since the last report.
+    /// The batch, and when it was sent.
+    in_flight: Option<(Carrier, Instant)>,
+    /// Packets dropped since the last report.
     dropped: usize,
 }
 
+/// Estimated size of a queued packet.
+fn bytes_of(packet: &Packet) -> usize {
+    size_of::<Packet>()
+        + match packet {
+            Packet::Message(message) => message.payload.len(),
+            Packet::Control(control) => 16 * (control.have.len() + control.want.len() + control.eager.len()),
+        }
+}
+
+fn topic_of(packet: &Packet) -> Option<Topic> {
+    if let Packet::Message(message) = packet { Some(message.topic) } else { None }
+}
+
 impl Queue {
-    /// Queues a message, unless the queue is full.
-    fn add(&mut self, topic: Topic, payload: &Arc<[u8]>) {
+    /// Queues a packet, unless the queue is full.
+    fn add(&mut self, packet: Packet) {
         if self.bytes < PUSH_QUEUE_BYTES_MAX {
-            self.bytes += HEADER_BYTES + payload.len();
-            self.messages.push_back((topic, payload.clone()));
+            self.bytes += bytes_of(&packet);
+            self.packets.push_back(packet);
         } else {
             self.dropped += 1;
         }
     }
 
-    /// Drops the messages of each topic whose backlog is too long for a slow link.
+    /// Drops the packets of each topic whose backlog is too long for a slow link. Control packets count as one topic.
     fn drop_bursts(&mut self) {
-        let mut backlogs = BTreeMap::<Topic, usize>::new();
-        for (topic, payload) in &self.messages {
-            *backlogs.entry(*topic).or_default() += HEADER_BYTES + payload.len();
+        let mut backlogs = BTreeMap::<Option<Topic>, usize>::new();
+        for packet in &self.packets {
+            *backlogs.entry(topic_of(packet)).or_default() += bytes_of(packet);
         }
         backlogs.retain(|_, bytes| *bytes <= PUSH_SLOW_BACKLOG_BYTES_MAX);
-        let before = self.messages.len();
-        self.messages.retain(|(topic, _)| backlogs.contains_key(topic));
-        self.dropped += before - self.messages.len();
+        let before = self.packets.len();
+        self.packets.retain(|packet| backlogs.contains_key(&topic_of(packet)));
+        self.dropped += before - self.packets.len();
         self.bytes = backlogs.values().sum();
     }
 
-    fn take_batch(&mut self) -> Vec<u8> {
-        let mut body = Vec::new();
-        while body.len() < PUSH_BATCH_BYTES
-            && let Some((topic, payload)) = self.messages.pop_front()
+    fn take_batch(&mut self, version: Version) -> Vec<u8> {
+        let mut batch = Vec::new();
+        while batch.len() < PUSH_BATCH_BYTES
+            && let Some(packet) = self.packets.pop_front()
         {
-            // A payload has at most `GOSSIP_BYTES_MAX` bytes.
-            let length = u32::try_from(payload.len()).unwrap_or(u32::MAX).to_be_bytes();
-            [&topic.0[..], &length, &payload].into_iter().for_each(|part| body.extend_from_slice(part));
+            self.bytes -= bytes_of(&packet);
+            version.encode(packet, &mut batch);
         }
-        self.bytes -= body.len();
-        body
+        batch
     }
-}
-
-/// The messages in a request, up to the first that is malformed or too long.
-pub(super) fn messages(mut body: &[u8]) -> impl Iterator<Item = (Topic, &[u8])> {
-    std::iter::from_fn(move || {
-        let (topic, rest) = body.split_first_chunk()?;
-        let (length, rest) = rest.split_first_chunk()?;
-        let length =
-            usize::try_from(u32::from_be_bytes(*length)).ok().filter(|length| *length <= GOSSIP_BYTES_MAX)?;
-        let payload;
-        (payload, body) = rest.split_at_checked(length)?;
-        Some((Topic(*topic), payload))
-    })
 }
 
 /// Sends an empty request, outside the queue. See [`super::transfers`].
@@ -94,74 +98,50 @@ pub(super) fn send_keepalive(link: &mut Behaviour<FrameCodec>, peer: &AuthorKey)
     }
 }
 
-/// The queues of the neighbours that have something to be sent, and the duplicate cache.
+/// The queues of the neighbours that have something to be sent.
 #[derive(Default)]
 pub(super) struct Pushes {
     queues: BTreeMap<AuthorKey, Queue>,
-    seen: BTreeSet<Vec<u8>>,
-    seen_at: VecDeque<(Instant, Vec<u8>)>,
 }
 
 impl Pushes {
-    /// Records the ID of a message that is pushed to or by this node. Returns false if it was recently.
-    pub(super) fn is_new(&mut self, id: &[u8], now: Instant) -> bool {
-        while let Some((at, oldest)) = self.seen_at.front()
-            && (self.seen.len() >= PUSH_SEEN_MAX || now.duration_since(*at) >= DUPLICATE_CACHE_TIME)
-        {
-            self.seen.remove(oldest);
-            self.seen_at.pop_front();
-        }
-        let is_new = self.seen.insert(id.to_vec());
-        self.seen_at.extend(is_new.then(|| (now, id.to_vec())));
-        is_new
+    pub(super) fn add(&mut self, peer: AuthorKey, packet: Packet) {
+        self.queues.entry(peer).or_default().add(packet);
     }
 
-    /// Sends or queues a message.
-    pub(super) fn send(
-        &mut self,
-        link: &mut Behaviour<FrameCodec>,
-        peer: AuthorKey,
-        topic: Topic,
-        payload: &Arc<[u8]>,
-    ) {
-        let queue = self.queues.entry(peer).or_default();
-        queue.add(topic, payload);
-        if queue.in_flight.is_none() {
-            self.send_next(link, peer);
-        }
-    }
-
-    /// Handles the response to a request, or its failure. Returns the number of messages dropped meanwhile.
-    pub(super) fn finish(
-        &mut self,
-        link: &mut Behaviour<FrameCodec>,
-        peer: AuthorKey,
-        request: OutboundRequestId,
-    ) -> usize {
+    /// Ends the batch in flight. Returns the number of packets dropped meanwhile.
+    pub(super) fn finish(&mut self, peer: AuthorKey, carrier: Carrier) -> usize {
         let Some(queue) = self.queues.get_mut(&peer) else { return 0 };
-        let Some((_, sent_at)) = queue.in_flight.filter(|(id, _)| *id == request) else { return 0 };
+        let Some((_, sent_at)) = queue.in_flight.take_if(|(sent_by, _)| *sent_by == carrier) else {
+            return 0;
+        };
         if sent_at.elapsed() > PUSH_SLOW {
             queue.drop_bursts();
         }
-        let dropped = std::mem::take(&mut queue.dropped);
-        self.send_next(link, peer);
-        dropped
+        std::mem::take(&mut queue.dropped)
     }
 
-    fn send_next(&mut self, link: &mut Behaviour<FrameCodec>, peer: AuthorKey) {
+    /// Sends the next batch, unless one is in flight.
+    pub(super) fn send_next(&mut self, protocols: &mut Protocols, peer: AuthorKey, version: Version) {
+        let Some(queue) = self.queues.get_mut(&peer).filter(|queue| queue.in_flight.is_none()) else {
+            return;
+        };
         let target = peer::peer_id(&peer);
         // A request to a peer that is not connected would dial it.
-        match self
-            .queues
-            .get_mut(&peer)
-            .filter(|queue| !queue.messages.is_empty() && link.is_connected(&target))
-        {
-            Some(queue) => {
-                queue.in_flight =
-                    Some((link.send_request(&target, Frame::new(queue.take_batch())), Instant::now()))
-            }
-            None => self.forget(&peer),
+        if queue.packets.is_empty() || !protocols.push.inner.is_connected(&target) {
+            return self.forget(&peer);
         }
+        let carrier = match protocols.push_streams.inner.as_mut().filter(|_| version == Version::V1) {
+            Some(streams) => {
+                streams.send(target, queue.take_batch(Version::V1));
+                Carrier::Stream
+            }
+            None => {
+                let request = Frame::new(queue.take_batch(Version::V0));
+                Carrier::Request(protocols.push.inner.send_request(&target, request))
+            }
+        };
+        queue.in_flight = Some((carrier, Instant::now()));
     }
 
     pub(super) fn forget(&mut self, peer: &AuthorKey) {
@@ -176,42 +156,48 @@ impl Pushes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::network::gossip::flooded;
+
+    fn packet(topic: u8) -> Packet {
+        Packet::Message(flooded(Topic([topic; 32]), &[7; 1_000]))
+    }
+
+    fn take(queue: &mut Queue, version: Version) -> Vec<Packet> {
+        version.decode(&queue.take_batch(version)).collect()
+    }
 
     #[test]
-    fn a_full_queue_drains_in_order_and_a_truncated_batch_yields_its_whole_messages() {
-        let (mut queue, payload) = (Queue::default(), Arc::from([7; 1_000]));
-        (0..=u8::MAX).cycle().take(5_000).for_each(|number| queue.add(Topic([number; 32]), &payload));
-        let count = 5_000 - queue.dropped;
-        assert_eq!(count, PUSH_QUEUE_BYTES_MAX.div_ceil(1_036));
-        let first = queue.take_batch();
-        assert!(
-            messages(&first).zip(0..).all(|(message, number)| message == (Topic([number; 32]), &payload[..]))
-        );
-        for end in 0..3_000 {
-            assert_eq!(messages(&first[..end]).count(), end / 1_036);
+    fn a_full_queue_drains_in_order() {
+        for version in [Version::V0, Version::V1] {
+            let mut queue = Queue::default();
+            let packets = (0..=u8::MAX).cycle().map(packet);
+            packets.clone().take(5_000).for_each(|packet| queue.add(packet));
+            let count = 5_000 - queue.dropped;
+            assert_eq!(count, PUSH_QUEUE_BYTES_MAX.div_ceil(bytes_of(&packet(0))));
+            let batches =
+                std::iter::repeat_with(|| take(&mut queue, version)).take_while(|batch| !batch.is_empty());
+            assert!(batches.flatten().eq(packets.take(count)));
+            assert_eq!(queue.bytes, 0);
         }
-        let rest =
-            std::iter::repeat_with(|| messages(&queue.take_batch()).count()).take_while(|count| *count > 0);
-        assert_eq!(messages(&first).count() + rest.sum::<usize>(), count);
-        assert_eq!(queue.bytes, 0);
+    }
+
+    #[test]
+    fn a_truncated_batch_yields_its_whole_messages() {
+        let mut queue = Queue::default();
+        (0..3).for_each(|topic| queue.add(packet(topic)));
+        let batch = queue.take_batch(Version::V0);
+        for end in 0..3_000 {
+            assert_eq!(Version::V0.decode(&batch[..end]).count(), end / 1_036);
+        }
     }
 
     #[test]
     fn a_slow_link_loses_only_the_topic_with_a_burst() {
-        let (mut queue, payload) = (Queue::default(), Arc::from([7; 1_000]));
-        (0..100).for_each(|number| queue.add(Topic([u8::from(number % 50 == 0); 32]), &payload));
+        let mut queue = Queue::default();
+        (0..100).for_each(|number| queue.add(packet(u8::from(number % 50 == 0))));
         queue.drop_bursts();
         assert_eq!(queue.dropped, 98);
-        assert_eq!(Vec::from_iter(messages(&queue.take_batch()).map(|(topic, _)| topic.0[0])), [1, 1]);
+        assert_eq!(take(&mut queue, Version::V1), [packet(1), packet(1)]);
         assert_eq!(queue.bytes, 0);
-    }
-
-    #[test]
-    fn the_duplicate_cache_expires_and_is_bounded() {
-        let (mut pushes, now) = (Pushes::default(), Instant::now());
-        assert!(pushes.is_new(b"a", now) && !pushes.is_new(b"a", now));
-        assert!(pushes.is_new(b"a", now + DUPLICATE_CACHE_TIME));
-        (0..2 * PUSH_SEEN_MAX).for_each(|number| _ = pushes.is_new(&number.to_be_bytes(), now));
-        assert_eq!((pushes.seen.len(), pushes.seen_at.len()), (PUSH_SEEN_MAX, PUSH_SEEN_MAX));
     }
 }

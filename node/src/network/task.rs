@@ -1,7 +1,7 @@
 //! The task that owns the swarm. It executes commands and reports swarm events to the driver.
 //!
-//! It handles one command or event at a time, and no handler blocks. It has two timers: a retry for the driver's full
-//! inbox, and a periodic tick for liveness, the directory and relays.
+//! It handles one command or event at a time, and no handler blocks. It has three timers: a retry for the driver's full
+//! inbox, the gossip router's, and a periodic tick for liveness, the directory and relays.
 
 mod events;
 mod gossiping;
@@ -16,8 +16,9 @@ use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, ConnectionId, Swarm};
 use libp2p::{Multiaddr, PeerId};
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::router::{Mode, Router};
 use starling_crdt::limits::DEGREE_TARGET;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 use zeroize::Zeroizing;
 
 use super::behaviour::Protocols;
@@ -63,6 +64,10 @@ pub(super) struct SwarmTask {
     subscribed: SubscribedTopics,
     topics: Topics,
     pushes: Pushes,
+    router: Router,
+    own: AuthorKey,
+    /// The start of the router's clock.
+    started: Instant,
     agenda: Agenda,
     /// The connections to each peer that has been reported as up, oldest first.
     connections_by_peer: BTreeMap<AuthorKey, Vec<PeerConnection>>,
@@ -177,6 +182,9 @@ impl SwarmTask {
             subscribed,
             topics: if link.is_leaf { Topics::leaf() } else { Topics::default() },
             pushes: Pushes::default(),
+            router: if link.is_leaf { Router::leaf(author) } else { Router::new(author) },
+            own: author,
+            started: Instant::now(),
             agenda: Agenda::default(),
             connections_by_peer: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
@@ -209,6 +217,7 @@ impl SwarmTask {
                 self.choose_topics();
             }
             let paused = self.outbox.is_full();
+            let router_due = self.router_due().filter(|_| !paused);
             tokio::select! {
                 _ = self.queue.stop.changed() => break,
                 queued = self.queue.commands.recv(), if !paused => match queued.map(|queued| queued.instruction) {
@@ -216,7 +225,7 @@ impl SwarmTask {
                     Some(Instruction::Reach { peer, addresses }) => self.reach(peer, addresses),
                     Some(Instruction::Publish { topic, payload, except }) => {
                         self.take_topic_members();
-                        self.publish(topic, payload, &except);
+                        self.publish(topic, payload, Mode::Tree, &except);
                     }
                     Some(Instruction::Reroute(peer)) => self.dials.reroute(peer),
                     None => break,
@@ -227,6 +236,7 @@ impl SwarmTask {
                     self.maintain_reachability();
                     self.link.sample_traffic();
                 }
+                () = sleep_until(router_due.unwrap_or(self.started)), if router_due.is_some() => self.tick_router(),
                 () = sleep(BACKLOG_RETRY), if self.outbox.has_backlog() => {}
             }
         }
@@ -238,8 +248,10 @@ impl SwarmTask {
         let deadline = Instant::now() + STOP_TIMEOUT;
         // The last heartbeats announce the departure.
         while let Ok(queued) = self.queue.commands.try_recv() {
-            if let Instruction::Command(command @ Command::Publish { .. }) = queued.instruction {
-                self.execute(command);
+            if let Instruction::Command(Command::Publish { topic, payload })
+            | Instruction::Publish { topic, payload, .. } = queued.instruction
+            {
+                self.execute(Command::Publish { topic, payload });
             }
         }
         while !self.pushes.is_idle()
@@ -327,7 +339,7 @@ impl SwarmTask {
         match command {
             Command::Subscribe { topic } => self.topics.hold(topic),
             Command::Unsubscribe { topic } => self.topics.release(&topic),
-            Command::Publish { topic, payload } => self.publish(topic, payload, &[]),
+            Command::Publish { topic, payload } => self.publish(topic, payload, Mode::Flood, &[]),
             Command::Verdict { message, verdict } => self.apply_verdict(&message, verdict),
             Command::Request { peer, id, body } => {
                 let exchange = &mut self.swarm.behaviour_mut().exchange;

@@ -3,13 +3,14 @@
 //! gossipsub announces every subscription to every neighbour. A node with several spaces therefore subscribes only to a
 //! large space that all members of its other spaces share, and to those with a member that takes no pushes. Each node
 //! chooses alone, because a message is pushed unless both ends subscribe. A leaf subscribes only for the sake of
-//! such a member.
+//! such a member. A neighbour with version 1 of the push protocol gets every message by that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::id::{AuthorKey, Topic};
 
 use super::limits::TOPICS_MAX;
+use super::push::Version;
 
 /// Number of other members from which a space is large.
 const LARGE_MEMBERS_MIN: usize = 8;
@@ -44,6 +45,8 @@ pub(super) struct Topics {
     neighbours: BTreeMap<AuthorKey, BTreeSet<Topic>>,
     /// The members and neighbours on a release without pushes. They are remembered, so that a flapping one changes nothing.
     old: BTreeSet<AuthorKey>,
+    /// The neighbours with version 1 of the push protocol.
+    streamed: BTreeSet<AuthorKey>,
     chosen: Choice,
     is_stale: bool,
     is_leaf: bool,
@@ -90,6 +93,7 @@ impl Topics {
     }
 
     pub(super) fn disconnected(&mut self, peer: &AuthorKey) {
+        self.streamed.remove(peer);
         self.is_stale |= self.neighbours.remove(peer).is_some();
     }
 
@@ -105,6 +109,17 @@ impl Topics {
 
     pub(super) fn set_takes_pushes(&mut self, peer: AuthorKey, takes_pushes: bool) {
         self.is_stale |= if takes_pushes { self.old.remove(&peer) } else { self.old.insert(peer) };
+    }
+
+    pub(super) fn set_version(&mut self, peer: AuthorKey, version: Version) {
+        match version {
+            Version::V0 => self.streamed.remove(&peer),
+            Version::V1 => self.streamed.insert(peer),
+        };
+    }
+
+    pub(super) fn version(&self, peer: &AuthorKey) -> Version {
+        if self.streamed.contains(peer) { Version::V1 } else { Version::V0 }
     }
 
     /// Chooses again if anything has changed, and returns the previous and the new choice.
@@ -161,25 +176,28 @@ impl Topics {
     /// Routes a message that this node wrote, or accepted from `source`.
     pub(super) fn route(&self, topic: &Topic, source: Option<AuthorKey>) -> Route {
         let is_subscribed = self.chosen.subscribed.contains(topic);
-        let mut route =
-            Route { uses_gossipsub: is_subscribed || self.members.is_none(), pushed_to: Vec::new() };
-        let Some(members) = self.members_of(topic) else { return route };
-        let mut add = |peer: &AuthorKey, theirs: &BTreeSet<Topic>| {
-            if Some(*peer) == source || (is_subscribed && theirs.contains(topic)) {
+        // A subscriber is served even before this node knows it as a member.
+        let serves_subscribers = is_subscribed || self.members.is_none();
+        let members = self.members_of(topic);
+        let mut route = Route { uses_gossipsub: false, pushed_to: Vec::new() };
+        let add = |(peer, theirs): (&AuthorKey, &BTreeSet<Topic>)| {
+            let is_subscriber = serves_subscribers && theirs.contains(topic);
+            if Some(*peer) == source
+                || !(is_subscriber || members.is_some_and(|members| members.contains(peer)))
+            {
                 return;
             }
-            if self.old.contains(peer) { route.uses_gossipsub = true } else { route.pushed_to.push(*peer) }
+            if !self.streamed.contains(peer) && (is_subscriber || self.old.contains(peer)) {
+                route.uses_gossipsub = true;
+            } else {
+                route.pushed_to.push(*peer);
+            }
         };
-        if members.len() < self.neighbours.len() {
-            members
-                .iter()
-                .filter_map(|peer| self.neighbours.get_key_value(peer))
-                .for_each(|(peer, theirs)| add(peer, theirs));
-        } else {
-            self.neighbours
-                .iter()
-                .filter(|(peer, _)| members.contains(peer))
-                .for_each(|(peer, theirs)| add(peer, theirs));
+        match members.filter(|members| !serves_subscribers && members.len() < self.neighbours.len()) {
+            Some(members) => {
+                members.iter().filter_map(|peer| self.neighbours.get_key_value(peer)).for_each(add)
+            }
+            None => self.neighbours.iter().for_each(add),
         }
         route
     }

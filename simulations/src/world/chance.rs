@@ -11,9 +11,9 @@ pub enum Purpose {
     Latency = 1,
     /// Packet loss.
     Loss = 2,
-    /// The choice of gossip mesh neighbours.
+    /// Unused, and kept for compatibility.
     Mesh = 3,
-    /// The targets and latency of lazy gossip.
+    /// Unused, and kept for compatibility.
     Lazy = 4,
     /// The time to detect a dead connection.
     Detection = 5,

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use starling_crdt::connect::DialTarget;
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::router::Control;
 use starling_crdt::presence::StateChange;
 use starling_crdt::replica::{DocumentChange, Effect, Note, Refusal, Reply, Verdict};
 
+use super::gossip::Header;
 use super::queue::Time;
 
 /// A scheduled event.
@@ -27,16 +29,14 @@ pub(super) enum Event {
     DialFailed { node: usize, process: u64, target: Box<DialTarget> },
     /// A request times out.
     AskTimeout { node: usize, process: u64, peer: AuthorKey, id: u64, sent_at: super::queue::Time },
-    /// A gossipsub heartbeat, which maintains the mesh.
-    Heartbeat { node: usize, process: u64 },
+    /// The timer of a process's gossip router fires.
+    GossipTick { node: usize, process: u64 },
     /// One end of a connection retransmits what a partition has dropped.
     Retransmit { connection: u64, way: usize, since: Time },
     /// A blocked connection times out.
     Silence { connection: u64, cut: u64 },
     /// A process learns that its connection is gone.
     Lost { node: usize, process: u64, peer: AuthorKey, connection: u64 },
-    /// A neighbour's request for an offered message (IWANT) arrives.
-    Offered { node: usize, connection: u64, message: u32 },
     /// An action that the caller scheduled.
     Agenda(u64),
 }
@@ -56,7 +56,9 @@ pub(super) struct Dial {
 #[derive(Clone)]
 pub(super) enum Parcel {
     /// A gossip message. With `again`, it is delivered even if the receiver has already seen it.
-    Gossip { message: u32, again: bool },
+    Gossip { message: Header, again: bool },
+    /// Message IDs, requests, prunes and grafts.
+    Control(Box<Control>),
     /// A request.
     Ask { id: u64, body: Arc<[u8]> },
     /// A response.

@@ -1,87 +1,85 @@
-//! A model of gossipsub.
+//! Simulated gossip: runs the node's own router over the modelled links.
 //!
-//! It covers:
-//!
-//! - a mesh of degree 6 (5 to 12) among connected nodes, maintained by a heartbeat every second;
-//! - publishing to every connected neighbour, and forwarding to all of them once the core accepts a message;
-//! - deduplication of messages already seen;
-//! - lazy gossip: a node offers the messages of its last three heartbeats to up to six neighbours outside its mesh,
-//!   which request those they lack.
-//!
-//! A message and its offers reach only the neighbours that subscribe to its topic. A leaf is in no mesh, gets no offers
-//! and forwards nothing, and its hub can withhold a message from it.
-//!
-//! It omits scoring, peer exchange, opportunistic grafting, backoff after a prune, and the bytes of grafts and prunes.
-//! Grafts and prunes take effect at both ends immediately. An offer of messages that the receiver already has costs
-//! bytes but no event.
+//! A message reaches only the neighbours that subscribe to its topic. A leaf forwards nothing, and its hub can withhold a
+//! message from it. All nodes run the same release, so gossipsub is not modelled. A packet that brings its receiver nothing
+//! new costs bytes but no event.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::router::{Control, Message, MessageId, Mode, Packet, Router, TreeId};
 use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{self, Action, MessageToken, Verdict};
+use starling_crdt::time::Moment;
 
 use super::World;
-use super::chance::Purpose;
 use super::event::{Event, Observation, Parcel};
 use super::link::Carriage;
-use super::queue::{SECOND, Time};
+use super::queue::Time;
 
-/// Interval of gossipsub's heartbeat.
-pub(super) const HEARTBEAT: Time = SECOND;
-const MESH: usize = 6;
-const MESH_LOW: usize = 5;
-const MESH_HIGH: usize = 12;
-const LAZY: usize = 6;
-/// Time for which a message is offered to neighbours.
-const OFFERED_FOR: Time = 3 * HEARTBEAT;
-/// Bytes of one message id in an offer or a request.
-const ID_BYTES: u64 = 34;
 /// Bytes that framing adds to a message.
 const FRAME_BYTES: usize = 60;
 
-/// A process's gossipsub state.
-#[derive(Default)]
+/// One copy of a message in the world's cache.
+#[derive(Clone, Copy)]
+pub(super) struct Header {
+    pub(super) number: u32,
+    tree: TreeId,
+    mode: Mode,
+}
+
+/// A process's gossip state.
 pub(super) struct Neighbourhood {
     pub(super) topics: BTreeSet<Topic>,
-    /// Node indexes of the mesh neighbours. They get no lazy offers.
-    mesh: BTreeSet<usize>,
-    recent: VecDeque<(u32, Time)>,
-    /// Offset of this process's heartbeats within the interval. `beats` is true while one is scheduled.
+    pub(super) router: Router,
+    /// Offset of the router's clock, so that nodes send their batches at different times.
     phase: Time,
-    beats: bool,
-    awaiting_verdict: BTreeMap<u64, (u32, usize)>,
+    /// The earliest scheduled tick.
+    tick_at: Option<Time>,
+    awaiting_verdict: BTreeMap<u64, (Header, usize)>,
     tokens: u64,
     /// The leaves that are not sent a received message, by its token, until its verdict is released.
     withheld: BTreeMap<u64, Vec<AuthorKey>>,
     /// The same for a message of this node, by its payload.
     own_withheld: BTreeMap<Vec<u8>, Vec<AuthorKey>>,
+    /// The payloads to flood, until they are published.
+    flooded: BTreeSet<Vec<u8>>,
 }
 
 impl Neighbourhood {
-    pub(super) fn new(phase: Time) -> Self {
-        Self { phase, ..Self::default() }
+    pub(super) fn new(router: Router, phase: Time) -> Self {
+        Self {
+            topics: BTreeSet::new(),
+            router,
+            phase,
+            tick_at: None,
+            awaiting_verdict: BTreeMap::new(),
+            tokens: 0,
+            withheld: BTreeMap::new(),
+            own_withheld: BTreeMap::new(),
+            flooded: BTreeSet::new(),
+        }
     }
 
-    /// Records the leaves that an action withholds a message from.
+    /// Records an action that affects the recipients of a message.
     pub(super) fn note(&mut self, action: &Action) {
         match action {
-            Action::Withhold(token, leaves) => self.withheld.insert(token.0, leaves.clone()),
+            Action::Withhold(token, leaves) => _ = self.withheld.insert(token.0, leaves.clone()),
             Action::Publish { payload, except, .. } => {
-                self.own_withheld.insert(payload.clone(), except.clone())
+                _ = self.own_withheld.insert(payload.clone(), except.clone())
             }
-            _ => None,
-        };
+            Action::Flood(payload) => _ = self.flooded.insert(payload.clone()),
+            _ => {}
+        }
     }
 
-    /// Expires old messages at a heartbeat, and returns those still on offer.
-    fn beat(&mut self, now: Time) -> Vec<u32> {
-        self.beats = false;
-        while self.recent.front().is_some_and(|(_, at)| at + OFFERED_FOR < now) {
-            self.recent.pop_front();
-        }
-        self.recent.iter().map(|(number, _)| *number).collect()
+    fn clock(&self, now: Time) -> Moment {
+        Moment(now + self.phase)
+    }
+
+    fn has_seen(&self, now: Time, id: MessageId) -> bool {
+        self.router.has_seen(self.clock(now), id)
     }
 }
 
@@ -93,132 +91,173 @@ impl World {
         }
     }
 
-    /// The keys of the nodes that have ever subscribed to a message's topic.
-    fn audience(&self, number: u32) -> Option<&BTreeSet<AuthorKey>> {
-        self.subscribers.get(&self.messages.get(number)?.topic)
+    /// The router's form of a message, unless it has expired. Its number serves as its ID.
+    fn routed(&self, Header { number, tree, mode }: Header) -> Option<Message> {
+        let cached = self.messages.get(number)?;
+        Some(Message {
+            id: MessageId(number.into()),
+            topic: cached.topic,
+            tree,
+            mode,
+            payload: cached.payload.clone(),
+        })
     }
 
-    /// A node's connections that may lead to a subscriber of a message's topic, in the order of the peers' keys.
-    /// `except` is sorted.
-    fn connections_for(&self, node: usize, number: u32, except: &[AuthorKey]) -> Vec<u64> {
-        let Some((process, audience)) = self.nodes[node].process.as_ref().zip(self.audience(number)) else {
-            return Vec::new();
-        };
-        // A hub has a thousand connections, and most of its topics have three subscribers.
-        let is_sent = |key: &AuthorKey| except.binary_search(key).is_err();
-        if audience.len() < process.links.len() {
-            audience
-                .iter()
-                .filter(|key| is_sent(key))
-                .filter_map(|key| process.links.get(key))
-                .copied()
-                .collect()
-        } else {
-            process.links.iter().filter(|(key, _)| is_sent(key)).map(|(_, link)| *link).collect()
-        }
-    }
-
-    /// Publishes a message to all neighbours, unless the node has already seen it.
+    /// Publishes a message, unless the node has already seen it.
     pub(super) fn publish(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
-        let except = self.nodes[node]
-            .process
-            .as_mut()
-            .and_then(|process| process.gossip.own_withheld.remove(&payload));
-        let own =
-            self.nodes[node].process.as_ref().filter(|_| self.keys_differ).map(|process| &process.screener);
-        let number = self.messages.number(self.now, topic, payload, own.unwrap_or(&self.fleet_screener));
-        let now = self.now;
+        let key = self.nodes[node].key;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        if self.messages.is_seen(number, node) {
-            return;
-        }
-        self.messages.see(number, node);
-        process.gossip.recent.push_back((number, now));
-        self.beat_soon(node);
-        for connection in self.connections_for(node, number, &except.unwrap_or_default()) {
-            self.send_gossip(node, connection, number);
+        let except = process.gossip.own_withheld.remove(&payload).unwrap_or_default();
+        let mode = if process.gossip.flooded.remove(&payload) { Mode::Flood } else { Mode::Tree };
+        let screener = if self.keys_differ { &process.screener } else { &self.fleet_screener };
+        let number = self.messages.number(self.now, topic, payload, screener);
+        let header = Header { number, tree: TreeId::of(key, topic), mode };
+        if self.record_gossip(node, key, header) {
+            self.forward(node, key, header, &except);
         }
     }
 
     /// Publishes a message, bypassing deduplication. Only hostile nodes do this.
     pub(super) fn publish_again(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
         let number = self.messages.number(self.now, topic, payload, &self.fleet_screener);
+        let message = Header { number, tree: TreeId::default(), mode: Mode::Flood };
         let Some(process) = self.nodes[node].process.as_ref() else { return };
-        let everyone: Vec<u64> = process.links.values().copied().collect();
-        for connection in everyone {
-            self.send_parcel(
-                node,
-                connection,
-                Parcel::Gossip { message: number, again: true },
-                Carriage::Once,
-            );
+        for connection in Vec::from_iter(process.links.values().copied()) {
+            self.send_parcel(node, connection, Parcel::Gossip { message, again: true }, Carriage::Once);
+        }
+    }
+
+    /// Tells a node's router of a message. Returns false for a duplicate.
+    fn record_gossip(&mut self, node: usize, from: AuthorKey, header: Header) -> bool {
+        let Some((message, process)) = self.routed(header).zip(self.nodes[node].process.as_mut()) else {
+            return false;
+        };
+        let is_new = process.gossip.router.receive(process.gossip.clock(self.now), from, &message);
+        self.send_routed(node);
+        is_new
+    }
+
+    /// Routes a message to the neighbours that have subscribed to its topic. `except` is sorted.
+    fn forward(&mut self, node: usize, source: AuthorKey, header: Header, except: &[AuthorKey]) {
+        let Some((message, process)) = self.routed(header).zip(self.nodes[node].process.as_mut()) else {
+            return;
+        };
+        let Some(audience) = self.subscribers.get(&message.topic) else { return };
+        // A hub has a thousand connections, and most of its topics have three subscribers.
+        let mut recipients: Vec<AuthorKey> = if audience.len() < process.links.len() {
+            audience.iter().filter(|key| process.links.contains_key(key)).copied().collect()
+        } else {
+            process.links.keys().filter(|key| audience.contains(key)).copied().collect()
+        };
+        recipients.retain(|key| *key != source && except.binary_search(key).is_err());
+        process.gossip.router.forward(process.gossip.clock(self.now), message, &recipients);
+        self.send_routed(node);
+    }
+
+    /// Sends the output of a node's router, and schedules its next tick.
+    pub(super) fn send_routed(&mut self, node: usize) {
+        let Some(process) = self.nodes[node].process.as_mut() else { return };
+        let gossip = &mut process.gossip;
+        if let Some(due) = gossip.router.next_tick().map(|due| (due.0 - gossip.phase).max(self.now))
+            && gossip.tick_at.is_none_or(|scheduled| due < scheduled)
+        {
+            gossip.tick_at = Some(due);
+            self.queue.schedule(due, Event::GossipTick { node, process: process.number });
+        }
+        for (peer, packet) in gossip.router.take_output() {
+            let Some(connection) = self.standing(node, peer) else { continue };
+            match packet {
+                Packet::Message(message) => self.send_gossip(node, connection, &message),
+                Packet::Control(control) => self.send_control(node, connection, control),
+            }
+        }
+    }
+
+    pub(super) fn gossip_tick(&mut self, node: usize, number: u64) {
+        let is_paused = self.nodes[node].paused;
+        let Some(process) = self.nodes[node].process_if(number) else { return };
+        let gossip = &mut process.gossip;
+        if gossip.tick_at.take_if(|scheduled| *scheduled <= self.now).is_some() && !is_paused {
+            gossip.router.tick(gossip.clock(self.now));
+            self.send_routed(node);
         }
     }
 
     /// Sends a message over a connection if the receiver subscribes to its topic.
-    pub(super) fn send_gossip(&mut self, node: usize, connection: u64, number: u32) {
+    fn send_gossip(&mut self, node: usize, connection: u64, message: &Message) {
         let Some((_, other)) = self.connections.way_from(node, connection) else { return };
-        let Some(message) = self.messages.get(number) else { return };
-        let bytes = message.payload.len() + FRAME_BYTES;
-        let is_data = message.is_data;
         let Some(there) = self.nodes[other].process.as_ref() else { return };
         if !there.gossip.topics.contains(&message.topic) {
             return;
         }
-        if message.is_seen_by(other) {
-            // The receiver would drop it as a duplicate, so count its bytes without scheduling an event.
-            self.traffic.count_gossip(bytes as u64, is_data, false);
-            return;
+        let header = Header { number: message.id.0 as u32, tree: message.tree, mode: message.mode };
+        if (message.mode != Mode::Tree || self.is_leaf(other)) && there.gossip.has_seen(self.now, message.id)
+        {
+            let is_data = self.messages.get(header.number).is_some_and(|message| message.is_data);
+            return self.traffic.count_gossip((message.payload.len() + FRAME_BYTES) as u64, is_data, false);
         }
-        self.send_parcel(node, connection, Parcel::Gossip { message: number, again: false }, Carriage::Once);
+        self.send_parcel(node, connection, Parcel::Gossip { message: header, again: false }, Carriage::Once);
+    }
+
+    fn send_control(&mut self, node: usize, connection: u64, control: Control) {
+        let Some((_, other)) = self.connections.way_from(node, connection) else { return };
+        let Some(there) = self.nodes[other].process.as_ref() else { return };
+        let is_known = control.have.iter().all(|id| there.gossip.has_seen(self.now, *id));
+        if is_known && control.want.is_empty() && control.eager.is_empty() {
+            self.control_arrives(node, other, &control);
+            self.traffic.count_control(self.bytes_of(&Parcel::Control(Box::new(control))) as u64);
+        } else {
+            self.send_parcel(node, connection, Parcel::Control(Box::new(control)), Carriage::Once);
+        }
+    }
+
+    pub(super) fn control_arrives(&mut self, from: usize, node: usize, control: &Control) {
+        let from = self.nodes[from].key;
+        let Some(process) = self.nodes[node].process.as_mut() else { return };
+        process.gossip.router.on_control(process.gossip.clock(self.now), from, control);
+        self.send_routed(node);
     }
 
     /// Validates an arriving gossip frame and queues it for the replica.
-    pub(super) fn gossip_arrives(&mut self, from: usize, node: usize, number: u32, again: bool) {
-        let Some(message) = self.messages.get(number) else { return };
-        let bytes = (message.payload.len() + FRAME_BYTES) as u64;
-        let (topic, is_data) = (message.topic, message.is_data);
+    pub(super) fn gossip_arrives(&mut self, from: usize, node: usize, header: Header, again: bool) {
         let from_key = self.nodes[from].key;
-        let Some(process) = self.nodes[node].process.as_mut() else { return };
-        if !process.gossip.topics.contains(&topic) {
+        let receiver = self.messages.get(header.number).zip(self.nodes[node].process.as_ref());
+        if !receiver.is_some_and(|(message, process)| process.gossip.topics.contains(&message.topic)) {
             return;
         }
-        let seen = message.is_seen_by(node);
-        self.traffic.count_gossip(bytes, is_data, !seen);
-        if (seen && !again) || process.inbox.len() >= INBOX_INPUTS_MAX {
+        let is_new = self.record_gossip(node, from_key, header);
+        let Some((message, process)) =
+            self.messages.get(header.number).zip(self.nodes[node].process.as_mut())
+        else {
+            return;
+        };
+        self.traffic.count_gossip((message.payload.len() + FRAME_BYTES) as u64, message.is_data, is_new);
+        if !(is_new || again) || process.inbox.len() >= INBOX_INPUTS_MAX {
             return;
         }
         let screened = if self.keys_differ {
-            process.screener.screen_message(topic, &message.payload)
+            process.screener.screen_message(message.topic, &message.payload)
         } else {
             message.screened_by(&process.screener)
         };
-        self.messages.see(number, node);
         process.gossip.tokens += 1;
         let token = process.gossip.tokens;
-        process.gossip.awaiting_verdict.insert(token, (number, from));
+        process.gossip.awaiting_verdict.insert(token, (header, from));
         self.deliver(node, replica::Event::gossip(from_key, MessageToken(token), screened), 1);
     }
 
     /// Handles the core's verdict on a message, and forwards the message if it was accepted.
     pub(super) fn handle_verdict(&mut self, node: usize, token: MessageToken, verdict: Verdict) {
-        let now = self.now;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         let except = process.gossip.withheld.remove(&token.0).unwrap_or_default();
-        let Some((number, from)) = process.gossip.awaiting_verdict.remove(&token.0) else { return };
-        if verdict != Verdict::Reject && self.messages.get(number).is_some_and(|message| message.is_data) {
-            self.observe(Observation::Taken { node, from, message: number, verdict });
+        let Some((header, from)) = process.gossip.awaiting_verdict.remove(&token.0) else { return };
+        if verdict != Verdict::Reject
+            && self.messages.get(header.number).is_some_and(|message| message.is_data)
+        {
+            self.observe(Observation::Taken { node, from, message: header.number, verdict });
         }
-        let Some(process) = self.nodes[node].process.as_mut() else { return };
-        if verdict != Verdict::Accept || self.reach.is_leaf(node) {
-            return;
-        }
-        process.gossip.recent.push_back((number, now));
-        let links = self.connections_for(node, number, &except);
-        let source = self.standing(node, self.nodes[from].key);
-        self.beat_soon(node);
-        for connection in links.into_iter().filter(|connection| Some(*connection) != source) {
-            self.send_gossip(node, connection, number);
+        if verdict == Verdict::Accept && !self.reach.is_leaf(node) {
+            self.forward(node, self.nodes[from].key, header, &except);
         }
     }
 
@@ -229,146 +268,5 @@ impl World {
 
     pub(crate) fn deltas_of(&self, message: u32) -> impl Iterator<Item = &VerifiedDelta> {
         self.messages.get(message).into_iter().flat_map(|message| message.deltas())
-    }
-
-    /// Grafts a new connection if either end's mesh is too small.
-    pub(super) fn gossip_connected(&mut self, a: usize, b: usize) {
-        let small = |world: &Self, node: usize| {
-            world.nodes[node].process.as_ref().is_some_and(|process| process.gossip.mesh.len() < MESH_LOW)
-        };
-        if (small(self, a) || small(self, b)) && !self.is_leaf(a) && !self.is_leaf(b) {
-            self.graft(a, b);
-        }
-        self.beat_soon(a);
-        self.beat_soon(b);
-    }
-
-    /// Removes a neighbour from a node's mesh.
-    pub(super) fn gossip_parted(&mut self, node: usize, other: usize) {
-        if let Some(process) = self.nodes[node].process.as_mut() {
-            process.gossip.mesh.remove(&other);
-            self.beat_soon(node);
-        }
-    }
-
-    fn graft(&mut self, a: usize, b: usize) {
-        for (one, other) in [(a, b), (b, a)] {
-            if let Some(process) = self.nodes[one].process.as_mut() {
-                process.gossip.mesh.insert(other);
-            }
-        }
-    }
-
-    fn prune(&mut self, a: usize, b: usize) {
-        self.gossip_parted(a, b);
-        self.gossip_parted(b, a);
-    }
-
-    /// Schedules a node's next heartbeat. Heartbeats stop while there is no mesh change to handle and nothing to offer,
-    /// since they would have no effect.
-    pub(super) fn beat_soon(&mut self, node: usize) {
-        let (now, paused) = (self.now, self.nodes[node].paused);
-        let Some(process) = self.nodes[node].process.as_mut() else { return };
-        let gossip = &mut process.gossip;
-        if self.reach.is_leaf(node) {
-            return gossip.recent.clear();
-        }
-        if gossip.beats || paused {
-            return;
-        }
-        gossip.beats = true;
-        let turn = (now + HEARTBEAT).saturating_sub(gossip.phase) / HEARTBEAT * HEARTBEAT + gossip.phase;
-        let event = Event::Heartbeat { node, process: process.number };
-        self.queue.schedule(turn, event);
-    }
-
-    /// Maintains the mesh and offers recent messages.
-    pub(super) fn heartbeat(&mut self, node: usize, number: u64) {
-        let now = self.now;
-        let Some(process) = self.nodes[node].process_if(number) else { return };
-        let recent = process.gossip.beat(now);
-        if self.nodes[node].paused {
-            return;
-        }
-        if !recent.is_empty() {
-            self.beat_soon(node);
-        }
-        let mut outside = self.outside_mesh(node);
-        self.keep_mesh(node, &mut outside);
-        self.offer_some(node, outside, &recent);
-    }
-
-    /// Connected neighbours outside a node's mesh, and their connections.
-    fn outside_mesh(&self, node: usize) -> Vec<(u64, usize)> {
-        let Some(process) = self.nodes[node].process.as_ref() else { return Vec::new() };
-        let links = process.links.values();
-        let links = links.filter_map(|link| Some((*link, self.connections.way_from(node, *link)?.1)));
-        links
-            .filter(|(_, other)| {
-                !process.gossip.mesh.contains(other) && !self.is_leaf(*other) && self.nodes[*other].runs()
-            })
-            .collect()
-    }
-
-    /// Grafts neighbours from `outside` if the mesh is too small, or prunes it if it is too large.
-    fn keep_mesh(&mut self, node: usize, outside: &mut Vec<(u64, usize)>) {
-        let Some(process) = self.nodes[node].process.as_ref() else { return };
-        let size = process.gossip.mesh.len();
-        let mut draws = self.chance.stream(Purpose::Mesh, node as u64, self.now / HEARTBEAT);
-        if size > MESH_HIGH {
-            let mut mesh: Vec<usize> = process.gossip.mesh.iter().copied().collect();
-            draws.shuffle(&mut mesh);
-            for other in mesh.into_iter().skip(MESH) {
-                self.prune(node, other);
-            }
-        } else if size < MESH_LOW {
-            draws.shuffle(outside);
-            let lacking = (MESH - size).min(outside.len());
-            for (_, other) in outside.drain(..lacking) {
-                self.graft(node, other);
-            }
-        }
-    }
-
-    /// Offers messages to some neighbours outside the mesh.
-    fn offer_some(&mut self, node: usize, mut outside: Vec<(u64, usize)>, recent: &[u32]) {
-        if recent.is_empty() {
-            return;
-        }
-        if outside.len() > LAZY {
-            self.chance.stream(Purpose::Lazy, node as u64, self.now / HEARTBEAT).shuffle(&mut outside);
-            outside.truncate(LAZY);
-        }
-        for (connection, other) in outside {
-            let key = self.nodes[other].key;
-            let is_shared = |number: &u32| self.audience(*number).is_some_and(|keys| keys.contains(&key));
-            let shared: Vec<u32> = recent.iter().copied().filter(is_shared).collect();
-            self.traffic.count_control(ID_BYTES * shared.len() as u64);
-            self.offer(node, connection, other, &shared);
-        }
-    }
-
-    /// Offers messages to a neighbour. Those it lacks are sent after a round trip.
-    fn offer(&mut self, node: usize, connection: u64, other: usize, recent: &[u32]) {
-        let hears = self.nodes[other].runs() && !self.nodes[other].paused;
-        if self.reach.are_parted(node, other) || !hears {
-            return;
-        }
-        for number in recent {
-            if self.messages.is_seen(*number, other) {
-                continue;
-            }
-            self.traffic.count_control(ID_BYTES);
-            let counter = u64::from(*number) << 20 | other as u64;
-            let mut draws = self.chance.stream(Purpose::Lazy, node as u64 + 1_000_000, counter);
-            let Some(there) = self.reach.link(node, other).map(|link| link.latency(&mut draws)) else {
-                return;
-            };
-            let Some(back) = self.reach.link(other, node).map(|link| link.latency(&mut draws)) else {
-                return;
-            };
-            let event = Event::Offered { node, connection, message: *number };
-            self.send_in_flight(self.now + there + back, event);
-        }
     }
 }

@@ -24,23 +24,9 @@ pub(super) struct Message {
     screened: Option<(Option<SpaceId>, ScreenedMessage)>,
     /// True if it carries changes.
     pub(super) is_data: bool,
-    /// Bitmap of the nodes whose current process has seen it. This is queried very often, in fleets of hundreds.
-    seen_by: Vec<u64>,
 }
 
 impl Message {
-    pub(super) fn is_seen_by(&self, node: usize) -> bool {
-        self.seen_by.get(node / 64).is_some_and(|word| word >> (node % 64) & 1 == 1)
-    }
-
-    fn see(&mut self, node: usize) {
-        let word = node / 64;
-        if self.seen_by.len() <= word {
-            self.seen_by.resize(word + 1, 0);
-        }
-        self.seen_by[word] |= 1 << (node % 64);
-    }
-
     /// Returns the result that a node's own screener would give. It equals the cached result unless the node does not
     /// know the delta's incarnation.
     pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedMessage) {
@@ -106,36 +92,13 @@ impl Messages {
             && !matches!(frame, Frame(ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_))));
         let (screened, payload) = (judged.then_some((space, frame)), Arc::from(payload));
         let number = self.first + self.held.len() as u32;
-        let seen_by = Vec::new();
-        self.held.push_back(Message { topic, payload, hash, published: now, screened, is_data, seen_by });
+        self.held.push_back(Message { topic, payload, hash, published: now, screened, is_data });
         self.by_hash.insert(hash, number);
         number
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&Message> {
         self.held.get(number.checked_sub(self.first)? as usize)
-    }
-
-    /// Returns true if a node's process has seen a message. An expired message counts as seen.
-    pub(super) fn is_seen(&self, number: u32, node: usize) -> bool {
-        self.get(number).is_none_or(|message| message.is_seen_by(node))
-    }
-
-    /// Marks a message as seen by a node's process.
-    pub(super) fn see(&mut self, number: u32, node: usize) {
-        let place = number.checked_sub(self.first).map(|place| place as usize);
-        if let Some(message) = place.and_then(|place| self.held.get_mut(place)) {
-            message.see(node);
-        }
-    }
-
-    /// Marks all messages as unseen by a restarted node.
-    pub(super) fn unsee(&mut self, node: usize) {
-        for message in &mut self.held {
-            if let Some(word) = message.seen_by.get_mut(node / 64) {
-                *word &= !(1 << (node % 64));
-            }
-        }
     }
 
     fn forget(&mut self, before: Time) {

@@ -235,7 +235,6 @@ impl World {
             }
         }
         self.traffic.count_control(2 * HANDSHAKE_BYTES);
-        self.gossip_connected(node, to);
         self.deliver(node, Input::PeerUp { peer, address: address(to), inbound: false }, 1);
         self.deliver(node, Input::Dialled { target, peer }, 0);
         self.deliver(to, Input::PeerUp { peer: key, address: address(node), inbound: true }, 1);
@@ -254,16 +253,17 @@ impl World {
         let [a, b] = connection.ends;
         for (end, other, process) in [(a, b, connection.processes[0]), (b, a, connection.processes[1])] {
             let peer = self.nodes[other].key;
-            self.forget_link(end, process, peer, number, other);
+            self.forget_link(end, process, peer, number);
         }
     }
 
-    fn forget_link(&mut self, node: usize, number: u64, peer: AuthorKey, connection: u64, other: usize) {
+    fn forget_link(&mut self, node: usize, number: u64, peer: AuthorKey, connection: u64) {
         let Some(process) = self.nodes[node].process_if(number) else { return };
         if process.links.get(&peer) != Some(&connection) {
             return;
         }
         process.links.remove(&peer);
+        process.gossip.router.disconnected(peer);
         let open: Vec<(AuthorKey, u64)> =
             process.asked.iter().filter(|(_, over)| **over == connection).map(|(asked, _)| *asked).collect();
         for asked in &open {
@@ -273,7 +273,6 @@ impl World {
             self.deliver(node, Input::Answered { peer, id, answer: Err("connection lost".into()) }, 0);
         }
         self.deliver(node, Input::PeerDown { peer }, 0);
-        self.gossip_parted(node, other);
     }
 
     /// Handles the death of one end of a connection. The other end notices after the link's latency, or after a timeout
@@ -293,7 +292,6 @@ impl World {
         };
         let event = Event::Lost { node: other, process, peer, connection: number };
         self.queue.schedule(self.now + delay, event);
-        self.gossip_parted(other, node);
     }
 
     /// A machine that has restarted answers the next ping on each of its old connections with a reset.
@@ -314,9 +312,9 @@ impl World {
     }
 
     pub(super) fn lost(&mut self, node: usize, process: u64, peer: AuthorKey, connection: u64) {
-        let Some(held) = self.connections.remove(connection) else { return };
-        let (_, other) = held.way_from(node);
-        self.forget_link(node, process, peer, connection, other);
+        if self.connections.remove(connection).is_some() {
+            self.forget_link(node, process, peer, connection);
+        }
     }
 
     /// Starts timeouts on newly blocked connections and resumes unblocked ones, after partitions or pauses change.

@@ -23,6 +23,8 @@ const PROGRESS_BYTES: usize = 4 * 1024;
 const STALLED_MAX: usize = 4_096;
 /// Framing overhead of a request or response, in bytes.
 const FRAME_BYTES: usize = 80;
+/// Bytes of one item in a gossip control packet.
+const ID_BYTES: usize = 9;
 
 impl World {
     /// Sends a frame over a connection.
@@ -48,7 +50,7 @@ impl World {
             None => {
                 // Lost gossip still counts as traffic.
                 if let Parcel::Gossip { message, .. } = parcel {
-                    let is_data = self.messages.get(message).is_some_and(|message| message.is_data);
+                    let is_data = self.messages.get(message.number).is_some_and(|message| message.is_data);
                     self.traffic.count_gossip(bytes as u64, is_data, false);
                 }
             }
@@ -63,13 +65,16 @@ impl World {
         }
     }
 
-    fn bytes_of(&self, parcel: &Parcel) -> usize {
+    pub(super) fn bytes_of(&self, parcel: &Parcel) -> usize {
         FRAME_BYTES
             + match parcel {
                 Parcel::Gossip { message, .. } => {
-                    self.messages.get(*message).map_or(0, |message| message.payload.len())
+                    self.messages.get(message.number).map_or(0, |message| message.payload.len())
                 }
                 Parcel::Ask { body, .. } | Parcel::Answer { body, .. } => body.len(),
+                Parcel::Control(control) => {
+                    ID_BYTES * (control.have.len() + control.want.len() + control.eager.len())
+                }
                 Parcel::Damaged => 0,
             }
     }
@@ -101,6 +106,7 @@ impl World {
         }
         match parcel {
             Parcel::Gossip { message, again } => self.gossip_arrives(from, to, message, again),
+            Parcel::Control(control) => self.control_arrives(from, to, &control),
             Parcel::Ask { id, body } => self.asked(from, to, id, &body),
             Parcel::Answer { id, body } => self.answered(from, to, id, &body),
             // Noise and TLS close a connection on any corrupted byte.

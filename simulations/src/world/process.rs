@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use starling_crdt::charter::Label;
 use starling_crdt::id::StoreId;
+use starling_crdt::internal::router::Router;
 use starling_crdt::replica::{Input, Options, Replica};
 use starling_crdt::store::Store;
 use starling_crdt::view::Reader;
@@ -13,7 +14,7 @@ use starling_store::backend::Loss;
 use super::World;
 use super::chance::Purpose;
 use super::event::{Event, Observation};
-use super::gossip::{HEARTBEAT, Neighbourhood};
+use super::gossip::Neighbourhood;
 use super::node::{Most, Process, address};
 use super::queue::Time;
 
@@ -64,12 +65,10 @@ impl World {
         };
         let standing = process.replica.standing_effects();
         self.nodes[node].process = Some(process);
-        self.messages.unsee(node);
         self.reset_old_connections(node);
         self.trace_note(node, b"start");
         self.observe(Observation::Started { node });
         self.release(node, starts, standing);
-        self.beat_soon(node);
         let addresses = Vec::from_iter((!self.is_leaf(node)).then(|| address(node)));
         self.deliver(node, Input::Listening { addresses }, 0);
         true
@@ -94,7 +93,8 @@ impl World {
         };
         let mut nonces = self.chance.stream(Purpose::Nonce, node as u64, starts);
         let nonces = Box::new(move || nonces.bytes());
-        let phase = self.chance.stream(Purpose::Phase, node as u64, starts).below(HEARTBEAT);
+        let phase = self.chance.stream(Purpose::Phase, node as u64, starts).below(super::queue::SECOND);
+        let router = if self.is_leaf(node) { Router::leaf } else { Router::new }(self.nodes[node].key);
         let seed = self.chance.bytes(Purpose::Replica, node as u64, starts);
         let reader = store.reader();
         let mut replica = Replica::open(store, here.identity.clone(), options, seed, nonces, at)
@@ -123,7 +123,7 @@ impl World {
             reports: Default::default(),
             links: BTreeMap::new(),
             asked: BTreeMap::new(),
-            gossip: Neighbourhood::new(phase),
+            gossip: Neighbourhood::new(router, phase),
         })
     }
 
@@ -189,7 +189,7 @@ impl World {
         }
         self.trace_note(node, b"resume");
         self.reachability_changed();
-        self.beat_soon(node);
+        self.send_routed(node);
         let now = self.now;
         if let Some(process) = self.nodes[node].process.as_mut() {
             process.step_scheduled = true;

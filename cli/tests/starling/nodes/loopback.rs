@@ -12,9 +12,6 @@ use super::asking::{
 };
 use crate::support::{Node, run_with_input, until, wait_for};
 
-/// The time for which gossip still offers a missed message: gossipsub's history of five one-second heartbeats, plus
-/// one.
-const GOSSIP_OFFERS: Duration = Duration::from_secs(6);
 /// The core persists its known peers every two seconds.
 const PEERS_STORED_WITHIN: Duration = Duration::from_secs(3);
 
@@ -110,7 +107,6 @@ fn a_node_away_for_longer_than_gossip_remembers_is_repaired() {
     std::fs::write(&file, records).expect("a file");
     a.run(&["import", &file.display().to_string(), "--key-field", "id"]).expect(0);
     a.run(&["set", "of-b", "/seen", "true"]).expect(0);
-    thread::sleep(GOSSIP_OFFERS);
     let b = again(&place, &addresses);
     let names: Vec<String> =
         std::iter::once("of-b".to_owned()).chain((0..400).map(|n| format!("r-{n:03}"))).collect();

@@ -13,7 +13,7 @@ use crate::exchange::{RefusalCode, Response};
 use crate::gossip::{Frame, ScreenedStatement, statement_offence};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::core::Core;
-use crate::replica::effect::{Counted, Effect, Note, Refusal, Verdict};
+use crate::replica::effect::{Counted, Note, Refusal, Verdict};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::replica::sync::server::busy;
@@ -51,7 +51,7 @@ impl Core {
             }
             let payload = Frame::Statement(statement.to_bytes().into()).seal(&key);
             if self.insert_statement(step, id, statement)? != Inserted::Known {
-                step.effects.push(Effect::Publish { topic, payload });
+                step.flood(topic, payload);
             }
         }
         Ok(())

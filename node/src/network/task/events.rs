@@ -19,7 +19,7 @@ use crate::network::introductions::IdentifyKind;
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
 use crate::network::listen::root_cause;
 use crate::network::pings::METERED_PROTOCOL;
-use crate::network::push::PUSH_PROTOCOL;
+use crate::network::push::{PUSH_PROTOCOL, STREAM_PROTOCOL, Version};
 use crate::network::{Patience, address, peer};
 
 /// The side that closed a connection.
@@ -139,6 +139,8 @@ impl SwarmTask {
         }
         if !relayed {
             self.topics.connected(author);
+            // gossipsub briefly keeps the score from an earlier connection.
+            self.set_push_version(author, self.topics.version(&author));
         }
         let connections = self.connections_by_peer.entry(author).or_default();
         connections.push(PeerConnection { id: connection, relayed, bytes });
@@ -206,7 +208,10 @@ impl SwarmTask {
         connections.retain(|link| link.id != connection);
         if connections.iter().all(|link| link.relayed) {
             self.topics.disconnected(&peer);
+        }
+        if direct_index == Some(0) {
             self.pushes.forget(&peer);
+            self.router.disconnected(peer);
         }
         if connections.is_empty() {
             self.connections_by_peer.remove(&peer);
@@ -235,6 +240,7 @@ impl SwarmTask {
         match event {
             ProtocolsEvent::Gossip(event) => self.handle_gossip_event(event),
             ProtocolsEvent::Push(event) => self.handle_push_event(event),
+            ProtocolsEvent::PushStreams((peer, event)) => self.handle_stream_event(&peer, event),
             ProtocolsEvent::Exchange(event) => self.requests.handle_event(event, &mut self.outbox),
             ProtocolsEvent::Identify(identify::Event::Received { connection_id, peer_id, info }) => {
                 self.identified(&peer_id, connection_id, info);
@@ -284,6 +290,8 @@ impl SwarmTask {
         let mut links = self.connections_by_peer.get(&peer).into_iter().flatten();
         if links.any(|link| link.id == connection && !link.relayed) {
             self.topics.set_takes_pushes(peer, info.protocols.contains(&PUSH_PROTOCOL));
+            let streams = info.protocols.contains(&STREAM_PROTOCOL) && !self.link.lacks_push_streams;
+            self.set_push_version(peer, if streams { Version::V1 } else { Version::V0 });
         }
         if self.connections_by_peer.contains_key(&peer) {
             self.requests.set_decompresses(peer, info.protocols.contains(&DEFLATE_PROTOCOL));

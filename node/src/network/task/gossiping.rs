@@ -1,11 +1,13 @@
 //! Publishes, receives and forwards gossip, by gossipsub and by push.
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use libp2p::PeerId;
 use libp2p::gossipsub::{self, IdentTopic, MessageAcceptance, MessageId, PublishError, TopicHash};
 use libp2p::request_response::{self, Message, OutboundFailure};
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::router::{self, Mode, Packet, TreeId};
+use starling_crdt::time::Moment;
 use tokio::time::Instant;
 
 use super::SwarmTask;
@@ -13,8 +15,9 @@ use crate::network::command::{MessageToken, Verdict};
 use crate::network::directory::record_key;
 use crate::network::event::Event;
 use crate::network::exchange::Frame;
-use crate::network::gossip::{accept, id_of, topic_hash};
-use crate::network::{peer, push};
+use crate::network::gossip::{accept, flooded, id_of, set_bypassed, topic_hash};
+use crate::network::peer;
+use crate::network::push::{Carrier, StreamEvent, Version};
 
 /// Removes the peers in `except`, which is sorted.
 fn withhold(recipients: &mut Vec<AuthorKey>, except: &[AuthorKey]) {
@@ -60,13 +63,28 @@ impl SwarmTask {
         }
     }
 
-    pub(super) fn publish(&mut self, topic: Topic, payload: Vec<u8>, except: &[AuthorKey]) {
+    pub(super) fn set_push_version(&mut self, peer: AuthorKey, version: Version) {
+        self.topics.set_version(peer, version);
+        set_bypassed(
+            &mut self.swarm.behaviour_mut().gossip.inner,
+            &peer::peer_id(&peer),
+            version == Version::V1,
+        );
+    }
+
+    pub(super) fn publish(&mut self, topic: Topic, payload: Vec<u8>, mode: Mode, except: &[AuthorKey]) {
         let mut route = self.topics.route(&topic, None);
         withhold(&mut route.pushed_to, except);
         let is_pushed = !route.pushed_to.is_empty();
-        if is_pushed && self.pushes.is_new(&id_of(&topic_hash(&topic), &payload).0, Instant::now()) {
-            self.push(&route.pushed_to, topic, &payload.as_slice().into());
+        if !is_pushed && !route.uses_gossipsub {
+            return self.counters.published_to_nobody.increment();
         }
+        let message = router::Message { tree: TreeId::of(self.own, topic), mode, ..flooded(topic, &payload) };
+        if !self.router.receive(self.now(), self.own, &message) {
+            return self.counters.published_again.increment();
+        }
+        self.router.forward(self.now(), message, &route.pushed_to);
+        self.send_routed();
         let published = match route.uses_gossipsub {
             true => self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(&topic), payload).map(drop),
             false => Err(PublishError::NoPeersSubscribedToTopic),
@@ -86,9 +104,31 @@ impl SwarmTask {
         }
     }
 
-    fn push(&mut self, peers: &[AuthorKey], topic: Topic, payload: &Arc<[u8]>) {
-        for peer in peers {
-            self.pushes.send(&mut self.swarm.behaviour_mut().push.inner, *peer, topic, payload);
+    fn now(&self) -> Moment {
+        Moment(0) + self.started.elapsed()
+    }
+
+    pub(super) fn router_due(&self) -> Option<Instant> {
+        Some(self.started + Duration::from_micros(self.router.next_tick()?.0))
+    }
+
+    pub(super) fn tick_router(&mut self) {
+        self.router.tick(self.now());
+        self.send_routed();
+    }
+
+    fn send_routed(&mut self) {
+        for (peer, packet) in self.router.take_output() {
+            self.pushes.add(peer, packet);
+            self.pushes.send_next(self.swarm.behaviour_mut(), peer, self.topics.version(&peer));
+        }
+    }
+
+    fn finish_push(&mut self, peer: AuthorKey, carrier: Carrier) {
+        let dropped = self.pushes.finish(peer, carrier);
+        self.pushes.send_next(self.swarm.behaviour_mut(), peer, self.topics.version(&peer));
+        if dropped > 0 {
+            self.slow_peer(peer, dropped);
         }
     }
 
@@ -98,14 +138,16 @@ impl SwarmTask {
     }
 
     pub(super) fn apply_verdict(&mut self, message: &MessageToken, verdict: Verdict) {
-        let MessageToken { from, topic, id, payload, is_pushed, withheld_from } = message;
+        let MessageToken { from, message, is_pushed, withheld_from } = message;
+        let router::Message { topic, payload, .. } = message;
+        let id = || id_of(&topic_hash(topic), payload);
         self.pending_gossip.release(from, topic);
         let acceptance = match verdict {
             Verdict::Accept => MessageAcceptance::Accept,
             Verdict::Ignore => MessageAcceptance::Ignore,
             Verdict::Reject => MessageAcceptance::Reject,
         };
-        if !is_pushed && !self.report_validation(&MessageId::new(id), &peer::peer_id(from), acceptance) {
+        if !is_pushed && !self.report_validation(&id(), &peer::peer_id(from), acceptance) {
             self.counters.verdicts_late.increment();
         }
         if verdict != Verdict::Accept {
@@ -119,13 +161,15 @@ impl SwarmTask {
             route.pushed_to.retain(|peer| !is_hub(peer));
             route.uses_gossipsub = false;
         }
-        // A pushed message entered the duplicate cache when it arrived.
-        if !route.pushed_to.is_empty() && (*is_pushed || self.pushes.is_new(id, Instant::now())) {
-            self.push(&route.pushed_to, *topic, payload);
-        }
+        self.router.forward(self.now(), message.clone(), &route.pushed_to);
+        self.send_routed();
         if *is_pushed && route.uses_gossipsub {
-            // It fails if gossipsub has the message already, or no subscriber.
-            self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(topic), payload.to_vec()).ok();
+            let published =
+                self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(topic), payload.to_vec());
+            // A copy has arrived by gossipsub meanwhile, and waits for this verdict.
+            if matches!(published, Err(PublishError::Duplicate)) {
+                self.report_validation(&id(), &peer::peer_id(from), MessageAcceptance::Accept);
+            }
         }
     }
 
@@ -145,7 +189,7 @@ impl SwarmTask {
                     self.report_validation(&id, &from, MessageAcceptance::Reject);
                     return;
                 };
-                if !self.deliver(author, topic, id.0.clone(), message.data, false) {
+                if !self.deliver(author, flooded(topic, &message.data), false) {
                     self.report_validation(&id, &from, MessageAcceptance::Ignore);
                 }
             }
@@ -185,7 +229,7 @@ impl SwarmTask {
                 // An error means that the peer has disconnected.
                 self.swarm.behaviour_mut().push.inner.send_response(channel, Frame::new(Vec::new())).ok();
                 if let (Some(from), Frame::Whole(body, _reservation)) = (peer::author_key(&peer), request) {
-                    self.receive_push(from, &body);
+                    self.receive_push(from, Version::V0, &body);
                 }
                 return;
             }
@@ -205,47 +249,47 @@ impl SwarmTask {
             }
         };
         if let Some(peer) = peer::author_key(&peer) {
-            let dropped = self.pushes.finish(&mut self.swarm.behaviour_mut().push.inner, peer, request);
-            if dropped > 0 {
-                self.slow_peer(peer, dropped);
+            self.finish_push(peer, Carrier::Request(request));
+        }
+    }
+
+    pub(super) fn handle_stream_event(&mut self, peer: &PeerId, event: StreamEvent) {
+        let Some(peer) = peer::author_key(peer) else { return };
+        match event {
+            StreamEvent::Received(batch) => self.receive_push(peer, Version::V1, &batch),
+            StreamEvent::Sent => self.finish_push(peer, Carrier::Stream),
+            StreamEvent::Failed => {
+                self.slow_peer(peer, 1);
+                self.finish_push(peer, Carrier::Stream);
             }
         }
     }
 
-    fn receive_push(&mut self, from: AuthorKey, body: &[u8]) {
-        if body.is_empty() {
+    fn receive_push(&mut self, from: AuthorKey, version: Version, batch: &[u8]) {
+        if batch.is_empty() {
             self.transfers.on_keepalive(from, Instant::now());
         }
-        for (topic, payload) in push::messages(body) {
-            if !self.topics.holds(&topic) {
-                continue;
-            }
-            let id = id_of(&topic_hash(&topic), payload).0;
-            if self.pushes.is_new(&id, Instant::now())
-                && !self.deliver(from, topic, id, payload.to_vec(), true)
-            {
-                return;
+        for packet in version.decode(batch) {
+            match packet {
+                Packet::Control(control) => self.router.on_control(self.now(), from, &control),
+                Packet::Message(message) if self.topics.holds(&message.topic) => {
+                    _ = self.deliver(from, message, true)
+                }
+                Packet::Message(_) => {}
             }
         }
+        self.send_routed();
     }
 
-    /// Delivers a message to the driver. Returns false if the driver's queue or the peer's share is full.
-    fn deliver(
-        &mut self,
-        from: AuthorKey,
-        topic: Topic,
-        id: Vec<u8>,
-        payload: Vec<u8>,
-        is_pushed: bool,
-    ) -> bool {
-        let message = MessageToken {
-            from,
-            topic,
-            id,
-            payload: payload.as_slice().into(),
-            is_pushed,
-            withheld_from: Vec::new(),
-        };
+    /// Delivers a message to the driver, unless it is a duplicate. Returns false if the driver's queue or the peer's share
+    /// is full.
+    fn deliver(&mut self, from: AuthorKey, message: router::Message, is_pushed: bool) -> bool {
+        if !self.router.receive(self.now(), from, &message) {
+            return true;
+        }
+        let topic = message.topic;
+        let payload = message.payload.to_vec();
+        let message = MessageToken { from, message, is_pushed, withheld_from: Vec::new() };
         let is_delivered = self.pending_gossip.has_capacity(&from, &topic)
             && self.outbox.offer(Event::Gossip { topic, from, message, payload });
         if is_delivered {

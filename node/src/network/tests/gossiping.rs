@@ -5,7 +5,7 @@ use starling_crdt::id::Topic;
 use starling_crdt::limits::GOSSIP_BYTES_MAX;
 
 use super::node::{Node, QUIC, TCP, connect, eventually, follow};
-use crate::network::{Command, Event, Verdict};
+use crate::network::{Command, Event, Link, Verdict};
 
 const TOPIC: Topic = Topic([7; 32]);
 
@@ -218,4 +218,63 @@ fn a_small_space_is_pushed_in_order_to_its_members_only() {
     hub.publish(other_site, b"for the other");
     assert_eq!(other.hear().payload, b"for the other");
     assert!(!other.has(|event| matches!(event, Event::Follows { .. })));
+}
+
+fn older(seed: u8) -> Node {
+    let link = Link { lacks_push_streams: true, ..Link::default() };
+    Node::on(link, &super::node::config(seed, &[TCP]), 1_000).expect("the network starts")
+}
+
+/// Connects two subscribers, and waits until each knows the other's protocols.
+fn link(a: &mut Node, b: &mut Node) {
+    connect(a, b);
+    follow(a, b, TOPIC);
+    for (other, node) in [b.key(), a.key()].into_iter().zip([a, b]) {
+        node.wait("identify", |event| {
+            matches!(event, Event::Discovered { peer, .. } if *peer == other).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_message_that_arrives_by_both_protocols_reaches_an_older_neighbour() {
+    let [mut writer, mut hub] = [240, 241].map(|seed| Node::new(seed, TCP));
+    let [mut beside, mut behind] = [242, 243].map(older);
+    link(&mut writer, &mut hub);
+    link(&mut beside, &mut hub);
+    link(&mut behind, &mut hub);
+    writer.publish(TOPIC, b"twice");
+    let heard = hub.hear();
+    assert!(heard.token.is_pushed);
+    beside.publish(TOPIC, b"twice");
+    beside.publish(TOPIC, b"once");
+    let later = hub.hear();
+    assert!(later.payload == b"once" && !later.token.is_pushed);
+    hub.send_verdict(&heard, Verdict::Accept);
+    assert_eq!(behind.hear().payload, b"twice");
+    hub.send_verdict(&later, Verdict::Accept);
+    assert_eq!(writer.hear().payload, b"once");
+}
+
+#[test]
+fn a_pruned_link_delivers_when_the_eager_one_does_not() {
+    let [mut writer, mut relay, mut reader] = [244, 245, 246].map(|seed| Node::new(seed, TCP));
+    link(&mut writer, &mut relay);
+    link(&mut writer, &mut reader);
+    link(&mut relay, &mut reader);
+    let mut number = 0_u32;
+    super::node::eventually("a message that was announced and requested", || {
+        // The first round gives the reader a duplicate. In the second, the writer leaves it out.
+        let modes = [vec![], vec![reader.key()]].map(|except| {
+            number += 1;
+            writer.handle.publish_by_tree(TOPIC, number.to_be_bytes().into(), except).expect("queued");
+            let heard = relay.hear();
+            relay.send_verdict(&heard, Verdict::Accept);
+            let heard = reader.hear();
+            assert_eq!(heard.payload, number.to_be_bytes());
+            reader.send_verdict(&heard, Verdict::Ignore);
+            heard.token.message.mode
+        });
+        modes[1] == starling_crdt::internal::router::Mode::Requested
+    });
 }

@@ -7,6 +7,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{Config, ConnectionId, SwarmEvent};
 use libp2p::{Multiaddr, Swarm};
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::router::Packet;
 use starling_crdt::limits::EXCHANGE_FRAME_BYTES_MAX;
 
 use super::node::{Node, RUNTIME, TCP, config};
@@ -16,6 +17,7 @@ use crate::network::behaviour::{Protocols, ProtocolsEvent};
 use crate::network::gossip::{SubscribedTopics, topic_hash};
 use crate::network::members::Members;
 use crate::network::nat::Nat;
+use crate::network::push::{StreamEvent, Version};
 use crate::network::task::keypair;
 use crate::network::transport::transport;
 use crate::network::{Command, Event, Offence, RequestFailure, peer};
@@ -184,6 +186,10 @@ fn heard(event: SwarmEvent<ProtocolsEvent>) -> Option<Vec<u8>> {
     match event {
         SwarmEvent::Behaviour(ProtocolsEvent::Gossip(gossipsub::Event::Message { message, .. })) => {
             Some(message.data)
+        }
+        SwarmEvent::Behaviour(ProtocolsEvent::PushStreams((_, StreamEvent::Received(batch)))) => {
+            let Packet::Message(message) = Version::V1.decode(&batch).next()? else { return None };
+            Some(message.payload.to_vec())
         }
         _ => None,
     }

@@ -1,6 +1,6 @@
 //! Detects replayed gossip.
 //!
-//! Any subscriber can record a topic's messages, even without the space's key, and gossipsub forgets a message within a
+//! Any subscriber can record a topic's messages, even without the space's key, and the router forgets a message within a
 //! minute. Old messages that this node already has are therefore not forwarded. Otherwise one neighbour could make all
 //! nodes gossip the whole history repeatedly.
 

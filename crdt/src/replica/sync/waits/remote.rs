@@ -11,7 +11,6 @@ use crate::feature::Feature;
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
-use crate::replica::effect::Effect;
 use crate::replica::input::Nodes;
 use crate::replica::space::Space;
 use crate::replica::spaces::Spaces;
@@ -104,7 +103,7 @@ impl Waits {
         let request = Signed::sign(identity, id, request);
         self.polls.remember(id, request.digest(), pending);
         let payload = ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(space.key.current());
-        step.effects.push(Effect::Publish { topic: space.topic, payload });
+        step.flood(space.topic, payload);
         Some((id, overdue))
     }
 
