@@ -125,8 +125,11 @@ fn neighbours_that_announce_and_never_send_delay_a_message_by_less_than_a_second
 #[test]
 fn a_false_tree_delays_a_message_by_less_than_a_second() {
     let mut fleet = Fleet::new(60, &[1, 2]);
-    fleet.accept(30, 30, message(1, 30, Mode::Tree));
-    fleet.publish(Mode::Tree);
+    // The worst tree to claim is one in which every link is lazy.
+    let prune = Control { eager: [(TreeId::of(key(30), TOPIC), false)].into(), ..Control::default() };
+    for (router, neighbours) in fleet.routers.iter_mut().zip(&fleet.neighbours) {
+        neighbours.iter().for_each(|peer| router.on_control(fleet.now, *peer, &prune));
+    }
     fleet.fault = |from, _, packet| match packet {
         Packet::Message(sent) if [1, 2, 58, 59].contains(&from) => {
             Some(Packet::Message(message(sent.id.0, 30, Mode::Tree)))
