@@ -271,6 +271,9 @@ pub(super) fn load_whole(
         history.check(&chunk).map_err(|misfit| corrupt(document, &misfit.to_string()))?;
         history.insert(&chunk);
     }
+    // The changes after an altered one lack a dependency and were omitted, so their signature says nothing about it.
+    let reached = BTreeMap::from_iter(history.actors());
+    let are_chains_whole = tips.iter().all(|(actor, tip)| reached.get(actor) == Some(&tip.seq));
     let mut pending = Vec::new();
     walk_prefix(store, Table::Deltas, &space.document_rows(document), |key, value| {
         let (actor, first_seq) =
@@ -278,7 +281,7 @@ pub(super) fn load_whole(
         let stored: DeltaRecord = record(value, "delta record")?;
         let is_covered = stored.admitted == stored.changes.len() as u64
             && tips.get(&actor).is_some_and(|tip| stored.last_admitted(first_seq) < tip.seq);
-        if is_covered && signatures == Signatures::Last {
+        if is_covered && are_chains_whole && signatures == Signatures::Last {
             return Ok(());
         }
         verify_delta(id, document, (actor, first_seq), stored, incarnation, &mut |delta, bytes| {
