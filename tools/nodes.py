@@ -42,11 +42,13 @@ def cpu_seconds(pids: Sequence[int]) -> float:
 def cpu_seconds_once_idle(pids: Sequence[int]) -> float:
     """Waits for the work that follows a load: background validation starts only after five quiet seconds."""
     after = cpu_seconds(pids)
-    while True:
+    for _ in range(100):
         time.sleep(7)
         before, after = after, cpu_seconds(pids)
-        if after - before < 0.07 * len(pids):
+        # An idle etcd member uses over 1 % of a slow core.
+        if after - before < 0.03 * 7 * len(pids):
             return before
+    raise TimeoutError("the processes did not become idle")
 
 
 @dataclass(eq=False)
