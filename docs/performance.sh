@@ -17,7 +17,7 @@ cd "$(dirname "$0")/.." || exit 1
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
 install_packages() {
     local missing=() pair
-    for pair in etcd:etcd-server redis-server:redis-server wrk:wrk nft:nftables ip:iproute2 protoc:protobuf-compiler; do
+    for pair in etcd:etcd-server redis-server:redis-server wrk:wrk nft:nftables ip:iproute2 jq:jq protoc:protobuf-compiler; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
     ((${#missing[@]})) || return 0
@@ -78,6 +78,8 @@ for section in "$@"; do
     churn) run python3 tools/bench/churn.py "$new" "$bin/departed" ;;
     calibration) run python3 tools/bench/calibration.py "$new" ;;
     simulator)
+        run "$new" sim run simulations/figures/hundred-nodes.toml --out "$scratch"
+        run jq -c '.propagation.points' "$scratch/hundred-nodes-1.json"
         run "$new" sim run simulations/figures/two-hundred-shops.toml
         run "$new" sim run simulations/figures/thousand-shops.toml
         run "$new" sim run simulations/figures/thousand-leaves.toml

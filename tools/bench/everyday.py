@@ -5,7 +5,9 @@ Needs root, `etcd`, iproute2 and nftables. Prints one JSON line for each row. Ex
 """
 
 import argparse
+import base64
 import json
+import os
 import statistics
 import subprocess
 import sys
@@ -27,6 +29,8 @@ WATCHERS = 250
 # A multiple of every cluster size, so that all nodes write equally often.
 TRAFFIC_WRITES = 120
 WRITE_INTERVAL_SECONDS = 0.05
+# Large enough that headers and heartbeats are a small share of the traffic.
+COPY_BYTES = 12_000
 # How long syncs continue after a join, and announcements after a write.
 JOIN_TAIL_SECONDS = 6
 GOSSIP_TAIL_SECONDS = 3
@@ -194,30 +198,42 @@ def packet_rules(*rules: str) -> Iterator[None]:
         network.run("nft delete table inet everyday")
 
 
-def paced_writes(writers: Sequence[Store], watches: Sequence[Iterator[object]], prefix: str, count: int) -> list[float]:
-    """Writes 100-byte strings from each writer in turn, one at a time. Returns the delivery times in seconds."""
+def paced_writes(
+    writers: Sequence[Store], watches: Sequence[Iterator[object]], prefix: str, count: int, random_bytes: int = 0
+) -> list[float]:
+    """Writes 100-byte strings from each writer in turn, one at a time. Returns the delivery times in seconds.
+
+    `random_bytes` adds that many bytes that cannot be compressed.
+    """
     delays = []
     for number in range(count):
         name = f"{prefix}{number}"
-        delays.append(deliver(writers[number % len(writers)], name, {"v": f"{name:x<100}"}, watches))
+        value = {"v": f"{name:x<100}" + base64.b64encode(os.urandom(random_bytes)).decode()}
+        delays.append(deliver(writers[number % len(writers)], name, value, watches))
         time.sleep(max(0, WRITE_INTERVAL_SECONDS - delays[-1]))
     return delays
 
 
-def traffic(*stores: Store) -> Figures:
+def traffic(*stores: Store, random_bytes: int = 0) -> Figures:
     """Counts all IP packets between peers, including their headers and heartbeats."""
     watches = [store.watch("w/") for store in stores]
     paced_writes(stores, watches, "w/warm-", len(stores))
     time.sleep(JOIN_TAIL_SECONDS)
     clients = f"{CLIENT_PORTS[0]}-{CLIENT_PORTS[-1]}"
     with packet_rules(f"tcp sport {clients} accept", f"tcp dport {clients} accept", "counter"):
-        delays = paced_writes(stores, watches, "w/", TRAFFIC_WRITES)
+        delays = paced_writes(stores, watches, "w/", TRAFFIC_WRITES, random_bytes)
         time.sleep(GOSSIP_TAIL_SECONDS)
         table = subprocess.check_output(["nft", "list table inet everyday"], text=True)
     return {
         "bytes_per_write": int(table.split(" bytes ")[1].split()[0]) // TRAFFIC_WRITES,
         "delivery_ms_median": round(statistics.median(delays) * 1e3, 1),
     }
+
+
+def copies(*stores: Store) -> Figures:
+    """Divides all traffic by the least that the receivers need, which gives an upper bound."""
+    sent = traffic(*stores, random_bytes=COPY_BYTES)["bytes_per_write"]
+    return {"copies_per_node": round(sent / COPY_BYTES / (len(stores) - 1), 2)}
 
 
 def connections(node: Starling) -> set[tuple[str, str]]:
@@ -247,14 +263,16 @@ class Row:
     size: int = 1
     spaces: Sequence[str] = ("s",)
     has_etcd: bool = True
+    # Also runs on a cluster in which every second node is old.
+    has_mixed: bool = False
 
-    def measure(self, binary: str | None) -> Figures:
-        """Runs the workload on this build of Starling, or on etcd if there is none."""
+    def measure(self, *binaries: str) -> Figures:
+        """Runs the workload on these builds of Starling, or on etcd if there is none."""
         with ExitStack() as stack:
             root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            if binary is None:
+            if not binaries:
                 return self.workload(*etcd_cluster(stack, root, self.size))
-            return self.workload(*starling_cluster(stack, root, self.size, binary, self.spaces))
+            return self.workload(*starling_cluster(stack, root, self.size, binaries, self.spaces))
 
 
 ROWS = {
@@ -267,8 +285,9 @@ ROWS = {
     "reimport": Row(reimport, has_etcd=False),
     "idle-watchers": Row(idle_watchers),
     "traffic-3": Row(traffic, size=3),
-    "traffic-8": Row(traffic, size=8),
-    "traffic-12": Row(traffic, size=12),
+    "traffic-8": Row(traffic, size=8, has_mixed=True),
+    "traffic-12": Row(traffic, size=12, has_mixed=True),
+    "copies-12": Row(copies, size=12, has_etcd=False),
     "traffic-two-spaces": Row(traffic, size=8, spaces=("s", "t"), has_etcd=False),
     "dead-link": Row(dead_link, size=4, has_etcd=False),
 }
@@ -288,8 +307,10 @@ def main() -> None:
         figures = {"starling": row.measure(options.binary)}
         if options.old:
             figures["old"] = row.measure(options.old)
+        if options.old and row.has_mixed:
+            figures["mixed"] = row.measure(options.binary, options.old)
         if row.has_etcd:
-            figures["etcd"] = row.measure(None)
+            figures["etcd"] = row.measure()
         print(json.dumps({"row": name, **figures}), flush=True)
 
 

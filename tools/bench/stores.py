@@ -133,9 +133,11 @@ def decoded_value(pair: Mapping[str, str]) -> object:
 Store = Starling | Etcd
 
 
-def starling_cluster(stack: ExitStack, root: Path, size: int, binary: str, spaces: Sequence[str]) -> list[Starling]:
-    """Starts nodes that share the spaces, and waits for a full mesh."""
-    nodes = [Starling(stack, root, number, binary) for number in range(size)]
+def starling_cluster(
+    stack: ExitStack, root: Path, size: int, binaries: Sequence[str], spaces: Sequence[str]
+) -> list[Starling]:
+    """Starts nodes that share the spaces, with each binary in turn, and waits for a full mesh."""
+    nodes = [Starling(stack, root, number, binaries[number % len(binaries)]) for number in range(size)]
     founder = nodes[0].server
     for space in spaces:
         founder.run("space", "create", space)
