@@ -203,7 +203,7 @@ impl Document {
 
     /// Estimated memory use in bytes, for deciding which documents to keep cached.
     pub fn approximate_bytes(&self) -> usize {
-        self.index.approximate_bytes() + self.last_put.as_ref().map_or(0, |put| put.bytes)
+        self.index.approximate_bytes() + self.last_put.as_ref().map_or(0, |put| put.bytes())
     }
 
     /// Returns true if automerge failed during an edit or an incremental update. Reads and edits are rejected until the

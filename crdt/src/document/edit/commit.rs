@@ -96,7 +96,8 @@ impl Document {
             resolves_conflict: false,
             always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
         };
-        let known = self.last_put.as_ref().and_then(|put| put.fields(&self.index)).filter(|_| base.is_none());
+        let last_put = self.last_put.as_ref().filter(|_| base.is_none() && matches!(edit, Edit::Put { .. }));
+        let known = last_put.and_then(|put| put.fields(&self.index));
         let write = || {
             if start.clears {
                 writer.clear()?;
@@ -104,7 +105,7 @@ impl Document {
             match (start.script, known, edit) {
                 (Some(script), ..) => script.write(&mut writer),
                 (None, Some(old), Edit::Put { value: Json::Map(new), .. }) => {
-                    writer.change_known_map(&[automerge::ROOT], old, new)?;
+                    writer.change_known_map(&[automerge::ROOT], &old, new)?;
                     Ok(false)
                 }
                 _ => steps::write(&mut writer, edit),

@@ -144,6 +144,20 @@ fn put(text: &str) -> Edit {
 }
 
 #[test]
+fn the_last_put_adds_at_most_a_fifth_to_a_document() {
+    let share = |element: &str| {
+        let mut document = Twins::default().whole;
+        let text = format!(r#"{{"items": [{}]}}"#, [element; 200].join(","));
+        document.edit(by(1), &put(&text)).expect("written");
+        let without = Document { last_put: None, ..document.clone() }.approximate_bytes();
+        (document.approximate_bytes() - without) as f64 / without as f64
+    };
+    let records = share(r#"{"image": "shop/worker:2", "ports": [3000, 4000], "quota": {"cores": 1}}"#);
+    assert!(0.0 < records && records <= 0.2, "{records}");
+    assert!(share(&format!("{:?}", "long".repeat(100))) <= 0.0);
+}
+
+#[test]
 fn ordinary_writes_stay_on_the_fast_path() {
     let mut twins = Twins { plain: Some(PlainDocument::new()), ..Twins::default() };
     let pointer = |text: &str| text.parse().expect("a pointer");

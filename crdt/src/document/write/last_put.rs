@@ -14,31 +14,40 @@ use crate::id::ChangeHash;
 
 type Fields = BTreeMap<String, Json>;
 
+/// Most bytes of JSON for each map or list. Above it, parsing the text costs more than reading the document.
+const BYTES_PER_OBJECT_MAX: usize = 256;
+
 /// The value that a put gave the document.
 #[derive(Debug)]
 pub(in crate::document) struct LastPut {
     heads: Vec<ChangeHash>,
-    fields: Fields,
-    /// Estimated memory.
-    pub(in crate::document) bytes: usize,
+    /// Kept as text, because the parsed value is eight times as large, and would double the document's memory.
+    text: Box<str>,
 }
 
 impl LastPut {
-    /// Returns `None` for a flat document, which is read in one pass anyway, and for one with concurrent writes, in which
-    /// writing an equal value may resolve a conflict.
+    /// Returns `None` for a document with few objects, which is read quickly anyway, and for one with concurrent writes,
+    /// in which writing an equal value may resolve a conflict.
     pub(in crate::document) fn new(index: &Index, value: &Json) -> Option<Self> {
-        let Json::Map(fields) = value else { return None };
-        // The nodes of small maps are about half empty.
-        (index.objects() > 1 && !index.has_races() && !index.has_repeats()).then(|| Self {
-            heads: index.heads(),
-            fields: fields.clone(),
-            bytes: 2 * value.weight(),
-        })
+        if index.objects() <= 1 || index.has_races() || index.has_repeats() {
+            return None;
+        }
+        let text = value.to_text();
+        (text.len() <= BYTES_PER_OBJECT_MAX * index.objects())
+            .then(|| Self { heads: index.heads(), text: text.into() })
     }
 
     /// The document's fields, unless it has changed since.
-    pub(in crate::document) fn fields(&self, index: &Index) -> Option<&Fields> {
-        (self.heads == index.heads()).then_some(&self.fields)
+    pub(in crate::document) fn fields(&self, index: &Index) -> Option<Fields> {
+        match (self.heads == index.heads()).then(|| Json::parse(&*self.text)) {
+            Some(Ok(Json::Map(fields))) => Some(fields),
+            _ => None,
+        }
+    }
+
+    /// Estimated memory.
+    pub(in crate::document) fn bytes(&self) -> usize {
+        self.text.len()
     }
 }
 
