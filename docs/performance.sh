@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes every figure of docs/reference/performance.md, with one build of the profile that the packages use. It takes about two hours.
+# Takes every figure of docs/reference/performance.md, with one build of the profile that `cargo install` uses. It takes two to four hours.
 #
 #     docs/performance.sh [SECTION...]
 #
@@ -28,9 +28,9 @@ install_packages() {
 
 install_packages || exit 1
 if [[ -z ${STARLING_BIN:-} ]]; then
-    cargo build --profile dist --locked --workspace --bin starling --bin figures --bin departed -F starling-bench/drivers || exit 1
+    cargo build --profile release --locked --workspace --bin starling --bin figures --bin departed -F starling-bench/drivers || exit 1
 fi
-bin=$(realpath "${STARLING_BIN:-${CARGO_TARGET_DIR:-target}/dist}")
+bin=$(realpath "${STARLING_BIN:-${CARGO_TARGET_DIR:-target}/release}")
 new=$bin/starling
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -71,7 +71,7 @@ for section in "$@"; do
         ;;
     sql) run tools/bench/scale.py "$new" sql 1000000 ;;
     statements) run tools/bench/scale.py "$new" statements 100 10000 ;;
-    retention) run env STARLING_BENCH_DIR="$scratch" cargo bench --profile dist --locked -p starling-bench -F drivers --bench retention ;;
+    retention) run env STARLING_BENCH_DIR="$scratch" cargo bench --profile release --locked -p starling-bench -F drivers --bench retention ;;
     memory) run tools/bench/scale.py "$new" churn 1000000 ;;
     histories) run python3 tools/bench/aging.py "$new" status 1000 1000000 ;;
     revocation) run python3 tools/bench/revocation.py "$new" ;;
