@@ -193,6 +193,14 @@ fn the_command_of_every_warning_can_be_pasted() {
         ]
     );
     node.spaces.truncate(1);
+    let retention = &mut node.spaces[0].recovery.retention;
+    retention.keepers = vec![SHIP];
+    retention.written_off_keepers = vec![SHIP];
+    assert_eq!(
+        commands(&node, "no-keeper"),
+        [format!("starling space retention 10s --keeper {OWN} --keeper {SHIP}")],
+        "a written-off keeper stays a keeper"
+    );
     assert_eq!(commands(&node, "conflicts"), ["starling conflicts"], "the only space needs no flag");
 }
 

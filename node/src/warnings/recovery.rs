@@ -13,7 +13,7 @@ use starling_api::{
     },
 };
 use starling_crdt::{
-    charter::{Role, Struck},
+    charter::{RetentionPolicy, Role, Struck},
     id::AuthorKey,
     replica::{Affected, IncidentKind, Recovery, RetentionStatus, SpaceReport},
 };
@@ -139,10 +139,11 @@ impl RecoverySnapshot {
         let mut warning = NO_KEEPER.warn(format!("{:?} has a retention policy, but {cause}", space.name));
         let own = space.membership.as_ref();
         if let Some(own) = own.filter(|own| own.rights.iter().any(|right| right.covers(Role::Writer, None))) {
-            warning.command = suggest("space retention")
-                .operand(duration::exact(period))
-                .option("--keeper", own.key)
-                .to_string();
+            // A written-off keeper may only be cut off. While it stays a keeper, its prunes are merged, not withdrawn.
+            let standby = keepers.iter().filter(|keeper| **keeper != own.key);
+            let named = [&own.key].into_iter().chain(standby).take(RetentionPolicy::KEEPERS_MAX);
+            let command = suggest("space retention").operand(duration::exact(period));
+            warning.command = named.fold(command, |command, key| command.option("--keeper", key)).to_string();
         }
         Some(warning)
     }
