@@ -36,10 +36,10 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// A bootstrap secret.
 pub struct Bootstrap {
-    ticket: Ticket,
-    charter: Charter,
+    pub(crate) ticket: Ticket,
+    pub(crate) charter: Charter,
     /// The invite of the secret that this one was issued from.
-    replaces: Option<StatementId>,
+    pub(crate) replaces: Option<StatementId>,
 }
 
 impl Bootstrap {
@@ -138,7 +138,10 @@ pub(crate) fn encode_statement(statement: &VerifiedStatement) -> String {
     STANDARD.encode(statement.to_bytes())
 }
 
-fn decode_charter<'a>(ticket: &Ticket, statements: impl Iterator<Item = &'a str>) -> Option<Charter> {
+pub(crate) fn decode_charter<'a>(
+    ticket: &Ticket,
+    statements: impl Iterator<Item = &'a str>,
+) -> Option<Charter> {
     let mut charter = Charter::new(ticket.genesis.clone());
     for text in statements {
         charter.insert(VerifiedStatement::from_bytes(&STANDARD.decode(text).ok()?).ok()?).ok()?;

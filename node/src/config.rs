@@ -34,6 +34,8 @@ pub use origins::Origins;
 pub use profile::{LISTEN_DEFAULT, LISTEN_LOCAL, PROFILE_METERED, Profile};
 pub use size::{ByteSize, ByteSizeError};
 
+pub use crate::telemetry::LogFormat;
+
 /// Name of the configuration file in a data directory.
 pub const CONFIG_FILE: &str = "starling.toml";
 
@@ -53,17 +55,6 @@ pub const DOCUMENTS_MEMORY_DEFAULT: ByteSize = ByteSize::of(DOCUMENTS_BYTES_MAX 
 
 /// Values of `STARLING_NO_MDNS` that leave mDNS on, as `starling up` reads them.
 const FALSE_VALUES: [&str; 6] = ["n", "no", "f", "false", "off", "0"];
-
-/// The log output format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// Human-readable text.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
-}
 
 impl FromStr for LogFormat {
     type Err = UnknownWord;

@@ -69,6 +69,7 @@ struct Driver<S: Store> {
 impl<S: Store> Driver<S> {
     fn run(mut self) {
         starling_crdt::internal::report_single_members(&mut self.replica);
+        crate::telemetry::recognise_peer_ids(crate::network::address::author_of_peer_id);
         self.read_names();
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());

@@ -25,6 +25,7 @@ mod runtime;
 pub mod service;
 pub mod shutdown;
 mod store_lock;
+mod store_summary;
 pub mod sync_record;
 mod systemd;
 pub mod telemetry;

@@ -25,7 +25,10 @@ use starling_crdt::{
     view::{ReadFault, Reader},
 };
 
-use crate::{bootstrap::Bootstrap, service::read};
+use crate::{
+    bootstrap::Bootstrap,
+    store_summary::{last_commit, space_names},
+};
 
 /// The file's name in the data directory. An empty file marks a restored store.
 pub const SYNC_FILE: &str = "sync.json";
@@ -163,7 +166,7 @@ fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
         let contents: Contents = serde_json::from_str(&text).ok()?;
         let is_original = FileId::of(&file).is_ok_and(|id| id == contents.file)
             && contents.store == reader.store().store_id().to_string()
-            && read::position(reader).is_ok_and(|position| position.commit >= contents.commit);
+            && last_commit(reader.store()).is_ok_and(|commit| commit >= contents.commit);
         Some((contents, is_original))
     };
     let (mut stored, is_original) = match File::open(directory.join(SYNC_FILE)) {
@@ -177,7 +180,7 @@ fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
     });
     let held = stored.left.iter().map(|space| (space.clone(), true)).chain(stored.held).collect();
     let mut state = State { ready, held, left: stored.left, ..State::default() };
-    for space in read::space_names(reader).map_err(io::Error::other)?.into_keys() {
+    for space in space_names(reader.store(), &BTreeMap::new()).map_err(io::Error::other)?.into_keys() {
         let mut entry = stored.spaces.remove(&space.to_string()).unwrap_or_default();
         entry.joining |= marker(directory, space).exists();
         if !is_original {
@@ -364,7 +367,7 @@ impl SyncRecord {
         };
         drop(state);
         let Some(directory) = &self.directory else { return Ok(()) };
-        let commit = read::position(reader).map_err(io::Error::other)?.commit;
+        let commit = last_commit(reader.store()).map_err(io::Error::other)?;
         let store = reader.store().store_id().to_string();
         crate::data_dir::replace_file(directory, SYNC_FILE, |file| {
             let contents = Contents { file: FileId::of(file)?, store, commit, ..contents };

@@ -7,20 +7,31 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
 use tracing::{Subscriber, level_filters::LevelFilter};
 use tracing_subscriber::{
     EnvFilter, Layer, Registry, fmt, layer::SubscriberExt as _, registry::LookupSpan, reload,
     util::SubscriberInitExt as _,
 };
 
-use crate::config::LogFormat;
 use names::{Named, Style};
-pub(crate) use names::{knows_name, remember_first_name, remember_names};
+pub(crate) use names::{knows_name, recognise_peer_ids, remember_first_name, remember_names};
 use queue::LogQueue;
 pub(crate) use queue::dropped_lines;
 
 /// Maximum wait at exit for queued log lines to be written.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The log output format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// Human-readable text.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
 
 /// Error from configuring the log. The current filter stays in effect.
 #[derive(Debug, thiserror::Error)]
@@ -240,6 +251,7 @@ mod tests {
     fn a_known_key_or_peer_id_is_logged_with_its_name() {
         let [member, stranger] = [201, 202].map(|seed| Identity::from_seed(&[seed; 32]).key());
         let peer = crate::network::address::peer_id_text(&member);
+        recognise_peer_ids(crate::network::address::author_of_peer_id);
         remember_names([(member.0, Label::new(r#"b" x="#).expect("a name"))].into());
         let logged = |style| {
             let written = Lines::default();

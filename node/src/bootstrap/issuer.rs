@@ -83,7 +83,7 @@ impl<'a> Issuer<'a> {
         Ok(Self::from_secret(Bootstrap::read(path).map_err(|why| refused(Code::BadRequest, why))?, admin))
     }
 
-    pub(super) fn from_secret(Bootstrap { ticket, charter, .. }: Bootstrap, admin: &'a Identity) -> Self {
+    pub(crate) fn from_secret(Bootstrap { ticket, charter, .. }: Bootstrap, admin: &'a Identity) -> Self {
         Self {
             admin,
             charter,

@@ -14,10 +14,7 @@ use starling_api::{
 use starling_crdt::{
     document::{Json, Pointer, Poison},
     id::{ChangeHash, DocumentName, Position, SpaceId},
-    store::{
-        Table, Timeline,
-        tables::{META_KEY, MetaRecord, record},
-    },
+    store::Timeline,
     view::Reader,
 };
 
@@ -90,9 +87,7 @@ pub fn document_name(text: &str) -> Result<DocumentName, ServiceError> {
 /// The position of the store's last commit.
 pub fn position(reader: &Reader) -> Result<Position, ServiceError> {
     let store = reader.store();
-    let meta: Option<MetaRecord> =
-        store.value(Table::Meta, META_KEY)?.map(|value| record(&value, "meta record")).transpose()?;
-    Ok(Timeline::load(store)?.position(meta.map_or(0, |meta| meta.commit)))
+    Ok(Timeline::load(store)?.position(crate::store_summary::last_commit(store)?))
 }
 
 /// One page of documents, ordered by name.

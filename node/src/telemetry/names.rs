@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{OnceLock, PoisonError, RwLock};
 
 use starling_crdt::charter::Label;
 use starling_crdt::id::AuthorKey;
@@ -14,8 +14,6 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
-
-use crate::network::address::author_of_peer_id;
 
 /// The fields that hold a key, a peer ID or a space ID.
 const KEY_FIELDS: [&str; 5] = ["member", "peer", "author", "keeper", "space"];
@@ -29,6 +27,13 @@ const FORMER_NAMES_MAX: usize = 4096;
 
 /// Names by key or space ID. The table belongs to the process, as the log does.
 static NAMES: RwLock<BTreeMap<[u8; 32], Label>> = RwLock::new(BTreeMap::new());
+
+static PEER_ID_PARSER: OnceLock<fn(&str) -> Option<AuthorKey>> = OnceLock::new();
+
+/// Lets a field that holds a peer ID gain a name too. `parse` finds the key in such an ID.
+pub(crate) fn recognise_peer_ids(parse: fn(&str) -> Option<AuthorKey>) {
+    PEER_ID_PARSER.get_or_init(|| parse);
+}
 
 /// Records the current names of members and spaces for later log lines.
 pub(crate) fn remember_names(current: BTreeMap<[u8; 32], Label>) {
@@ -102,7 +107,7 @@ impl NamedField {
     fn find(field: &Field, value: &dyn fmt::Debug) -> Option<Self> {
         let field = KEY_FIELDS.into_iter().find(|name| *name == field.name())?;
         let value = format!("{value:?}");
-        let key = value.parse().ok().or_else(|| author_of_peer_id(&value))?;
+        let key = value.parse().ok().or_else(|| PEER_ID_PARSER.get()?(&value))?;
         let name = NAMES.read().unwrap_or_else(PoisonError::into_inner).get(&key.0)?.clone();
         Some(Self { field, value, key, name })
     }

@@ -7,17 +7,13 @@ use std::{
 
 use starling_api::{Code, Problem, fleet};
 use starling_crdt::{
-    charter::Genesis,
     id::SpaceId,
-    limits::SPACES_MAX,
-    store::{
-        KeyRange, StoreError, StoreRead, Table,
-        tables::{SpaceRecord, record},
-    },
+    store::{StoreError, StoreRead},
     view::Reader,
 };
 
 use crate::service::error::ServiceError;
+use crate::store_summary;
 
 /// Minimum number of digits in an ID prefix.
 const PREFIX_DIGITS_MIN: usize = 4;
@@ -38,36 +34,15 @@ impl SpaceNames {
     ) -> Result<Names, StoreError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.0 != Some(revision) {
-            *known = (Some(revision), Arc::new(load(store, &known.1)?));
+            *known = (Some(revision), Arc::new(store_summary::space_names(store, &known.1)?));
         }
         Ok(known.1.clone())
     }
 }
 
-fn load(
-    store: &dyn StoreRead,
-    known: &BTreeMap<SpaceId, String>,
-) -> Result<BTreeMap<SpaceId, String>, StoreError> {
-    let mut present = BTreeMap::new();
-    for (key, value) in store.rows(Table::Spaces, KeyRange::ALL, SPACES_MAX)? {
-        let id = SpaceId::from_slice(&key)
-            .ok_or_else(|| StoreError::Corrupt("a key of the spaces is malformed".to_owned()))?;
-        let name = match known.get(&id) {
-            Some(name) => name.clone(),
-            None => {
-                let stored: SpaceRecord = record(&value, "space record")?;
-                let genesis: Genesis = record(&stored.genesis, "genesis")?;
-                genesis.name().as_str().to_owned()
-            }
-        };
-        present.insert(id, name);
-    }
-    Ok(present)
-}
-
 /// The names of the spaces in a store.
 pub fn space_names(reader: &Reader) -> Result<BTreeMap<SpaceId, String>, ServiceError> {
-    Ok(load(reader.store(), &BTreeMap::new())?)
+    Ok(store_summary::space_names(reader.store(), &BTreeMap::new())?)
 }
 
 /// Finds a space by its full ID, else by its exact name, else by at least four digits of its ID.
