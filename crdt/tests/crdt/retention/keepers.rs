@@ -87,6 +87,48 @@ fn a_revoked_keepers_last_baseline_stays_valid_and_its_later_ones_do_not() {
 }
 
 #[test]
+fn a_decision_about_a_lone_keepers_prune_lasts_through_its_restore() {
+    // The keepers that the others name meanwhile, whether its value is forced or discarded, and the final count.
+    for (keepers, is_forced, count) in
+        [(&[0, 2][..], false, 12), (&[0, 2], true, 17), (&[0], false, 12), (&[0], true, 17)]
+    {
+        let (mut mesh, space) = fleet(3, 3, &[2]);
+        (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
+        mesh.connect_all();
+        increment(&mut mesh, 1, space, "stock", 10);
+        wait(&mut mesh, 5);
+        isolate(&mut mesh, 2);
+        increment(&mut mesh, 2, space, "stock", 7);
+        let backup = mesh.nodes[2].backup();
+        increment(&mut mesh, 1, space, "stock", 2);
+        wait(&mut mesh, GRACE + 5 * PERIOD);
+        mesh.set_retention(space, [PERIOD, GRACE], keepers);
+        wait(&mut mesh, GRACE + 5 * PERIOD);
+        mesh.heal();
+        mesh.connect_all();
+        wait(&mut mesh, 20);
+
+        let change = mesh.quarantined(2, space, "stock")[0].change;
+        if is_forced {
+            mesh.readmit_forced(2, space, "stock");
+        } else {
+            mesh.command(2, space, Command::DiscardOverdue { document: name("stock"), change }).unwrap();
+        }
+        wait(&mut mesh, 2);
+        if !keepers.contains(&2) {
+            // No ledger lists the changes of a withdrawn prune, so only an erasure keeps them out.
+            mesh.erase(0, space, "stock");
+            wait(&mut mesh, 2);
+        }
+        mesh.restore(2, space, &backup);
+        mesh.restart_as(2, starling_crdt::feature::VERSION);
+        mesh.connect_all();
+        wait(&mut mesh, 20);
+        mesh.assert_shown(&[0, 1, 2], space, "stock", Some(&format!(r#"{{"n":{{"$counter":{count}}}}}"#)));
+    }
+}
+
+#[test]
 fn a_restored_keeper_adopts_the_fleets_baseline() {
     let (mut mesh, space) = fleet(2, 2, &[0]);
     mesh.put(0, space, "deleted", "{}");
