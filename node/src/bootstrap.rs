@@ -8,7 +8,6 @@
 //! ticket. Its statements may lack revocations, so an older release, which would not withhold documents, must refuse it.
 //! Any other secret that an older release cannot use has version 2 as well, with `-` in place of that invite.
 
-mod issuer;
 mod sources;
 
 use std::{fs::File, io::Read as _, path::Path};
@@ -22,7 +21,7 @@ use starling_crdt::{
 };
 use zeroize::Zeroizing;
 
-pub use issuer::Issuer;
+pub use crate::service::issuer::Issuer;
 pub(crate) use sources::Secrets;
 pub use sources::files_in;
 

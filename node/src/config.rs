@@ -4,13 +4,14 @@
 //! later by the network layer, and tickets by the core.
 
 mod address;
+mod cors;
 mod drain;
 mod error;
 mod extras;
 mod file;
-mod origin;
-mod origins;
+pub(crate) mod memory_budget;
 mod profile;
+mod provenance;
 mod size;
 
 use std::{
@@ -25,22 +26,22 @@ use starling_api::address::{SOCKET_FILE, User, default_data_dir};
 use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
 
 pub use address::{HttpAddress, HttpAddressError};
+pub use cors::Origins;
 pub use drain::DrainTimeout;
 pub use error::ConfigError;
 pub use extras::{ExtraKey, Extras};
 use file::ConfigFile;
-pub use origin::{ConfigFault, Explained, Origin, Setting};
-pub use origins::Origins;
 pub use profile::{LISTEN_DEFAULT, LISTEN_LOCAL, PROFILE_METERED, Profile};
+pub use provenance::{ConfigFault, Explained, Origin, Setting};
 pub use size::{ByteSize, ByteSizeError};
 
-pub use crate::telemetry::LogFormat;
+pub use crate::monitoring::logging::LogFormat;
 
 /// Name of the configuration file in a data directory.
 pub const CONFIG_FILE: &str = "starling.toml";
 
 /// Maximum length of a Unix socket path, in bytes (`sockaddr_un` without the terminating zero).
-pub const SOCKET_PATH_BYTES_MAX: usize = crate::platform::SOCKET_PATH_BYTES_MAX;
+pub const SOCKET_PATH_BYTES_MAX: usize = crate::process::platform::SOCKET_PATH_BYTES_MAX;
 
 /// Maximum length of a node name, in bytes. The name must fit in a heartbeat.
 pub const NAME_BYTES_MAX: usize = starling_crdt::limits::LABEL_BYTES_MAX;

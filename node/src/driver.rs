@@ -8,8 +8,11 @@
 //! `Outlet`. Local requests enter the `Inbox` directly.
 
 mod effects;
+pub(crate) mod entry_cache;
+pub mod handle;
 mod inbox;
 mod lanes;
+pub(crate) mod latest_reports;
 pub(crate) mod notifier;
 mod precedence;
 mod report;
@@ -30,9 +33,9 @@ pub(crate) use inbox::{Caller, Inbox};
 pub(crate) use screening::Screening;
 pub(crate) use timed::TimedStore;
 
-use crate::clock::Clock;
-use crate::metrics::Metrics;
-use crate::runtime::BUILDING_STACK_BYTES;
+use crate::monitoring::metrics::Metrics;
+use crate::process::clock::Clock;
+use crate::process::runtime::BUILDING_STACK_BYTES;
 
 /// Retry delay after the store could not be read.
 const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);
@@ -69,7 +72,7 @@ struct Driver<S: Store> {
 impl<S: Store> Driver<S> {
     fn run(mut self) {
         starling_crdt::internal::report_single_members(&mut self.replica);
-        crate::telemetry::recognise_peer_ids(crate::network::address::author_of_peer_id);
+        crate::monitoring::logging::recognise_peer_ids(crate::network::address::author_of_peer_id);
         self.read_names();
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());
@@ -134,7 +137,7 @@ impl<S: Store> Driver<S> {
     }
 
     fn read_names(&mut self) {
-        crate::telemetry::remember_names(starling_crdt::internal::names(&self.replica));
+        crate::monitoring::logging::remember_names(starling_crdt::internal::names(&self.replica));
         self.names_read_at = Instant::now();
     }
 
@@ -153,7 +156,7 @@ impl<S: Store> Driver<S> {
 fn brings_names(action: &Action) -> bool {
     match action {
         Action::Effect(Effect::MemberChanged { change, .. }) => {
-            !change.is_doubt() && !crate::telemetry::knows_name(change.author)
+            !change.is_doubt() && !crate::monitoring::logging::knows_name(change.author)
         }
         action => matches!(action, Action::Members(_)),
     }
@@ -207,8 +210,8 @@ mod tests {
 
     use super::failing::{Failing, How};
     use super::*;
-    use crate::handle::NodeHandle;
-    use crate::metrics::Registry;
+    use crate::driver::handle::NodeHandle;
+    use crate::monitoring::metrics::Registry;
     use crate::network::{self, NetworkConfig};
 
     #[test]

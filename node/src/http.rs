@@ -37,15 +37,13 @@ use tokio::net::TcpListener;
 pub(crate) use exposure::Exposure;
 pub use listen::ListenError;
 
+use crate::config::{Config, Extras, Origins};
+use crate::driver::handle::NodeHandle;
+use crate::monitoring::metrics::Metrics;
+use crate::process::clock::Clock;
+use crate::process::shutdown::Shutdown;
 pub use crate::service::verified;
-use crate::{
-    clock::Clock,
-    config::{Config, Extras, Origins},
-    handle::NodeHandle,
-    metrics::Metrics,
-    service::{Host, Service, ServiceError, refused},
-    shutdown::Shutdown,
-};
+use crate::service::{Host, Service, ServiceError, refused};
 
 /// The router of each listener.
 struct Routers {
@@ -123,8 +121,8 @@ impl Http {
             handle,
             Host::new(
                 &self.config,
-                crate::memory::MemoryBudget::new(None, self.config.documents_memory),
-                crate::sync_record::SyncRecord::default(),
+                crate::config::memory_budget::MemoryBudget::new(None, self.config.documents_memory),
+                crate::storage::sync_record::SyncRecord::default(),
                 metrics.clone(),
                 clock,
                 shutdown.clone(),

@@ -1,39 +1,24 @@
 //! A Starling node: the asynchronous shell around the core, with libp2p, HTTP, metrics and configuration.
 
-#[doc(alias = "damaged_rows")]
-pub mod aside;
 pub mod bootstrap;
-mod certificate;
-pub mod clock;
 pub mod config;
-mod data_dir;
 mod driver;
-mod entries;
-pub mod erasure;
-mod faults;
-pub mod handle;
 pub mod http;
-pub mod identity;
 pub mod inspect;
-mod memory;
-pub mod metrics;
+mod monitoring;
 pub mod network;
 pub mod node;
-mod platform;
-mod recovery;
-mod runtime;
+mod process;
 pub mod service;
-pub mod shutdown;
-mod store_lock;
-mod store_summary;
-pub mod sync_record;
-mod systemd;
-pub mod telemetry;
-mod warnings;
+mod storage;
 
-pub use runtime::runtime;
+pub use driver::handle;
+pub use monitoring::{logging as telemetry, metrics};
+pub use process::runtime::runtime;
+pub use process::systemd::notify_started;
+pub use process::{clock, shutdown};
 /// The request and response types, for a program that embeds a node.
 pub use starling_api as api;
 /// Edits, values and IDs, for a program that embeds a node.
 pub use starling_crdt as crdt;
-pub use systemd::notify_started;
+pub use storage::{damaged_rows as aside, identity, scrub as erasure, sync_record};

@@ -24,55 +24,24 @@
 
 pub mod address;
 mod behaviour;
-mod bypass;
-mod canary;
 mod command;
-mod counters;
-mod detours;
-mod diagnostics;
-mod dials;
-mod direct;
+mod connections;
 mod directory;
-mod egress;
 mod event;
-mod exchange;
+mod event_backlog;
 mod gossip;
 mod handle;
-mod instances;
-mod interfaces;
-mod introductions;
-mod lasting;
 mod limits;
-mod linger;
-mod listen;
 mod liveness;
 mod members;
-mod multiplexer;
-mod names;
 mod nat;
-mod outbox;
-mod peer;
-mod pending_gossip;
-mod pings;
-mod places;
-mod probes;
-mod proxy;
-mod push;
-mod quic;
-mod relays;
-mod requests;
-mod streams;
-mod sweep;
+mod peer_id;
+mod stats;
+mod sync;
 mod task;
 #[cfg(test)]
 mod tests;
-mod tls;
-mod topics;
-mod traffic;
-mod transfers;
 mod transport;
-mod uploads;
-mod websocket;
 
 use std::time::{Duration, Instant};
 
@@ -81,22 +50,22 @@ use starling_crdt::limits::{CONNECTIONS_INBOUND_MAX, CONNECTIONS_MAX, CONNECTION
 use tokio::runtime::Handle;
 use zeroize::Zeroizing;
 
-pub use bypass::{Bypass, BypassError};
 pub use command::{Command, MessageToken, Verdict};
-pub use counters::NetworkCounts;
-#[cfg(test)]
-pub(crate) use diagnostics::FailingSync;
-pub(crate) use diagnostics::{Diagnostics, FailedDial, Faults};
-pub use egress::{Egress, Transports, TransportsError};
+pub(crate) use connections::listen::probe_listeners;
+pub(crate) use connections::seed_hosts::{direct_seeds, sweep_seeds};
 pub use event::{DialFailure, Discovery, Event, Offence, RequestFailure};
 pub use handle::{NetworkHandle, SendError};
-pub(crate) use listen::probe_listeners;
 pub use liveness::Patience;
-pub use proxy::{Proxy, ProxyError};
-pub(crate) use sweep::{direct_seeds, sweep_seeds};
-pub use traffic::{PeerBytes, TrafficByPeer};
+pub use stats::counters::NetworkCounts;
+#[cfg(test)]
+pub(crate) use stats::diagnostics::FailingSync;
+pub(crate) use stats::diagnostics::{Diagnostics, FailedDial, Faults};
+pub use stats::traffic::{PeerBytes, TrafficByPeer};
+pub use transport::egress::{Egress, Transports, TransportsError};
+pub use transport::no_proxy::{Bypass, BypassError};
+pub use transport::proxy::{Proxy, ProxyError};
 
-use crate::metrics::Registry;
+use crate::monitoring::metrics::Registry;
 
 /// Connection limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +157,7 @@ impl Link {
     /// The addresses for heartbeats and tickets, best first, unless some are advertised. A leaf has none, so
     /// that nobody dials it.
     pub(crate) fn announced(&self, listening: &[String]) -> Vec<String> {
-        if self.is_leaf { Vec::new() } else { interfaces::announced(listening) }
+        if self.is_leaf { Vec::new() } else { connections::interfaces::announced(listening) }
     }
 }
 
@@ -266,6 +235,6 @@ pub(crate) fn start_on(
 /// [`NetworkError::Identity`].
 pub fn author_of_seed(identity_seed: &Zeroizing<[u8; 32]>) -> Result<AuthorKey, NetworkError> {
     let keypair = task::keypair(identity_seed)?;
-    peer::author_key(&keypair.public().to_peer_id())
+    peer_id::author_key(&keypair.public().to_peer_id())
         .ok_or_else(|| NetworkError::Identity("it has no author key".to_owned()))
 }

@@ -1,5 +1,6 @@
 //! Node startup and shutdown: assembles the identity, store, replica, network and HTTP server.
 
+pub(crate) mod config_check;
 mod drain;
 
 use std::io::ErrorKind;
@@ -20,24 +21,24 @@ use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
 use crate::bootstrap::Secrets;
-use crate::clock::Clock;
+use crate::config::memory_budget::MemoryBudget;
 use crate::config::{ByteSize, Config, Extras};
+use crate::driver::handle::{AskError, NodeHandle};
 use crate::driver::{self, Inbox, Intake, Outlet, Screening, Shared, TimedStore};
-use crate::handle::{AskError, NodeHandle};
 use crate::http::{Http, ListenError};
-use crate::identity::{self, IdentityError};
-use crate::memory::MemoryBudget;
-use crate::metrics::Metrics;
+use crate::monitoring::logging::LogLevel;
+use crate::monitoring::metrics::Metrics;
 use crate::network::{self, Link, NetworkConfig, NetworkError, NetworkHandle, Patience};
-use crate::runtime::raise_open_file_limit;
+use crate::process::clock::Clock;
+use crate::process::runtime::raise_open_file_limit;
+use crate::process::shutdown::{self, Shutdown, ShutdownTrigger};
+use crate::process::systemd::Watchdog;
 use crate::service::{Host, Service};
-use crate::shutdown::{self, Shutdown, ShutdownTrigger};
-use crate::store_lock::{self, DirectoryLock};
-use crate::sync_record::SyncRecord;
-use crate::systemd::Watchdog;
-use crate::telemetry::LogLevel;
+use crate::storage::identity::{self, IdentityError};
+use crate::storage::store_lock::{self, DirectoryLock};
+use crate::storage::sync_record::SyncRecord;
 
-pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
+pub use crate::storage::data_dir::{STORE_FILE, bytes_on_disk};
 
 /// Timeout for the replica thread to exit. With one second for the network, shutdown stays within five.
 const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -136,7 +137,8 @@ fn random<const N: usize>() -> Result<[u8; N], StartError> {
 }
 
 fn make_data_dir(path: &Path) -> Result<(), StartError> {
-    crate::data_dir::create(path).map_err(|source| StartError::DataDir { path: path.to_owned(), source })
+    crate::storage::data_dir::create(path)
+        .map_err(|source| StartError::DataDir { path: path.to_owned(), source })
 }
 
 fn open_sync_record(
@@ -249,13 +251,13 @@ impl NodeBuilder {
             network::probe_listeners(&config.listen)?;
         }
         make_data_dir(&config.data_dir)?;
-        crate::data_dir::undo_fs_group(&config.data_dir);
+        crate::storage::data_dir::undo_fs_group(&config.data_dir);
         // A store never exists without a key.
         identity::load_or_make(&config.data_dir)?;
         let memory = MemoryBudget::new(self.extras.memory_limit, config.documents_memory);
         let options = StoreOptions { cache_bytes: memory.pages, ..StoreOptions::create(StoreId(random()?)) };
         let (mut store, directory) = store_lock::open(config, options, self.wait_for_store).await?;
-        crate::erasure::finish_at_start(&mut store, &config.data_dir);
+        crate::storage::scrub::finish_at_start(&mut store, &config.data_dir);
         // The command that had the store open may have rotated the key.
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();

@@ -29,6 +29,7 @@ mod past;
 mod peers;
 mod progress;
 pub mod read;
+pub(crate) mod warnings;
 
 pub(crate) mod report;
 mod roster;
@@ -42,6 +43,7 @@ mod write;
 
 pub use access::{Scope, Service};
 pub use batch::{Batch, BatchItem, BatchOptions};
+pub(crate) use charter::issuer;
 pub use charter::{retention::requested_policy, would_stall};
 pub use confirm::Confirm;
 pub use error::ServiceError;

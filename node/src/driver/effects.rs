@@ -16,10 +16,10 @@ use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Re
 use super::report::report;
 use super::screening::Unvalidated;
 use super::{Inbox, Screening};
-use crate::handle::NodeHandle;
-use crate::metrics::{Metrics, Traffic};
+use crate::driver::handle::NodeHandle;
+use crate::monitoring::metrics::{Metrics, Traffic};
 use crate::network::{self, Command, DialFailure, Discovery, Event, FailedDial, Link, NetworkHandle};
-use crate::runtime::BUILDING_STACK_BYTES;
+use crate::process::runtime::BUILDING_STACK_BYTES;
 
 /// Mappings between the core's and the network's identifiers, and other state used in both directions.
 #[derive(Default)]
@@ -84,7 +84,7 @@ impl Outlet {
                 Action::TopicMembers(members) => self.network.set_topic_members(members),
                 Action::Member { topic, key, name, is_here, is_anywhere } => {
                     if let Some(name) = name {
-                        crate::telemetry::remember_first_name(key, name);
+                        crate::monitoring::logging::remember_first_name(key, name);
                     }
                     if !is_anywhere {
                         self.shared.state().logged_states.remove(&key);

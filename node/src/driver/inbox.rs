@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use super::lanes::{Lanes, weight};
 use super::precedence::{Precedence, Throttle};
-use crate::handle::AskError;
+use crate::driver::handle::AskError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
 

@@ -2,7 +2,7 @@
 
 use starling_crdt::replica::{Counted, Effect, Note};
 
-use crate::metrics::Metrics;
+use crate::monitoring::metrics::Metrics;
 
 /// Log filters refer to this released target, so it does not follow the module's name.
 const TARGET: &str = "starling_node::driver::tell";

@@ -18,7 +18,7 @@ use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{self, Input, MessageToken};
 
 use super::Inbox;
-use crate::metrics::Metrics;
+use crate::monitoring::metrics::Metrics;
 use crate::network::Event;
 
 /// Maximum number of validation threads. There is at most one per core, since more would only compete with the replica.

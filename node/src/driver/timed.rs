@@ -6,7 +6,7 @@ use std::time::Instant;
 use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
-use crate::metrics::Metrics;
+use crate::monitoring::metrics::Metrics;
 
 /// Wraps a store to count and time its successful commits.
 pub(crate) struct TimedStore<S> {

@@ -19,12 +19,10 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::serve::{Handshake, Listener};
-use crate::{
-    certificate::ChainStatus,
-    config::{Config, Extras, HttpAddressError},
-    metrics::Metrics,
-    service::TokenStore,
-};
+use crate::config::{Config, Extras, HttpAddressError};
+use crate::monitoring::certificate_expiry::ChainStatus;
+use crate::monitoring::metrics::Metrics;
+use crate::service::TokenStore;
 
 /// A configuration key, and what is wrong with its value.
 type Fault = (&'static str, String);

@@ -13,10 +13,8 @@ use starling_api::{Code, Problem, route};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::limits::{CONNECTIONS_MAX, REQUESTS_MAX};
-use crate::{
-    metrics::Metrics,
-    service::{ServiceError, refused},
-};
+use crate::monitoring::metrics::Metrics;
+use crate::service::{ServiceError, refused};
 
 /// The request limiter and metrics of one listener.
 #[derive(Clone)]

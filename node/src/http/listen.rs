@@ -192,7 +192,7 @@ pub(super) async fn tcp(address: SocketAddr) -> Result<TcpListener, ListenError>
 
 /// Sets `TCP_USER_TIMEOUT` on the listener. Accepted connections inherit it.
 pub(super) fn close_stalled_connections(listener: &TcpListener) {
-    if let Err(error) = crate::platform::set_stall_timeout(listener, super::limits::STALL_TIME_MAX) {
+    if let Err(error) = crate::process::platform::set_stall_timeout(listener, super::limits::STALL_TIME_MAX) {
         tracing::warn!(event = "api_accept_failed", %error, "cannot set a timeout for stalled API connections");
     }
 }

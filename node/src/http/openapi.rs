@@ -76,7 +76,7 @@ impl Media {
             Self::Json => "application/json",
             Self::Ndjson => starling_api::document::NDJSON_MEDIA_TYPE,
             Self::EventStream => "text/event-stream",
-            Self::Text => crate::metrics::METRICS_MEDIA_TYPE,
+            Self::Text => crate::monitoring::metrics::METRICS_MEDIA_TYPE,
         }
     }
 }

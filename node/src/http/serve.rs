@@ -29,7 +29,7 @@ use super::{
     },
     tokens::LatestCaller,
 };
-use crate::shutdown::Shutdown;
+use crate::process::shutdown::Shutdown;
 
 /// Completes an accepted connection. It runs in the connection's task, so that a slow client does not delay others.
 pub(super) type Handshake<S> = BoxFuture<'static, io::Result<S>>;

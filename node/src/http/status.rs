@@ -11,10 +11,8 @@ use starling_api::{
 };
 
 use super::answer::{JsonResponse, JsonResult, ok};
-use crate::{
-    metrics::METRICS_MEDIA_TYPE,
-    service::{Service, ServiceError},
-};
+use crate::monitoring::metrics::METRICS_MEDIA_TYPE;
+use crate::service::{Service, ServiceError};
 
 pub(super) async fn status(service: Service) -> JsonResult<FullStatus> {
     service.status().await.map(ok)

@@ -14,10 +14,8 @@ use super::{
     answer::{BufferedBody, JsonResponse},
     *,
 };
-use crate::{
-    config::ConfigOverrides,
-    shutdown::{self, ShutdownTrigger},
-};
+use crate::config::ConfigOverrides;
+use crate::process::shutdown::{self, ShutdownTrigger};
 
 /// Far longer than any test needs. Reaching it is a failure.
 const DEADLINE: Duration = Duration::from_secs(20);

@@ -5,7 +5,7 @@
 //!
 //! Every parsed address can be dialled, and its text form parses to the same address. Reachability is not checked.
 
-pub(super) mod host;
+pub(crate) mod host;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use starling_crdt::id::AuthorKey;
 use starling_crdt::internal::SeedHost;
 
 use self::host::{both_transports, split_host_or, websocket_url};
-use super::peer;
+use super::peer_id;
 
 /// The default port for peer connections.
 pub const DEFAULT_PORT: u16 = 4710;
@@ -93,9 +93,9 @@ pub(crate) enum TransportKind {
 }
 
 impl TransportKind {
-    pub(super) const ALL: [Self; 3] = [Self::Tcp, Self::Quic, Self::WebSocket];
+    pub(crate) const ALL: [Self; 3] = [Self::Tcp, Self::Quic, Self::WebSocket];
 
-    pub(super) fn of(address: &Multiaddr) -> Self {
+    pub(crate) fn of(address: &Multiaddr) -> Self {
         let kind = |part| match part {
             Protocol::QuicV1 => Some(Self::Quic),
             Protocol::Ws(_) | Protocol::Wss(_) => Some(Self::WebSocket),
@@ -138,12 +138,12 @@ impl fmt::Display for PeerAddress {
 
 /// The libp2p PeerId of `author`, in the usual base58 form.
 pub fn peer_id_text(author: &AuthorKey) -> String {
-    peer::peer_id(author).to_base58()
+    peer_id::peer_id(author).to_base58()
 }
 
 /// Extracts the author key from a textual PeerId. Returns `None` unless it holds an ed25519 key.
 pub fn author_of_peer_id(text: &str) -> Option<AuthorKey> {
-    text.parse().ok().as_ref().and_then(peer::author_key)
+    text.parse().ok().as_ref().and_then(peer_id::author_key)
 }
 
 /// Parses `text` into addresses, in the order in which to dial them.
@@ -167,13 +167,13 @@ pub fn normalise(text: &str) -> Result<Vec<String>, AddressError> {
 
 /// A parsed [`PeerAddress`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Target {
-    pub(super) peer: Option<AuthorKey>,
-    pub(super) address: Multiaddr,
+pub(crate) struct Target {
+    pub(crate) peer: Option<AuthorKey>,
+    pub(crate) address: Multiaddr,
 }
 
 /// Like [`parse`], but returns libp2p types.
-pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
+pub(crate) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
     let text = trim_and_check_length(text)?;
     if text.starts_with('/') {
         return dialable_multiaddr(text).map(|target| vec![target]);
@@ -199,7 +199,7 @@ pub(crate) fn has_credentials(text: &str) -> bool {
 }
 
 /// Parses a listen address. Port 0 picks a free port.
-pub(super) fn listenable(text: &str) -> Result<Multiaddr, AddressError> {
+pub(crate) fn listenable(text: &str) -> Result<Multiaddr, AddressError> {
     let address = read_multiaddr(trim_and_check_length(text)?)?;
     match shape(&address) {
         Some(Shape { host: Protocol::Ip4(_) | Protocol::Ip6(_), peer: None, has_tls: false, .. }) => {
@@ -216,14 +216,14 @@ pub(crate) fn listen_fault(text: &str) -> Option<String> {
 
 /// Converts a multiaddr that a peer announced. Returns `None` if another host cannot dial it, as with a link-local
 /// address that has no zone.
-pub(super) fn usable(address: &Multiaddr) -> Option<PeerAddress> {
+pub(crate) fn usable(address: &Multiaddr) -> Option<PeerAddress> {
     let shape = shape(address)?;
     named(address).ok()?;
     if matches!(shape.host, Protocol::Ip6(ip) if ip.is_unicast_link_local()) || shape.port == 0 {
         return None;
     }
     let peer = match shape.peer {
-        Some(peer) => Some(peer::author_key(&peer)?),
+        Some(peer) => Some(peer_id::author_key(&peer)?),
         None => None,
     };
     Some(PeerAddress { peer, address: without_peer(address).to_string() })
@@ -231,13 +231,13 @@ pub(super) fn usable(address: &Multiaddr) -> Option<PeerAddress> {
 
 /// The likely reach of an address, widest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     Public,
     Private,
     Host,
 }
 
-pub(super) fn scope(address: &Multiaddr) -> Scope {
+pub(crate) fn scope(address: &Multiaddr) -> Scope {
     match address.iter().next() {
         _ if is_loopback(address) => Scope::Host,
         Some(Protocol::Ip4(ip)) if ip.is_private() || ip.is_link_local() => Scope::Private,
@@ -247,7 +247,7 @@ pub(super) fn scope(address: &Multiaddr) -> Scope {
 }
 
 /// The usable addresses, widest scope first, so that the list can be cut at any length.
-pub(super) fn usable_by_scope<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Vec<Multiaddr> {
+pub(crate) fn usable_by_scope<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Vec<Multiaddr> {
     let mut usable_by_scope: Vec<Multiaddr> =
         addresses.into_iter().filter(|address| usable(address).is_some()).cloned().collect();
     usable_by_scope.sort_by(|a, b| (scope(a), a).cmp(&(scope(b), b)));
@@ -255,22 +255,22 @@ pub(super) fn usable_by_scope<'a>(addresses: impl IntoIterator<Item = &'a Multia
 }
 
 /// Returns true if the address goes through a relay.
-pub(super) fn is_relayed(address: &Multiaddr) -> bool {
+pub(crate) fn is_relayed(address: &Multiaddr) -> bool {
     address.iter().any(|part| part == Protocol::P2pCircuit)
 }
 
 /// Parses `ADDRESS/p2p/RELAY/p2p-circuit`.
-pub(super) fn parse_relayed(text: &str) -> Option<Multiaddr> {
+pub(crate) fn parse_relayed(text: &str) -> Option<Multiaddr> {
     dialable_multiaddr(text.strip_suffix("/p2p-circuit")?).ok()?.peer?;
     text.parse().ok()
 }
 
 /// `address` without its `/p2p` part.
-pub(super) fn without_peer(address: &Multiaddr) -> Multiaddr {
+pub(crate) fn without_peer(address: &Multiaddr) -> Multiaddr {
     address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
 }
 
-pub(super) fn is_loopback(address: &Multiaddr) -> bool {
+pub(crate) fn is_loopback(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_loopback(),
         Some(Protocol::Ip6(ip)) => ip.is_loopback(),
@@ -279,7 +279,7 @@ pub(super) fn is_loopback(address: &Multiaddr) -> bool {
 }
 
 /// The socket address of a TCP listen address. Returns `None` for other transports.
-pub(super) fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
+pub(crate) fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
     match shape(address).filter(|_| TransportKind::of(address) == TransportKind::Tcp)? {
         Shape { host: Protocol::Ip4(ip), port, .. } => Some((ip, port).into()),
         Shape { host: Protocol::Ip6(ip), port, .. } => Some((ip, port).into()),
@@ -311,7 +311,7 @@ fn dialable_multiaddr(text: &str) -> Result<Target, AddressError> {
     named(&address)?;
     let foreign = || AddressError::ForeignPeer { address: address.to_string() };
     let peer = match shape.peer {
-        Some(peer) => Some(peer::author_key(&peer).ok_or_else(foreign)?),
+        Some(peer) => Some(peer_id::author_key(&peer).ok_or_else(foreign)?),
         None => None,
     };
     Ok(Target { peer, address: without_peer(&address) })

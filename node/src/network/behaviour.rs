@@ -7,43 +7,43 @@ use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{PeerId, identify, mdns};
 
-use super::direct::DirectOnly;
+use super::connections::limiter::ConnectionLimiter;
 use super::directory::{NonDiallingKademlia, directory};
-use super::exchange::{DEFLATE_PROTOCOL, EXCHANGE_PROTOCOL, FrameCodec};
+use super::gossip::direct_only::DirectOnly;
+use super::gossip::push::{PUSH_PROTOCOL, PushStreams};
 use super::gossip::{Gossip, SubscribedTopics, gossip};
 use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIME_MAX, REQUEST_TIMEOUT};
+use super::liveness::pings::{METERED_PROTOCOL, Pings};
 use super::members::Members;
 use super::nat::Nat;
-use super::pings::{METERED_PROTOCOL, Pings};
-use super::places::ConnectionLimiter;
-use super::push::{PUSH_PROTOCOL, PushStreams};
+use super::sync::framing::{DEFLATE_PROTOCOL, EXCHANGE_PROTOCOL, FrameCodec};
 use super::{Link, NetworkConfig, NetworkError};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
-pub(super) const PROTOCOL: &str = "/starling/0";
+pub(crate) const PROTOCOL: &str = "/starling/0";
 /// Interval at which a metered node asks a peer to identify again, which costs 2 kB. Peers push new addresses anyway.
 const METERED_IDENTIFY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(6 * 60 * 60);
 
 /// The swarm's behaviours. The two gates come first, so that no other behaviour sees a denied connection.
 #[derive(NetworkBehaviour)]
-pub(super) struct Protocols {
-    pub(super) blocked: allow_block_list::Behaviour<BlockedPeers>,
-    pub(super) places: ConnectionLimiter,
-    pub(super) gossip: DirectOnly<Gossip>,
-    pub(super) push: DirectOnly<request_response::Behaviour<FrameCodec>>,
-    pub(super) push_streams: DirectOnly<Toggle<PushStreams>>,
-    pub(super) exchange: request_response::Behaviour<FrameCodec>,
-    pub(super) identify: identify::Behaviour,
-    pub(super) ping: Pings,
-    pub(super) mdns: Toggle<mdns::tokio::Behaviour>,
+pub(crate) struct Protocols {
+    pub(crate) blocked: allow_block_list::Behaviour<BlockedPeers>,
+    pub(crate) places: ConnectionLimiter,
+    pub(crate) gossip: DirectOnly<Gossip>,
+    pub(crate) push: DirectOnly<request_response::Behaviour<FrameCodec>>,
+    pub(crate) push_streams: DirectOnly<Toggle<PushStreams>>,
+    pub(crate) exchange: request_response::Behaviour<FrameCodec>,
+    pub(crate) identify: identify::Behaviour,
+    pub(crate) ping: Pings,
+    pub(crate) mdns: Toggle<mdns::tokio::Behaviour>,
     /// One instance serves only one address family.
-    pub(super) mdns_v6: Toggle<mdns::tokio::Behaviour>,
-    pub(super) directory: NonDiallingKademlia,
-    pub(super) nat: Nat,
+    pub(crate) mdns_v6: Toggle<mdns::tokio::Behaviour>,
+    pub(crate) directory: NonDiallingKademlia,
+    pub(crate) nat: Nat,
 }
 
 impl Protocols {
-    pub(super) fn new(
+    pub(crate) fn new(
         keypair: &Keypair,
         config: &NetworkConfig,
         link: &Link,
@@ -52,7 +52,7 @@ impl Protocols {
         nat: Nat,
     ) -> Result<Self, NetworkError> {
         let mut identify = identify::Config::new(PROTOCOL.to_owned(), keypair.public())
-            .with_agent_version(super::instances::with_instance(&config.agent))
+            .with_agent_version(super::connections::duplicate_keys::with_instance(&config.agent))
             .with_hide_listen_addrs(true)
             .with_cache_size(0);
         if link.is_metered {

@@ -17,10 +17,10 @@ pub enum Verdict {
 /// Identifies a gossip message in a [`Command::Verdict`]. Every delivered message needs exactly one verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageToken {
-    pub(super) from: AuthorKey,
+    pub(crate) from: AuthorKey,
     /// Kept for forwarding.
-    pub(super) message: Message,
-    pub(super) is_pushed: bool,
+    pub(crate) message: Message,
+    pub(crate) is_pushed: bool,
     /// The neighbours to which it is not pushed on.
     pub(crate) withheld_from: Vec<AuthorKey>,
 }

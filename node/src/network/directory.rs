@@ -22,15 +22,15 @@ use super::limits::{
     REGISTRATION_LIFETIME,
 };
 
-pub(super) use agenda::{Agenda, DirectoryTask};
-pub(super) use asking::{FoundPeers, NonDiallingKademlia};
+pub(crate) use agenda::{Agenda, DirectoryTask};
+pub(crate) use asking::{FoundPeers, NonDiallingKademlia};
 use registrations::Registrations;
 
 /// The protocol name, which keeps this DHT separate from other Kademlia networks.
-pub(super) const DIRECTORY_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/directory/0");
+pub(crate) const DIRECTORY_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/directory/0");
 
 /// Creates the directory for the node `local`. A node without listen addresses runs in client mode.
-pub(super) fn directory(local: PeerId, listens: bool) -> NonDiallingKademlia {
+pub(crate) fn directory(local: PeerId, listens: bool) -> NonDiallingKademlia {
     let mut config = Config::new(DIRECTORY_PROTOCOL);
     config
         // Enough to cover a node's neighbours, so that a neighbour shared by two members knows both.
@@ -53,7 +53,7 @@ pub(super) fn directory(local: PeerId, listens: bool) -> NonDiallingKademlia {
 
 /// The record key under which subscribers of `topic` register. It is a hash of the topic, although gossip reveals the
 /// topic anyway.
-pub(super) fn record_key(topic: &Topic) -> RecordKey {
+pub(crate) fn record_key(topic: &Topic) -> RecordKey {
     let mut hash = Sha256::new();
     hash.update(b"starling/directory");
     hash.update(topic.0);

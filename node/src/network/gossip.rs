@@ -4,6 +4,11 @@
 //! A message's ID is the hash of its topic and payload. Oversized messages and messages on unsubscribed topics are
 //! dropped before they are stored. Delivery is best effort; anti-entropy recovers losses.
 
+pub(super) mod direct_only;
+pub(super) mod push;
+pub(super) mod routing;
+pub(super) mod validation_quota;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -37,16 +42,16 @@ const IDONTWANT_BYTES_MIN: usize = 128;
 const BYPASSED_SCORE: f64 = -1.0;
 
 /// gossipsub with the filters below.
-pub(super) type Gossip = Behaviour<SubscribedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
+pub(crate) type Gossip = Behaviour<SubscribedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
 
 /// Converts `topic` to gossipsub's topic hash.
-pub(super) fn topic_hash(topic: &Topic) -> TopicHash {
+pub(crate) fn topic_hash(topic: &Topic) -> TopicHash {
     TopicHash::from_raw(topic.to_string())
 }
 
 /// SHA-256 of the topic and payload. The ID must not come from a field that the sender chooses, or one message could
 /// displace another in every cache.
-pub(super) fn id_of(topic: &TopicHash, payload: &[u8]) -> MessageId {
+pub(crate) fn id_of(topic: &TopicHash, payload: &[u8]) -> MessageId {
     let mut hash = Sha256::new();
     hash.update(topic.as_str());
     hash.update(payload);
@@ -54,7 +59,7 @@ pub(super) fn id_of(topic: &TopicHash, payload: &[u8]) -> MessageId {
 }
 
 /// A message for the router that follows no tree, as one from an older neighbour.
-pub(super) fn flooded(topic: Topic, payload: &[u8]) -> router::Message {
+pub(crate) fn flooded(topic: Topic, payload: &[u8]) -> router::Message {
     let hash = id_of(&topic_hash(&topic), payload).0;
     let id = router::MessageId(u64::from_be_bytes(std::array::from_fn(|at| hash[at])));
     router::Message { id, topic, tree: TreeId::default(), mode: Mode::Flood, payload: payload.into() }
@@ -66,14 +71,14 @@ fn message_id(message: &Message) -> MessageId {
 
 /// The subscribed topics, shared with the inbound filter.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SubscribedTopics(Arc<RwLock<BTreeSet<TopicHash>>>);
+pub(crate) struct SubscribedTopics(Arc<RwLock<BTreeSet<TopicHash>>>);
 
 impl SubscribedTopics {
-    pub(super) fn insert(&self, topic: TopicHash) {
+    pub(crate) fn insert(&self, topic: TopicHash) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).insert(topic);
     }
 
-    pub(super) fn remove(&self, topic: &TopicHash) {
+    pub(crate) fn remove(&self, topic: &TopicHash) {
         let mut topics = self.0.write().unwrap_or_else(PoisonError::into_inner);
         topics.remove(topic);
     }
@@ -87,7 +92,7 @@ impl SubscribedTopics {
 /// The first filter for inbound messages. Without it, gossipsub would cache any peer's messages on unsubscribed topics
 /// for several heartbeats, without validation.
 #[derive(Debug)]
-pub(super) struct SubscribedOnly(SubscribedTopics);
+pub(crate) struct SubscribedOnly(SubscribedTopics);
 
 impl DataTransform for SubscribedOnly {
     fn inbound_transform(&self, message: RawMessage) -> Result<Message, io::Error> {
@@ -115,7 +120,7 @@ impl DataTransform for SubscribedOnly {
 /// The mesh size is 6 (5 to 12), so two to seven nodes form a full mesh and 500 nodes are four hops apart. A mesh below
 /// its lower bound grafts a new subscriber immediately, so two new nodes need not wait for a gossipsub heartbeat. A
 /// publisher sends to every subscribed neighbour, in the mesh or not. No timer delays a publish or a forward.
-pub(super) fn gossip(subscribed: SubscribedTopics, timeouts: Patience) -> Result<Gossip, NetworkError> {
+pub(crate) fn gossip(subscribed: SubscribedTopics, timeouts: Patience) -> Result<Gossip, NetworkError> {
     let fail = |reason: String| NetworkError::Build { part: "gossipsub", reason };
     let config = ConfigBuilder::default()
         .validation_mode(ValidationMode::Anonymous)
@@ -171,7 +176,7 @@ pub(super) fn gossip(subscribed: SubscribedTopics, timeouts: Patience) -> Result
 }
 
 /// Sets whether gossipsub sends a neighbour no messages. A score is its only way to leave out a subscriber.
-pub(super) fn set_bypassed(gossip: &mut Gossip, peer: &PeerId, is_bypassed: bool) {
+pub(crate) fn set_bypassed(gossip: &mut Gossip, peer: &PeerId, is_bypassed: bool) {
     gossip.set_application_score(peer, if is_bypassed { BYPASSED_SCORE } else { 0.0 });
 }
 
@@ -181,7 +186,7 @@ pub(super) fn set_bypassed(gossip: &mut Gossip, peer: &PeerId, is_bypassed: bool
 /// The mesh alone would leave out most of a hub's leaves. Members are explicit peers only during this call, because
 /// gossipsub redials permanent explicit peers, never offers them missed messages, and logs a warning for each of their
 /// grafts.
-pub(super) fn accept(gossip: &mut Gossip, members: &Members, id: &MessageId, from: &PeerId) -> bool {
+pub(crate) fn accept(gossip: &mut Gossip, members: &Members, id: &MessageId, from: &PeerId) -> bool {
     let connected = gossip
         .peer_protocol()
         .map(|(peer, _)| *peer)

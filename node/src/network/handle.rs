@@ -11,10 +11,10 @@ use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, GOSSIP_BYTES_MAX};
 use tokio::sync::{mpsc, watch};
 
 use super::command::Command;
-use super::counters::{NetworkCounts, SharedCounters};
+use super::gossip::routing::TopicMembers;
 use super::limits::{CONTROL_COMMANDS_MAX, DATA_COMMANDS_BYTES_MAX, DATA_COMMANDS_MAX, STOP_TIMEOUT};
 use super::members::Members;
-use super::topics::TopicMembers;
+use super::stats::counters::{NetworkCounts, SharedCounters};
 
 /// Error from queueing a command. The command had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -49,17 +49,17 @@ pub struct NetworkHandle {
 }
 
 /// The network task's end of the queue.
-pub(super) struct CommandQueue {
-    pub(super) commands: mpsc::UnboundedReceiver<Queued>,
-    pub(super) stop: watch::Receiver<bool>,
-    pub(super) members: Members,
+pub(crate) struct CommandQueue {
+    pub(crate) commands: mpsc::UnboundedReceiver<Queued>,
+    pub(crate) stop: watch::Receiver<bool>,
+    pub(crate) members: Members,
     /// Dropped when the task ends for any reason.
-    pub(super) stopped: watch::Sender<bool>,
+    pub(crate) stopped: watch::Sender<bool>,
 }
 
 /// A queued instruction for the task.
 #[derive(Debug)]
-pub(super) enum Instruction {
+pub(crate) enum Instruction {
     Command(Command),
     Reach { peer: AuthorKey, addresses: Vec<String> },
     Publish { topic: Topic, payload: Vec<u8>, except: Vec<AuthorKey> },
@@ -68,13 +68,13 @@ pub(super) enum Instruction {
 
 /// A queued command, which holds its share of the quota until it is dequeued.
 #[derive(Debug)]
-pub(super) struct Queued {
-    pub(super) instruction: Instruction,
+pub(crate) struct Queued {
+    pub(crate) instruction: Instruction,
     _reservation: Option<Reservation>,
 }
 
 impl NetworkHandle {
-    pub(super) fn new(local: AuthorKey, counters: SharedCounters) -> (Self, CommandQueue) {
+    pub(crate) fn new(local: AuthorKey, counters: SharedCounters) -> (Self, CommandQueue) {
         let (commands, commands_out) = mpsc::unbounded_channel();
         let (stop, stop_out) = watch::channel(false);
         let (stopped_in, stopped) = watch::channel(false);

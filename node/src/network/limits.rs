@@ -7,40 +7,40 @@ use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, INBOX_INPUTS_MAX};
 
 /// Maximum queued data commands (publish, request). Beyond it `send` fails as full. The swarm handles a command in
 /// microseconds, so a full queue means that the machine is overloaded.
-pub(super) const DATA_COMMANDS_MAX: usize = 4_096;
+pub(crate) const DATA_COMMANDS_MAX: usize = 4_096;
 /// Maximum bytes in queued data commands.
-pub(super) const DATA_COMMANDS_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const DATA_COMMANDS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum queued control commands (subscribe, dial, block and so on). They have a separate quota, so that a flood of
 /// data cannot stop an operator from blocking a peer.
-pub(super) const CONTROL_COMMANDS_MAX: usize = 4_096;
+pub(crate) const CONTROL_COMMANDS_MAX: usize = 4_096;
 /// Maximum essential events buffered while the driver's inbox is full. Beyond it the swarm pauses, and flow control
 /// slows the peers.
-pub(super) const BACKLOG_EVENTS_MAX: usize = 1_024;
+pub(crate) const BACKLOG_EVENTS_MAX: usize = 1_024;
 /// Retry interval for delivering events to a full driver.
-pub(super) const BACKLOG_RETRY: Duration = Duration::from_millis(5);
+pub(crate) const BACKLOG_RETRY: Duration = Duration::from_millis(5);
 
 /// Maximum gossip messages per peer awaiting a verdict. Further ones are ignored, and anti-entropy recovers them. This
 /// is half of the driver's inbox. With `GOSSIP_PENDING_RESERVED` a peer's gossip takes at most 9/16, which leaves 7/16
 /// for other peers.
-pub(super) const GOSSIP_PENDING_PER_PEER_MAX: usize = INBOX_INPUTS_MAX / 2;
+pub(crate) const GOSSIP_PENDING_PER_PEER_MAX: usize = INBOX_INPUTS_MAX / 2;
 /// Additional per-peer quota, reserved for topics on which the peer has few pending messages.
-pub(super) const GOSSIP_PENDING_RESERVED: usize = INBOX_INPUTS_MAX / 16;
+pub(crate) const GOSSIP_PENDING_RESERVED: usize = INBOX_INPUTS_MAX / 16;
 /// A topic may use the reserved quota while the peer has fewer pending messages on it than this. The value exceeds what
 /// a person writes by hand while a flood drains.
-pub(super) const GOSSIP_PENDING_QUIET_TOPIC_MAX: usize = 64;
+pub(crate) const GOSSIP_PENDING_QUIET_TOPIC_MAX: usize = 64;
 /// Maximum subscribed topics. gossipsub's default filter makes peers reject a longer list.
-pub(super) const TOPICS_MAX: usize = 100;
+pub(crate) const TOPICS_MAX: usize = 100;
 /// Maximum messages in gossipsub's send queue for one peer: the burst of two full steps. Beyond it messages are dropped
 /// and the peer is reported as slow.
 ///
 /// gossipsub does not bound the queue's bytes. A full queue holds about 1 MB of typical writes, or 96 MiB of
 /// maximum-size messages. A shorter queue would also lose more of each burst to fast peers, and anti-entropy may take
 /// half a minute to notice.
-pub(super) const GOSSIP_QUEUE_MESSAGES_MAX: usize = 2_048;
+pub(crate) const GOSSIP_QUEUE_MESSAGES_MAX: usize = 2_048;
 /// Maximum message IDs in one IHAVE or IWANT. gossipsub's default of 5,000 makes a frame that the receiver rejects.
-pub(super) const GOSSIP_CONTROL_IDS_MAX: usize = 400;
+pub(crate) const GOSSIP_CONTROL_IDS_MAX: usize = 400;
 /// Maximum bytes of control data in one received frame. A larger frame breaks the stream.
-pub(super) const GOSSIP_CONTROL_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const GOSSIP_CONTROL_BYTES_MAX: usize = 16 * 1024;
 // An ID takes 32 bytes plus 2 of framing. The topic and frame take less than 256.
 const _: () = assert!(GOSSIP_CONTROL_IDS_MAX * 34 + 256 <= GOSSIP_CONTROL_BYTES_MAX);
 // The initial subscription list must fit too, at 64 hex digits plus framing per topic.
@@ -49,85 +49,85 @@ const _: () = assert!(TOPICS_MAX * 80 <= GOSSIP_CONTROL_BYTES_MAX);
 
 /// Maximum bytes of pushed gossip queued for one peer: the heartbeats of all spaces, twice. Beyond it messages are
 /// dropped and the peer is reported as slow.
-pub(super) const PUSH_QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const PUSH_QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Size at which a push takes no further message. A link of 50 kbit/s sends it within [`REQUEST_TIMEOUT`].
-pub(super) const PUSH_BATCH_BYTES: usize = 64 * 1024;
+pub(crate) const PUSH_BATCH_BYTES: usize = 64 * 1024;
 /// A push that takes longer shows a slow link.
-pub(super) const PUSH_SLOW: Duration = Duration::from_secs(2);
+pub(crate) const PUSH_SLOW: Duration = Duration::from_secs(2);
 /// Maximum bytes of one topic that stay queued for a slow link. A longer backlog is dropped, because a sync sends it
 /// compressed and does not delay confirmations.
-pub(super) const PUSH_SLOW_BACKLOG_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const PUSH_SLOW_BACKLOG_BYTES_MAX: usize = 16 * 1024;
 /// Maximum size of a batch on a stream, which allows for the largest last message. A larger one closes the stream.
-pub(super) const PUSH_BATCH_BYTES_MAX: usize = 2 * PUSH_BATCH_BYTES;
+pub(crate) const PUSH_BATCH_BYTES_MAX: usize = 2 * PUSH_BATCH_BYTES;
 
 /// Maximum outbound requests in flight to one peer. Further requests fail as busy.
-pub(super) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize = 16;
+pub(crate) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize = 16;
 /// Maximum outbound requests in flight to all peers.
-pub(super) const OUTBOUND_REQUESTS_MAX: usize = 1_024;
+pub(crate) const OUTBOUND_REQUESTS_MAX: usize = 1_024;
 /// Maximum inbound requests in progress from one peer. Further requests are dropped. It exceeds the outbound limit,
 /// because the requester can see a response before the responder has released its slot.
-pub(super) const INBOUND_REQUESTS_PER_PEER_MAX: usize = 24;
+pub(crate) const INBOUND_REQUESTS_PER_PEER_MAX: usize = 24;
 /// Maximum inbound requests in progress from all peers.
-pub(super) const INBOUND_REQUESTS_MAX: usize = 256;
+pub(crate) const INBOUND_REQUESTS_MAX: usize = 256;
 /// Maximum sync streams on one connection, in both directions.
-pub(super) const EXCHANGE_STREAMS_MAX: usize =
+pub(crate) const EXCHANGE_STREAMS_MAX: usize =
     OUTBOUND_REQUESTS_PER_PEER_MAX + INBOUND_REQUESTS_PER_PEER_MAX + 8;
 /// Receive budget for requests, in bytes. A request that would exceed it is dropped.
-pub(super) const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// One connection's share of that budget: two maximum-size frames. A peer sends its requests in sequence.
-pub(super) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * EXCHANGE_FRAME_BYTES_MAX;
+pub(crate) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * EXCHANGE_FRAME_BYTES_MAX;
 /// Receive budget for responses, in bytes. A response that would exceed it is dropped. It is separate so that peers'
 /// requests cannot starve this node's anti-entropy.
-pub(super) const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 const _: () = assert!(REQUEST_BYTES_MAX > 16 * EXCHANGE_FRAME_BYTES_MAX);
 /// Timeout of a request during which no transfer with its peer makes progress. Also the timeout of a push, and the time
 /// in which this node must begin a response.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout from the last progress. An older peer sends up to 64 KiB at once, which takes 20 s on a shared link of 64 kbit/s.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a request whatever the progress. A link of 16 kbit/s carries the largest change within it.
-pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
+pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Maximum unsent bytes in a TCP socket. Pings and confirmations wait behind them, for 2 s at 64 kbit/s. Data that is
 /// sent and not yet acknowledged does not count.
-pub(super) const UNSENT_BYTES_MAX: u32 = 16 * 1024;
+pub(crate) const UNSENT_BYTES_MAX: u32 = 16 * 1024;
 /// Maximum bytes buffered in Noise above that socket, and in one Yamux frame. A response takes several frames, and each
 /// waits behind one frame of every busy stream.
-pub(super) const UNFLUSHED_BYTES_MAX: usize = 4 * 1024;
+pub(crate) const UNFLUSHED_BYTES_MAX: usize = 4 * 1024;
 
 /// Maximum dials in progress. Further dials fail with "too many".
-pub(super) const DIALS_MAX: usize = 64;
+pub(crate) const DIALS_MAX: usize = 64;
 /// Maximum addresses per dial. The rest are ignored.
-pub(super) const DIAL_ADDRESSES_MAX: usize = 32;
+pub(crate) const DIAL_ADDRESSES_MAX: usize = 32;
 /// Addresses tried concurrently in one dial: all of them, so that unresponsive ones do not delay a working one.
-pub(super) const DIAL_CONCURRENCY: NonZeroU8 = NonZeroU8::MAX;
+pub(crate) const DIAL_CONCURRENCY: NonZeroU8 = NonZeroU8::MAX;
 /// Timeout for connecting and authenticating at one address.
-pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of that for opening a stream. It ends first, so that the error names the hop that was silent.
-pub(super) const OPEN_TIMEOUT: Duration = Duration::from_millis(9_500);
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_millis(9_500);
 /// Maximum pending connections in each direction.
-pub(super) const CONNECTIONS_PENDING_MAX: u32 = 64;
+pub(crate) const CONNECTIONS_PENDING_MAX: u32 = 64;
 /// Maximum directory registrations stored for peers, about 300 bytes each. Beyond it, the oldest registration of the
 /// peer with the most is evicted.
-pub(super) const REGISTRATIONS_MAX: usize = 4_096;
+pub(crate) const REGISTRATIONS_MAX: usize = 4_096;
 /// Lifetime of a registration unless it is renewed.
-pub(super) const REGISTRATION_LIFETIME: Duration = Duration::from_secs(3_600);
+pub(crate) const REGISTRATION_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Size of a registration's key, which is a SHA-256 hash.
-pub(super) const REGISTRATION_KEY_BYTES: usize = 32;
+pub(crate) const REGISTRATION_KEY_BYTES: usize = 32;
 /// Maximum peers taken from one directory response. An honest node returns at most 20.
-pub(super) const DIRECTORY_RESPONSE_PEERS_MAX: usize = 32;
+pub(crate) const DIRECTORY_RESPONSE_PEERS_MAX: usize = 32;
 /// Timeout for one directory request to a neighbour.
-pub(super) const DIRECTORY_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const DIRECTORY_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a directory response. Only the receiver enforces it: a larger response is sent and then discarded,
 /// and the lookup finds nothing.
-pub(super) const DIRECTORY_ANSWER_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const DIRECTORY_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Maximum bytes of one peer's addresses in the directory: sixteen IPv6 QUIC addresses with their `/p2p` parts. The
 /// rest are omitted, or one peer with long addresses would make every response that includes it oversized.
-pub(super) const DIRECTORY_ADDRESSES_BYTES_MAX: usize = 1_200;
+pub(crate) const DIRECTORY_ADDRESSES_BYTES_MAX: usize = 1_200;
 // A response lists twenty subscribers and twenty neighbours. Each needs less than 128 bytes for its key and framing.
 const _: () = assert!(2 * 20 * (DIRECTORY_ADDRESSES_BYTES_MAX + 128) <= DIRECTORY_ANSWER_BYTES_MAX);
 /// Maximum peers on the block list. Further blocks are refused and logged.
-pub(super) const BLOCKED_PEERS_MAX: usize = 10_000;
+pub(crate) const BLOCKED_PEERS_MAX: usize = 10_000;
 /// Maximum streams on one connection: gossip, identify, ping, directory and sync, plus headroom.
 ///
 /// On TCP this also bounds the connection's memory, because yamux buffers 256 KiB of unread data per stream, or 32 MiB
@@ -135,24 +135,24 @@ pub(super) const BLOCKED_PEERS_MAX: usize = 10_000;
 /// most 4 MiB, which a 100 ms link needs. The gossip stream's window may grow larger, but that stream is drained before
 /// the socket is read again, and the socket is not read while the swarm is paused. yamux limits the sum of a
 /// connection's windows to 1 GiB, and libp2p 0.57 has no option to lower that.
-pub(super) const STREAMS_MAX: usize = 128;
+pub(crate) const STREAMS_MAX: usize = 128;
 /// Maximum streams in protocol negotiation on one connection.
-pub(super) const STREAMS_NEGOTIATING_MAX: usize = 64;
+pub(crate) const STREAMS_NEGOTIATING_MAX: usize = 64;
 /// QUIC receive window for one stream, in bytes.
-pub(super) const QUIC_STREAM_BYTES_MAX: u32 = 4 * 1024 * 1024;
+pub(crate) const QUIC_STREAM_BYTES_MAX: u32 = 4 * 1024 * 1024;
 /// QUIC receive window for one connection. See also [`QUIC_STREAM_BYTES_MAX`].
-pub(super) const QUIC_CONNECTION_BYTES_MAX: u32 = 8 * 1024 * 1024;
+pub(crate) const QUIC_CONNECTION_BYTES_MAX: u32 = 8 * 1024 * 1024;
 /// Maximum addresses of one peer taken from one identify or mDNS event.
-pub(super) const DISCOVERED_ADDRESSES_MAX: usize = 32;
+pub(crate) const DISCOVERED_ADDRESSES_MAX: usize = 32;
 /// Maximum characters displayed of a peer-supplied string.
-pub(super) const FOREIGN_TEXT_MAX: usize = 64;
+pub(crate) const FOREIGN_TEXT_MAX: usize = 64;
 /// Timeout for a connection without streams. Gossip keeps a stream open on every connection, so this closes only broken
 /// ones. The core decides on pruning.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Timeout for closing a connection gracefully, which never completes on a full socket. The connection is then dropped
 /// and counts as closed.
-pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for the last heartbeat to be sent before the connections close. Gossipsub does not report when it has been.
-pub(super) const GOSSIP_FLUSH_TIME: Duration = Duration::from_millis(50);
+pub(crate) const GOSSIP_FLUSH_TIME: Duration = Duration::from_millis(50);
 /// Timeout for a graceful shutdown, after which remaining connections are dropped.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_millis(900);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_millis(900);

@@ -6,6 +6,10 @@
 //! libp2p's ping protocol sends the pings but cannot detect this itself: it does not report the first failure, and the
 //! second attempt waits for a stream that a dead host never accepts.
 
+pub(super) mod pings;
+pub(super) mod restart_detection;
+pub(super) mod transfer_progress;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,7 +17,7 @@ use libp2p::swarm::ConnectionId;
 use tokio::time::Instant;
 
 /// Interval between liveness checks.
-pub(super) const CHECK_PERIOD: Duration = Duration::from_millis(500);
+pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Time that a suspect connection gets to answer, beyond the ping period.
 const SUSPECT_GRACE: Duration = Duration::from_secs(3);
@@ -57,19 +61,19 @@ struct LastResponse {
 
 /// The last ping response on each connection.
 #[derive(Debug)]
-pub(super) struct Liveness {
+pub(crate) struct Liveness {
     timeouts: Patience,
     answered: BTreeMap<ConnectionId, LastResponse>,
     last_check: Instant,
 }
 
 impl Liveness {
-    pub(super) fn new(timeouts: Patience, now: Instant) -> Self {
+    pub(crate) fn new(timeouts: Patience, now: Instant) -> Self {
         Self { timeouts, answered: BTreeMap::new(), last_check: now }
     }
 
     /// Starts tracking a connection.
-    pub(super) fn connected(&mut self, connection: ConnectionId, now: Instant) {
+    pub(crate) fn connected(&mut self, connection: ConnectionId, now: Instant) {
         let timeouts = self.timeouts;
         self.answered.insert(
             connection,
@@ -77,12 +81,12 @@ impl Liveness {
         );
     }
 
-    pub(super) fn set_timeouts(&mut self, connection: ConnectionId, timeouts: Patience) {
+    pub(crate) fn set_timeouts(&mut self, connection: ConnectionId, timeouts: Patience) {
         self.answered.entry(connection).and_modify(|answer| answer.timeouts = timeouts);
     }
 
     /// Restarts a connection's timeout if the count of bytes received on it has changed.
-    pub(super) fn count_received(&mut self, connection: ConnectionId, received: u64, now: Instant) {
+    pub(crate) fn count_received(&mut self, connection: ConnectionId, received: u64, now: Instant) {
         if let Some(answer) = self.answered.get_mut(&connection).filter(|answer| answer.received != received)
         {
             (answer.at, answer.received) = (now, received);
@@ -90,7 +94,7 @@ impl Liveness {
     }
 
     /// Records a ping response. Ignores connections that are not tracked.
-    pub(super) fn answered(&mut self, connection: ConnectionId, now: Instant) {
+    pub(crate) fn answered(&mut self, connection: ConnectionId, now: Instant) {
         if let Some(answered) = self.answered.get_mut(&connection) {
             *answered = LastResponse { at: now, has_responded: true, suspect: false, ..*answered };
         }
@@ -98,18 +102,18 @@ impl Liveness {
 
     /// Marks a connection as suspect because the remote process has probably exited. It must answer its next ping
     /// promptly.
-    pub(super) fn mark_suspect(&mut self, connection: ConnectionId) {
+    pub(crate) fn mark_suspect(&mut self, connection: ConnectionId) {
         self.answered.entry(connection).and_modify(|answer| answer.suspect = true);
     }
 
     /// Stops tracking a connection. Returns true if it never answered a ping and had not timed out.
-    pub(super) fn closed(&mut self, connection: ConnectionId) -> bool {
+    pub(crate) fn closed(&mut self, connection: ConnectionId) -> bool {
         self.answered.remove(&connection).is_some_and(|answer| !answer.has_responded)
     }
 
     /// Removes and returns the connections that have timed out. A gap of more than two check periods since the last
     /// call means that this node was paused, and the excess does not count against any connection.
-    pub(super) fn dead(&mut self, now: Instant) -> Vec<ConnectionId> {
+    pub(crate) fn dead(&mut self, now: Instant) -> Vec<ConnectionId> {
         let paused_for = now.saturating_duration_since(self.last_check).saturating_sub(2 * CHECK_PERIOD);
         self.last_check = now;
         let mut dead = Vec::new();

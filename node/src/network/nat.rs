@@ -5,18 +5,21 @@
 //! dial back, so no outside server is contacted. Replication does not depend on any of this: it flows over the
 //! connections that nodes behind NAT open themselves.
 
+pub(super) mod autonat;
+pub(super) mod relays;
+
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{Multiaddr, PeerId, autonat, dcutr, relay};
+use libp2p::{Multiaddr, PeerId, dcutr, relay};
 use starling_crdt::limits::COMPARISONS_MAX;
 
+use self::autonat::Probes;
 use super::Egress;
 use super::NetworkConfig;
 use super::members::Members;
-use super::probes::Probes;
 
 /// Maximum circuits through this node. Further ones are refused.
 const CIRCUITS_MAX: usize = 256;
@@ -35,16 +38,16 @@ const PROBE_RETRY: Duration = Duration::from_secs(15);
 
 /// The NAT traversal behaviours.
 #[derive(NetworkBehaviour)]
-pub(super) struct Nat {
-    pub(super) server: relay::Behaviour,
-    pub(super) client: relay::client::Behaviour,
-    pub(super) autonat: Probes,
-    pub(super) dcutr: Toggle<dcutr::Behaviour>,
+pub(crate) struct Nat {
+    pub(crate) server: relay::Behaviour,
+    pub(crate) client: relay::client::Behaviour,
+    pub(crate) autonat: Probes,
+    pub(crate) dcutr: Toggle<dcutr::Behaviour>,
 }
 
 impl Nat {
     /// Creates the behaviours, and the transport that carries relayed connections.
-    pub(super) fn new(
+    pub(crate) fn new(
         local: PeerId,
         config: &NetworkConfig,
         members: &Members,
@@ -70,7 +73,7 @@ impl Nat {
         } else {
             relay::Status::Enable
         }));
-        let probes = autonat::Config {
+        let probes = libp2p::autonat::Config {
             boot_delay: Duration::from_secs(3),
             retry_interval: PROBE_RETRY,
             throttle_server_period: 2 * PROBE_RETRY,
@@ -79,10 +82,10 @@ impl Nat {
             max_peer_addresses: 2,
             // A hub may be on a private network.
             only_global_ips: false,
-            ..autonat::Config::default()
+            ..libp2p::autonat::Config::default()
         };
         let (transport, client) = relay::client::new(local);
-        let autonat = Probes::new(autonat::Behaviour::new(local, probes));
+        let autonat = Probes::new(libp2p::autonat::Behaviour::new(local, probes));
         // No hole can be punched through a proxy, and the attempts would look like a port scan to it.
         // A node that advertises only loopback is behind a local forwarder, as in a lab, which a hole would bypass.
         let is_loopback =

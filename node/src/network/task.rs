@@ -22,38 +22,38 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, tim
 use zeroize::Zeroizing;
 
 use super::behaviour::Protocols;
-use super::canary::{self, Canaries};
 use super::command::Command;
-use super::counters::{SharedCounters, register_counters};
-use super::dials::Dials;
+use super::connections::dials::Dials;
+use super::connections::duplicate_keys::Instances;
+use super::connections::identify_limit::IdentifyLimiter;
+use super::connections::listen::{Listeners, advertised, listen_addresses};
+use super::connections::persistent_faults::PersistenceTracker;
 use super::directory::{Agenda, DirectoryTask, record_key};
+use super::event_backlog::{Deliver, Outbox};
+use super::gossip::push::{self, Pushes};
+use super::gossip::routing::Topics;
+use super::gossip::validation_quota::PendingGossip;
 use super::gossip::{SubscribedTopics, topic_hash};
 use super::handle::{CommandQueue, Instruction, NetworkHandle};
-use super::instances::Instances;
-use super::introductions::IdentifyLimiter;
-use super::lasting::PersistenceTracker;
 use super::limits::{
     BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT, STALL_TIMEOUT,
     STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
 };
-use super::listen::{Listeners, advertised, listen_addresses};
+use super::liveness::restart_detection::{self, Canaries};
+use super::liveness::transfer_progress::Transfers;
 use super::liveness::{CHECK_PERIOD, Liveness};
 use super::nat::Nat;
-use super::outbox::{Deliver, Outbox};
-use super::pending_gossip::PendingGossip;
-use super::push::{self, Pushes};
-use super::relays::{Reachability, Relays};
-use super::requests::Requests;
-use super::topics::Topics;
-use super::traffic::{ConnectionBytes, NewConnections};
-use super::transfers::Transfers;
+use super::nat::relays::{Reachability, Relays};
+use super::stats::counters::{SharedCounters, register_counters};
+use super::stats::traffic::{ConnectionBytes, NewConnections};
+use super::sync::requests::Requests;
+use super::sync::upload_dedup::Uploads;
 use super::transport::transport;
-use super::uploads::Uploads;
-use super::{Link, NetworkConfig, NetworkError, TrafficByPeer, peer};
-use crate::metrics::Registry;
+use super::{Link, NetworkConfig, NetworkError, TrafficByPeer, peer_id};
+use crate::monitoring::metrics::Registry;
 
 /// The swarm and all state of the network task.
-pub(super) struct SwarmTask {
+pub(crate) struct SwarmTask {
     swarm: Swarm<Protocols>,
     queue: CommandQueue,
     outbox: Outbox,
@@ -105,7 +105,7 @@ struct PeerConnection {
 }
 
 /// Converts the node's key to a libp2p keypair. Apart from the identity, only this keypair and the swarm hold the key.
-pub(super) fn keypair(seed: &Zeroizing<[u8; 32]>) -> Result<Keypair, NetworkError> {
+pub(crate) fn keypair(seed: &Zeroizing<[u8; 32]>) -> Result<Keypair, NetworkError> {
     let mut seed = seed.clone();
     Keypair::ed25519_from_bytes(seed.as_mut_slice())
         .map_err(|error| NetworkError::Identity(error.to_string()))
@@ -122,7 +122,7 @@ fn random_fraction() -> f64 {
 
 impl SwarmTask {
     /// Builds the swarm and starts listening. Must be called inside a tokio runtime.
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &NetworkConfig,
         link: Link,
         registry: &mut Registry,
@@ -130,7 +130,7 @@ impl SwarmTask {
     ) -> Result<(Self, NetworkHandle), NetworkError> {
         let keypair = keypair(&config.identity_seed)?;
         let local = keypair.public().to_peer_id();
-        let author = peer::author_key(&local)
+        let author = peer_id::author_key(&local)
             .ok_or_else(|| NetworkError::Identity("it has no author key".to_owned()))?;
         let addresses = listen_addresses(&config.listen)?;
         let external = advertised(&config.advertise, local)?;
@@ -171,7 +171,7 @@ impl SwarmTask {
             advertised: external,
             announced: BTreeSet::new(),
             reach_queue: BTreeMap::new(),
-            canaries: (config.patience.silence_max > canary::SILENCE_MAX && !link.is_metered)
+            canaries: (config.patience.silence_max > restart_detection::SILENCE_MAX && !link.is_metered)
                 .then(Canaries::default),
             swarm,
             queue,
@@ -206,7 +206,7 @@ impl SwarmTask {
     }
 
     /// Runs until [`NetworkHandle::shutdown`] is called or all handles are dropped.
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut ticks = interval(CHECK_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -361,11 +361,11 @@ impl SwarmTask {
             }
             Command::Disconnect { peer } => {
                 // An error means that the peer is already disconnected.
-                let _ = self.swarm.disconnect_peer_id(peer::peer_id(&peer));
+                let _ = self.swarm.disconnect_peer_id(peer_id::peer_id(&peer));
             }
             Command::Block { peer } => self.block(&peer),
             Command::Unblock { peer } => {
-                self.swarm.behaviour_mut().blocked.unblock_peer(peer::peer_id(&peer));
+                self.swarm.behaviour_mut().blocked.unblock_peer(peer_id::peer_id(&peer));
             }
         }
     }
@@ -376,6 +376,6 @@ impl SwarmTask {
             tracing::error!(event = "block_list_full", %peer, "the block list is full: this peer is not blocked");
             return;
         }
-        blocked.block_peer(peer::peer_id(peer));
+        blocked.block_peer(peer_id::peer_id(peer));
     }
 }

@@ -2,6 +2,17 @@
 //!
 //! Every peer is authenticated by its key, and all traffic is counted. Peer selection is handled elsewhere.
 
+pub(super) mod dns;
+pub(super) mod egress;
+pub(super) mod linger;
+pub(super) mod multiplexer;
+pub(super) mod no_proxy;
+pub(super) mod proxy;
+pub(super) mod quic;
+pub(super) mod tcp;
+pub(super) mod tls;
+pub(super) mod websocket;
+
 use std::sync::Arc;
 
 use libp2p::core::muxing::StreamMuxerBox;
@@ -10,22 +21,22 @@ use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::metrics::BandwidthTransport;
-use libp2p::{PeerId, Transport, noise, quic, relay};
+use libp2p::{PeerId, Transport, noise, relay};
 
+use self::dns::{ResolvingTransport, system_resolver};
+use self::multiplexer::{Multiplexer, ShortFrames};
+use self::quic::Quic;
+use self::tcp::Streams;
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
-use super::multiplexer::{Multiplexer, ShortFrames};
-use super::names::{ResolvingTransport, system_resolver};
-use super::quic::Quic;
-use super::streams::Streams;
-use super::traffic::NewConnections;
+use super::stats::traffic::NewConnections;
 use super::{Egress, NetworkConfig, NetworkError, Patience};
-use crate::metrics::Registry;
+use crate::monitoring::metrics::Registry;
 
 type Connection = (PeerId, StreamMuxerBox);
 
 /// Builds the node's transport. Traffic is counted by direction and protocols as `libp2p_bandwidth_bytes` in
 /// `registry`, by peer in `config.traffic`, and by connection in `new`.
-pub(super) fn transport(
+pub(crate) fn transport(
     keypair: &Keypair,
     registry: &mut Registry,
     config: &NetworkConfig,
@@ -65,8 +76,8 @@ fn ip_transport(
     Ok(OrTransport::new(tcp_and_relayed, quic).map(|either, _| either.into_inner()).boxed())
 }
 
-fn quic_config(keypair: &Keypair, timeouts: Patience) -> quic::Config {
-    let mut config = quic::Config::new(keypair);
+fn quic_config(keypair: &Keypair, timeouts: Patience) -> libp2p::quic::Config {
+    let mut config = libp2p::quic::Config::new(keypair);
     config.max_concurrent_stream_limit = STREAMS_MAX as u32;
     config.max_stream_data = QUIC_STREAM_BYTES_MAX;
     config.max_connection_data = QUIC_CONNECTION_BYTES_MAX;

@@ -5,9 +5,9 @@ use starling_crdt::limits::WAITERS_MAX;
 use starling_crdt::replica::Command;
 use tokio::time::{Instant, sleep_until};
 
-use crate::handle::NodeHandle;
+use crate::driver::handle::NodeHandle;
+use crate::process::shutdown::Shutdown;
 use crate::service::read::space_names;
-use crate::shutdown::Shutdown;
 
 /// Waits until each space is confirmed, the deadline passes or a second signal arrives. Logs the spaces that remain.
 pub(crate) async fn drain(node: &NodeHandle, deadline: Instant, shutdown: &mut Shutdown) {

@@ -22,7 +22,9 @@ use super::{
     host::Host,
     read,
 };
-use crate::{handle::NodeHandle, shutdown::Shutdown, telemetry::LogLevel};
+use crate::driver::handle::NodeHandle;
+use crate::monitoring::logging::LogLevel;
+use crate::process::shutdown::Shutdown;
 
 /// A caller's permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]

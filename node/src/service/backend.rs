@@ -50,11 +50,10 @@ use super::{
     read::SpaceNames,
     token_store::Credential,
 };
-use crate::{
-    handle::{AskError, NodeHandle},
-    identity, inspect,
-    network::PeerBytes,
-};
+use crate::driver::handle::{AskError, NodeHandle};
+use crate::inspect;
+use crate::network::PeerBytes;
+use crate::storage::identity;
 use allowance::{Allowances, Permits, Resource};
 use turns::ReadPermits;
 
@@ -521,7 +520,8 @@ impl super::Service {
         };
         let inbox = Arc::new(crate::driver::Inbox::default());
         let reader = Reader::new(MemoryStore::new(StoreId([1; 16])).reader(), 1 << 20);
-        let (metrics, clock) = (crate::metrics::Metrics::new(), crate::clock::Clock::start());
+        let (metrics, clock) =
+            (crate::monitoring::metrics::Metrics::new(), crate::process::clock::Clock::start());
         let key = AuthorKey([1; 32]);
         let handle =
             NodeHandle::new(key, inbox.clone(), crate::driver::Shared::default(), reader, metrics, clock);

@@ -5,6 +5,7 @@
 //! list the revoked key's changes that remain accepted.
 
 mod dismiss;
+pub(crate) mod issuer;
 pub(super) mod late;
 mod log;
 mod readmit;

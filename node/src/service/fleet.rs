@@ -24,7 +24,7 @@ use super::{
     limits::STATUS_TIME_MAX,
     monitor, report,
 };
-use crate::warnings::{FALLING_BEHIND_AFTER, SpaceSnapshot, each_host};
+use crate::service::warnings::{FALLING_BEHIND_AFTER, SpaceSnapshot, each_host};
 
 /// The states of a site, in order of precedence.
 const SITE_STATES: [&str; 7] = ["not-joined", "away", "behind", "suspect", "left", "empty", "ok"];
@@ -161,7 +161,7 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::warnings::tests::{member, space};
+    use crate::service::warnings::tests::{member, space};
 
     #[test]
     fn lag_grows_only_while_one_side_does_not_reach_the_others_earlier_count() {

@@ -18,7 +18,8 @@ use starling_crdt::{
 
 pub(super) use self::errors::ALLOW_STALE;
 use super::{Service, ServiceError, access::Target, backend::Backend, limits::CHECK_PAUSE_FACTOR};
-use crate::{sync_record::SyncRecord, warnings::RecoverySnapshot};
+use crate::service::warnings::RecoverySnapshot;
+use crate::storage::sync_record::SyncRecord;
 
 /// Longest pause after a write of the record.
 const SAVE_PAUSE_MAX: Duration = Duration::from_millis(500);

@@ -15,8 +15,8 @@ use super::{
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, report,
 };
-use crate::recovery::lock;
-use crate::warnings::{SpaceSnapshot, each_host};
+use crate::driver::latest_reports::lock;
+use crate::service::warnings::{SpaceSnapshot, each_host};
 
 /// Documents that the status lists as growing.
 const GROWING_MAX: usize = 3;
@@ -67,7 +67,7 @@ impl Service {
                 grown: Some(bytes.saturating_sub(node.host.store_bytes_at_start)),
                 position: report::position(core.position),
             },
-            warnings: crate::warnings::summarise(&warnings),
+            warnings: crate::service::warnings::summarise(&warnings),
             started: report::time(node.host.clock.started_wall()).unwrap_or_default(),
             uptime_ms: u64::try_from(node.host.clock.uptime().as_millis()).unwrap_or(u64::MAX),
         };

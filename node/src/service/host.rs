@@ -8,10 +8,14 @@ use std::{
 use tokio::sync::watch;
 
 use super::token_store::TokenStore;
-use crate::{
-    clock::Clock, config::Config, data_dir, memory::MemoryBudget, metrics::Metrics, shutdown::Shutdown,
-    sync_record::SyncRecord, telemetry::LogLevel,
-};
+use crate::config::Config;
+use crate::config::memory_budget::MemoryBudget;
+use crate::monitoring::logging::LogLevel;
+use crate::monitoring::metrics::Metrics;
+use crate::process::clock::Clock;
+use crate::process::shutdown::Shutdown;
+use crate::storage::data_dir;
+use crate::storage::sync_record::SyncRecord;
 
 pub(crate) struct Host {
     pub(super) advertise: Vec<String>,
@@ -79,7 +83,7 @@ impl Host {
     /// A host without a data directory that never stops.
     #[cfg(test)]
     pub(super) fn for_test() -> Self {
-        let (trigger, stopping) = crate::shutdown::channel();
+        let (trigger, stopping) = crate::process::shutdown::channel();
         std::mem::forget(trigger);
         Self {
             advertise: Vec::new(),

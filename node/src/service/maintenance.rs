@@ -21,7 +21,7 @@ use super::{
     limits::{BACKUP_PIECE_TIME_MAX, BACKUP_PIECES_MAX},
     refused,
 };
-use crate::telemetry::{self, TelemetryError};
+use crate::monitoring::logging::{self, TelemetryError};
 
 /// Maximum length of a log filter in bytes. Typical filters have a few dozen.
 const FILTER_BYTES_MAX: usize = 4_096;
@@ -82,7 +82,7 @@ impl Service {
     }
 }
 
-fn level(node: &Backend) -> Result<&telemetry::LogLevel, ServiceError> {
+fn level(node: &Backend) -> Result<&logging::LogLevel, ServiceError> {
     let level = node.host.log_level.get();
     level.ok_or_else(|| refused(Code::Internal, "logging is controlled by the program that embeds this node"))
 }

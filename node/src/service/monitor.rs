@@ -23,12 +23,11 @@ use super::{
     limits::{MONITOR_PERIOD, SPACES_AT_ONCE_MAX, STATUS_TIME_MAX},
     roster::Roster,
 };
-use crate::recovery::lock;
-use crate::{
-    erasure, memory,
-    shutdown::Shutdown,
-    warnings::{NodeSnapshot, RecoverySnapshot, SpaceSnapshot},
-};
+use crate::config::memory_budget;
+use crate::driver::latest_reports::lock;
+use crate::process::shutdown::Shutdown;
+use crate::service::warnings::{NodeSnapshot, RecoverySnapshot, SpaceSnapshot};
+use crate::storage::scrub;
 
 /// Most documents with unsafe names that a warning counts.
 const UNSAFE_NAMES_MAX: usize = 1_000;
@@ -61,7 +60,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
     node.host.metrics.built(built);
     // An unreadable row must not hide the node's status.
     let erase_pending =
-        node.run_blocking(|reader| erasure::is_pending(reader.store()).unwrap_or(false)).await?;
+        node.run_blocking(|reader| scrub::is_pending(reader.store()).unwrap_or(false)).await?;
     Ok(NodeSnapshot {
         status,
         spaces,
@@ -77,7 +76,10 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         slow_watch: node.host.metrics.last_watch_behind(),
         erase_pending,
         first_syncs,
-        memory_shortage: node.host.memory.shortage(node.host.metrics.index_bytes(), memory::resident()),
+        memory_shortage: node
+            .host
+            .memory
+            .shortage(node.host.metrics.index_bytes(), memory_budget::resident()),
         bad_secrets: node.host.bad_secrets.borrow().clone(),
         certificate: node.host.metrics.certificate(),
         built,
@@ -183,7 +185,7 @@ pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
         match &checked {
             Ok(node_snapshot) => {
                 let warnings = node_snapshot.all_warnings();
-                count(node, &crate::warnings::summarise(&warnings));
+                count(node, &crate::service::warnings::summarise(&warnings));
                 lock(&node.warning_log).update(&warnings);
             }
             Err(error) if !was_failing => {

@@ -87,7 +87,7 @@ pub fn document_name(text: &str) -> Result<DocumentName, ServiceError> {
 /// The position of the store's last commit.
 pub fn position(reader: &Reader) -> Result<Position, ServiceError> {
     let store = reader.store();
-    Ok(Timeline::load(store)?.position(crate::store_summary::last_commit(store)?))
+    Ok(Timeline::load(store)?.position(crate::storage::store_summary::last_commit(store)?))
 }
 
 /// One page of documents, ordered by name.

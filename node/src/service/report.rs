@@ -19,10 +19,9 @@ use starling_crdt::{
     time::WallTime,
 };
 
-use crate::{
-    network::{Link, PeerBytes, address::TransportKind},
-    warnings::SpaceSnapshot,
-};
+use crate::network::address::TransportKind;
+use crate::network::{Link, PeerBytes};
+use crate::service::warnings::SpaceSnapshot;
 
 /// Number of key digits shown in place of an unknown name.
 const KEY_DIGITS_SHOWN: usize = 8;

@@ -28,7 +28,8 @@ use super::{
     backend::allowance::Allowances,
     error::{ServiceError, refused, unauthenticated},
 };
-use crate::{data_dir, shutdown::Shutdown};
+use crate::process::shutdown::Shutdown;
+use crate::storage::data_dir;
 
 const FILE: &str = "tokens.json";
 const FORMAT_VERSION: u32 = 1;
@@ -321,7 +322,8 @@ mod tests {
 
     #[test]
     fn a_revocation_is_stored_in_place_if_no_new_file_can_be_written() {
-        let ((directory, store), (_trigger, stopping)) = (open(VERSION_1), crate::shutdown::channel());
+        let ((directory, store), (_trigger, stopping)) =
+            (open(VERSION_1), crate::process::shutdown::channel());
         fs::create_dir(directory.path().join("tokens.json.new")).expect("an obstacle");
         store.revoke("till", stopping).expect("stored");
         for store in [&*store, &TokenStore::open(directory.path())] {
@@ -335,7 +337,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_revocation_that_cannot_be_stored_takes_effect_and_is_retried() {
-        let ((directory, store), (_trigger, stopping)) = (open(VERSION_1), crate::shutdown::channel());
+        let ((directory, store), (_trigger, stopping)) =
+            (open(VERSION_1), crate::process::shutdown::channel());
         let elsewhere = tempfile::tempdir().expect("a directory");
         let away = elsewhere.path().join("away");
         fs::rename(directory.path(), &away).expect("moved");

@@ -23,7 +23,7 @@ use super::{
     backend::{Backend, RepairError, allowance::Resource},
     error, refused,
 };
-use crate::aside::AsideFile;
+use crate::storage::damaged_rows::AsideFile;
 
 impl Service {
     /// Checks the store against its history, after a repair if one is requested.

@@ -40,7 +40,8 @@ use super::{
     },
     read,
 };
-use crate::{driver::notifier::Subscription, metrics::WatcherGuard};
+use crate::driver::notifier::Subscription;
+use crate::monitoring::metrics::WatcherGuard;
 use current::CurrentState;
 pub use feed::Feed;
 pub(crate) use feed::Step;
@@ -293,7 +294,10 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::{clock::Clock, driver::Shared, handle::NodeHandle, metrics::Metrics};
+    use crate::driver::Shared;
+    use crate::driver::handle::NodeHandle;
+    use crate::monitoring::metrics::Metrics;
+    use crate::process::clock::Clock;
 
     #[tokio::test]
     async fn changes_of_an_uncertain_commit_are_read_from_the_store() {

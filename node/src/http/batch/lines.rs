@@ -6,11 +6,9 @@ use axum::body::BodyDataStream;
 use futures::{Stream, StreamExt as _, stream};
 use starling_api::{Code, Problem};
 
-use crate::{
-    http::limits::{LINE_BYTES_MAX, LINE_TIME_MAX},
-    service::{ServiceError, refused},
-    shutdown::Shutdown,
-};
+use crate::http::limits::{LINE_BYTES_MAX, LINE_TIME_MAX};
+use crate::process::shutdown::Shutdown;
+use crate::service::{ServiceError, refused};
 
 /// A body, divided into lines.
 pub(super) struct Lines {
@@ -111,7 +109,7 @@ mod tests {
     use super::*;
 
     fn lines(pieces: Vec<Result<Bytes, std::io::Error>>) -> Lines {
-        let (trigger, shutdown) = crate::shutdown::channel();
+        let (trigger, shutdown) = crate::process::shutdown::channel();
         // Leak the trigger, because dropping it would request a shutdown.
         std::mem::forget(trigger);
         let body = Body::from_stream(stream::iter(pieces)).into_data_stream();

@@ -27,7 +27,7 @@ pub(super) fn websocket_url(text: &str) -> Option<Result<Multiaddr, AddressError
 }
 
 /// The IP address or name in the first part of a multiaddr.
-pub(in crate::network) fn text_of(host: &Protocol<'_>) -> Option<String> {
+pub(crate) fn text_of(host: &Protocol<'_>) -> Option<String> {
     match host {
         Protocol::Ip4(ip) => Some(ip.to_string()),
         Protocol::Ip6(ip) => Some(ip.to_string()),
@@ -37,10 +37,7 @@ pub(in crate::network) fn text_of(host: &Protocol<'_>) -> Option<String> {
 }
 
 /// Splits `HOST[:PORT]`. An IPv6 address with a port must be in brackets.
-pub(in crate::network) fn split_host_or(
-    text: &str,
-    default_port: u16,
-) -> Result<(Protocol<'_>, u16), AddressError> {
+pub(crate) fn split_host_or(text: &str, default_port: u16) -> Result<(Protocol<'_>, u16), AddressError> {
     if let Ok(ip) = text.parse::<Ipv6Addr>() {
         return Ok((Protocol::Ip6(ip), default_port));
     }

@@ -29,7 +29,7 @@ const TASKS_PER_ROUND_MAX: usize = 4;
 
 /// A directory task that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::network) enum DirectoryTask {
+pub(crate) enum DirectoryTask {
     /// Register as a subscriber of the topic.
     Register(Topic),
     /// Look up the topic's other subscribers.
@@ -46,13 +46,13 @@ struct TopicSchedule {
 
 /// The next registration and lookup time for each topic.
 #[derive(Debug, Default)]
-pub(in crate::network) struct Agenda {
+pub(crate) struct Agenda {
     topics: BTreeMap<Topic, TopicSchedule>,
 }
 
 impl Agenda {
     /// Adds a subscribed topic.
-    pub(in crate::network) fn add_topic(&mut self, topic: Topic, now: Instant) {
+    pub(crate) fn add_topic(&mut self, topic: Topic, now: Instant) {
         let (register_at, search_at) = (now + REGISTER_DELAY, now + SEARCH_FIRST);
         let times =
             TopicSchedule { last_registered: None, register_at, search_at, search_interval: SEARCH_FIRST };
@@ -60,14 +60,14 @@ impl Agenda {
     }
 
     /// Removes a topic.
-    pub(in crate::network) fn remove_topic(&mut self, topic: &Topic) {
+    pub(crate) fn remove_topic(&mut self, topic: &Topic) {
         self.topics.remove(topic);
     }
 
     /// Brings registrations and lookups forward after a neighbour with a directory connects, or this node's addresses
     /// change. A returning neighbour may have lost its registrations. The lookup backoff is reset only if the topic's
     /// last registration is at least `REGISTER_SPACING` old, so a flapping neighbour cannot keep lookups frequent.
-    pub(in crate::network) fn bring_forward(&mut self, now: Instant) {
+    pub(crate) fn bring_forward(&mut self, now: Instant) {
         for times in self.topics.values_mut() {
             let earliest = times.last_registered.map_or(now, |last| last + REGISTER_SPACING);
             times.register_at = times.register_at.min(earliest.max(now + REGISTER_DELAY));
@@ -80,7 +80,7 @@ impl Agenda {
 
     /// Returns the tasks that are due. `needs_subscribers` returns true for a topic that needs more subscribers. `jitter` supplies
     /// jitter from 0 to 1 for each new deadline, so that nodes that start together do not query together.
-    pub(in crate::network) fn due(
+    pub(crate) fn due(
         &mut self,
         now: Instant,
         needs_subscribers: impl Fn(&Topic) -> bool,

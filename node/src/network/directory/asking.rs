@@ -28,15 +28,15 @@ type Kademlia = kad::Behaviour<Registrations>;
 const PEER_PART_BYTES: usize = 41;
 
 /// Kademlia with dialling disabled.
-pub(in crate::network) struct NonDiallingKademlia(pub(in crate::network) Kademlia);
+pub(crate) struct NonDiallingKademlia(pub(in crate::network) Kademlia);
 
 /// The peers and addresses in one response. They are unverified.
 #[derive(Debug)]
-pub(in crate::network) struct FoundPeers(pub(in crate::network) Vec<(PeerId, Vec<Multiaddr>)>);
+pub(crate) struct FoundPeers(pub(in crate::network) Vec<(PeerId, Vec<Multiaddr>)>);
 
 impl NonDiallingKademlia {
     /// Replaces a neighbour's addresses in the routing table with the ones it has announced.
-    pub(in crate::network) fn set_addresses(&mut self, peer: &PeerId, announced: &[Multiaddr]) {
+    pub(crate) fn set_addresses(&mut self, peer: &PeerId, announced: &[Multiaddr]) {
         let announced = shareable_addresses(announced);
         for address in &announced {
             self.0.add_address(peer, address.clone());

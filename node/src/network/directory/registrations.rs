@@ -25,7 +25,7 @@ use crate::network::limits::{REGISTRATION_KEY_BYTES, REGISTRATIONS_MAX};
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// A bounded store of provider records.
-pub(in crate::network) struct Registrations {
+pub(crate) struct Registrations {
     local: PeerId,
     own: BTreeMap<Vec<u8>, ProviderRecord>,
     /// Records by key, then by peer. The inner maps are never empty.

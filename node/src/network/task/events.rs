@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 use super::{PeerConnection, SwarmTask};
 use crate::network::behaviour::{PROTOCOL, ProtocolsEvent};
+use crate::network::connections::identify_limit::IdentifyKind;
+use crate::network::connections::listen::root_cause;
 use crate::network::directory::{DIRECTORY_PROTOCOL, FoundPeers};
 use crate::network::event::{DialFailure, Discovery, Event, Offence};
-use crate::network::exchange::DEFLATE_PROTOCOL;
-use crate::network::introductions::IdentifyKind;
+use crate::network::gossip::push::{PUSH_PROTOCOL, STREAM_PROTOCOL, Version};
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
-use crate::network::listen::root_cause;
-use crate::network::pings::METERED_PROTOCOL;
-use crate::network::push::{PUSH_PROTOCOL, STREAM_PROTOCOL, Version};
-use crate::network::{Patience, address, peer};
+use crate::network::liveness::pings::METERED_PROTOCOL;
+use crate::network::sync::framing::DEFLATE_PROTOCOL;
+use crate::network::{Patience, address, peer_id};
 
 /// The side that closed a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl SwarmTask {
     fn connected(&mut self, peer: &PeerId, connection: ConnectionId, endpoint: &ConnectedPoint) {
         let bytes = self.new_connections.take(*peer, endpoint.get_remote_address());
         let requested_addresses = self.dials.succeeded(connection);
-        let Some(author) = peer::author_key(peer) else {
+        let Some(author) = peer_id::author_key(peer) else {
             self.counters.connections_refused.increment();
             self.swarm.close_connection(connection);
             if let Some(addresses) = requested_addresses {
@@ -171,7 +171,7 @@ impl SwarmTask {
     /// instance ID decides.
     fn on_inbound_refused(&mut self, peer_id: Option<PeerId>) {
         let Some(peer_id) = peer_id.filter(|peer| !self.relays.on_refused(peer)) else { return };
-        let Some(peer) = peer::author_key(&peer_id) else { return };
+        let Some(peer) = peer_id::author_key(&peer_id) else { return };
         let Some(connections) = self.connections_by_peer.get(&peer) else { return };
         // The peer may have restarted, and dead connections to the old process may hold all its slots.
         for link in connections {
@@ -193,7 +193,7 @@ impl SwarmTask {
         let never_answered_ping = self.liveness.closed(connection);
         self.introductions.closed(connection);
         self.instances.closed(connection);
-        let Some(peer) = peer::author_key(peer_id) else {
+        let Some(peer) = peer_id::author_key(peer_id) else {
             return;
         };
         // The refusals may have been caused by this dead connection holding a slot.
@@ -259,7 +259,7 @@ impl SwarmTask {
 
     fn found_in_directory(&mut self, FoundPeers(found): FoundPeers) {
         for (peer_id, addresses) in found {
-            if let Some(peer) = peer::author_key(&peer_id)
+            if let Some(peer) = peer_id::author_key(&peer_id)
                 && peer_id != *self.swarm.local_peer_id()
                 && !self.connections_by_peer.contains_key(&peer)
                 && !addresses.is_empty()
@@ -271,7 +271,7 @@ impl SwarmTask {
     }
 
     fn identified(&mut self, peer_id: &PeerId, connection: ConnectionId, info: identify::Info) {
-        let Some(peer) = peer::author_key(peer_id) else {
+        let Some(peer) = peer_id::author_key(peer_id) else {
             return;
         };
         let introduction = self.introductions.received(connection, Instant::now());
@@ -323,7 +323,7 @@ impl SwarmTask {
     fn found_by_mdns(&mut self, found: Vec<(PeerId, Multiaddr)>) {
         let mut by_peer: BTreeMap<AuthorKey, Vec<Multiaddr>> = BTreeMap::new();
         for (peer, address) in found {
-            if let Some(peer) = peer::author_key(&peer) {
+            if let Some(peer) = peer_id::author_key(&peer) {
                 by_peer.entry(peer).or_default().push(address);
             }
         }
@@ -351,7 +351,7 @@ impl SwarmTask {
     ///
     /// [`Liveness`]: crate::network::liveness::Liveness
     fn on_ping(&mut self, event: ping::Event) {
-        if let (Ok(duration), Some(peer)) = (event.result, peer::author_key(&event.peer)) {
+        if let (Ok(duration), Some(peer)) = (event.result, peer_id::author_key(&event.peer)) {
             self.liveness.answered(event.connection, Instant::now());
             self.early_closes.clear(&peer);
             if let Some(address) = self.instances.duplicate(event.connection, duration, Instant::now()) {

@@ -14,10 +14,10 @@ use super::SwarmTask;
 use crate::network::command::{MessageToken, Verdict};
 use crate::network::directory::record_key;
 use crate::network::event::Event;
-use crate::network::exchange::Frame;
+use crate::network::gossip::push::{Carrier, StreamEvent, Version};
 use crate::network::gossip::{accept, flooded, id_of, set_bypassed, topic_hash};
-use crate::network::peer;
-use crate::network::push::{Carrier, StreamEvent, Version};
+use crate::network::peer_id;
+use crate::network::sync::framing::Frame;
 
 /// Removes the peers in `except`, which is sorted.
 fn withhold(recipients: &mut Vec<AuthorKey>, except: &[AuthorKey]) {
@@ -67,7 +67,7 @@ impl SwarmTask {
         self.topics.set_version(peer, version);
         set_bypassed(
             &mut self.swarm.behaviour_mut().gossip.inner,
-            &peer::peer_id(&peer),
+            &peer_id::peer_id(&peer),
             version == Version::V1,
         );
     }
@@ -147,7 +147,7 @@ impl SwarmTask {
             Verdict::Ignore => MessageAcceptance::Ignore,
             Verdict::Reject => MessageAcceptance::Reject,
         };
-        if !is_pushed && !self.report_validation(&id(), &peer::peer_id(from), acceptance) {
+        if !is_pushed && !self.report_validation(&id(), &peer_id::peer_id(from), acceptance) {
             self.counters.verdicts_late.increment();
         }
         if verdict != Verdict::Accept {
@@ -156,7 +156,7 @@ impl SwarmTask {
         let mut route = self.topics.route(topic, Some(*from));
         withhold(&mut route.pushed_to, withheld_from);
         // A leaf does not carry gossip from one of its hubs to another.
-        let is_hub = |peer: &AuthorKey| self.relays.address(&peer::peer_id(peer)).is_some();
+        let is_hub = |peer: &AuthorKey| self.relays.address(&peer_id::peer_id(peer)).is_some();
         if self.link.is_leaf && is_hub(from) {
             route.pushed_to.retain(|peer| !is_hub(peer));
             route.uses_gossipsub = false;
@@ -168,7 +168,7 @@ impl SwarmTask {
                 self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(topic), payload.to_vec());
             // A copy has arrived by gossipsub meanwhile, and waits for this verdict.
             if matches!(published, Err(PublishError::Duplicate)) {
-                self.report_validation(&id(), &peer::peer_id(from), MessageAcceptance::Accept);
+                self.report_validation(&id(), &peer_id::peer_id(from), MessageAcceptance::Accept);
             }
         }
     }
@@ -184,7 +184,8 @@ impl SwarmTask {
     pub(super) fn handle_gossip_event(&mut self, event: gossipsub::Event) {
         match event {
             gossipsub::Event::Message { propagation_source: from, message_id: id, message } => {
-                let Some((author, topic)) = peer::author_key(&from).zip(message.topic.as_str().parse().ok())
+                let Some((author, topic)) =
+                    peer_id::author_key(&from).zip(message.topic.as_str().parse().ok())
                 else {
                     self.report_validation(&id, &from, MessageAcceptance::Reject);
                     return;
@@ -200,7 +201,7 @@ impl SwarmTask {
                 self.subscription_changed(&peer_id, &topic, false)
             }
             gossipsub::Event::SlowPeer { peer_id, failed_messages } => {
-                if let Some(peer) = peer::author_key(&peer_id) {
+                if let Some(peer) = peer_id::author_key(&peer_id) {
                     self.slow_peer(peer, failed_messages.priority + failed_messages.non_priority);
                 }
             }
@@ -211,7 +212,7 @@ impl SwarmTask {
     }
 
     fn subscription_changed(&mut self, peer: &PeerId, topic: &TopicHash, is_subscribed: bool) {
-        if let (Some(peer), Ok(topic)) = (peer::author_key(peer), topic.as_str().parse()) {
+        if let (Some(peer), Ok(topic)) = (peer_id::author_key(peer), topic.as_str().parse()) {
             self.topics.set_subscribed(&peer, topic, is_subscribed);
             let event =
                 if is_subscribed { Event::Follows { peer, topic } } else { Event::Unfollows { peer, topic } };
@@ -228,7 +229,8 @@ impl SwarmTask {
             } => {
                 // An error means that the peer has disconnected.
                 self.swarm.behaviour_mut().push.inner.send_response(channel, Frame::new(Vec::new())).ok();
-                if let (Some(from), Frame::Whole(body, _reservation)) = (peer::author_key(&peer), request) {
+                if let (Some(from), Frame::Whole(body, _reservation)) = (peer_id::author_key(&peer), request)
+                {
                     self.receive_push(from, Version::V0, &body);
                 }
                 return;
@@ -237,8 +239,8 @@ impl SwarmTask {
                 peer, message: Message::Response { request_id, .. }, ..
             } => (peer, request_id),
             request_response::Event::OutboundFailure { peer, request_id, error, .. } => {
-                if let Some(key) =
-                    peer::author_key(&peer).filter(|_| matches!(error, OutboundFailure::UnsupportedProtocols))
+                if let Some(key) = peer_id::author_key(&peer)
+                    .filter(|_| matches!(error, OutboundFailure::UnsupportedProtocols))
                 {
                     self.topics.set_takes_pushes(key, false);
                 }
@@ -248,13 +250,13 @@ impl SwarmTask {
                 return;
             }
         };
-        if let Some(peer) = peer::author_key(&peer) {
+        if let Some(peer) = peer_id::author_key(&peer) {
             self.finish_push(peer, Carrier::Request(request));
         }
     }
 
     pub(super) fn handle_stream_event(&mut self, peer: &PeerId, event: StreamEvent) {
-        let Some(peer) = peer::author_key(peer) else { return };
+        let Some(peer) = peer_id::author_key(peer) else { return };
         match event {
             StreamEvent::Received(batch) => self.receive_push(peer, Version::V1, &batch),
             StreamEvent::Sent => self.finish_push(peer, Carrier::Stream),

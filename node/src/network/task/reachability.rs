@@ -6,10 +6,12 @@ use starling_crdt::limits::{ADDRESSES_MAX, COMPARISONS_MAX};
 use tokio::time::Instant;
 
 use super::SwarmTask;
+use crate::network::address;
 use crate::network::address::TransportKind;
+use crate::network::connections::interfaces;
 use crate::network::event::Event;
+use crate::network::liveness::restart_detection;
 use crate::network::nat::NatEvent;
-use crate::network::{address, canary, interfaces};
 
 /// Maximum concurrent dials through relays. libp2p drops requests beyond ten on one connection.
 const RELAYED_DIALS_MAX: usize = 8;
@@ -53,7 +55,7 @@ impl SwarmTask {
         }
         self.announced = announced;
         while let Some((peer, address)) = self.canaries.as_mut().and_then(|canaries| canaries.take_due(now)) {
-            if self.connections_by_peer.len() <= canary::PEERS_MAX
+            if self.connections_by_peer.len() <= restart_detection::PEERS_MAX
                 && self.connections_by_peer.get(&peer).is_some_and(|links| links.len() == 1)
                 && !self.dials.detours.avoids(peer, TransportKind::Tcp, now)
             {

@@ -12,15 +12,15 @@ use starling_crdt::limits::EXCHANGE_FRAME_BYTES_MAX;
 
 use super::node::{Node, RUNTIME, TCP, config};
 use super::raw::{Raw, RawEvent, raw};
-use crate::metrics::Registry;
+use crate::monitoring::metrics::Registry;
 use crate::network::behaviour::{Protocols, ProtocolsEvent};
+use crate::network::gossip::push::{StreamEvent, Version};
 use crate::network::gossip::{SubscribedTopics, topic_hash};
 use crate::network::members::Members;
 use crate::network::nat::Nat;
-use crate::network::push::{StreamEvent, Version};
 use crate::network::task::keypair;
 use crate::network::transport::transport;
-use crate::network::{Command, Event, Offence, RequestFailure, peer};
+use crate::network::{Command, Event, Offence, RequestFailure, peer_id};
 
 fn peer_of(protocol: &'static str) -> Swarm<Raw> {
     let _inside = RUNTIME.enter();
@@ -29,9 +29,9 @@ fn peer_of(protocol: &'static str) -> Swarm<Raw> {
 
 /// Dials `node` and runs the peer in the background, responding to every request with `answer`.
 fn connect_raw(mut swarm: Swarm<Raw>, node: &mut Node, ask: Vec<u8>, answer: Vec<u8>) -> AuthorKey {
-    let key = peer::author_key(swarm.local_peer_id()).expect("ed25519");
+    let key = peer_id::author_key(swarm.local_peer_id()).expect("ed25519");
     let address: Multiaddr = node.address.parse().expect("a multiaddr");
-    let target = peer::peer_id(&node.key());
+    let target = peer_id::peer_id(&node.key());
     let _inside = RUNTIME.enter();
     swarm.dial(address).expect("dials");
     RUNTIME.spawn(async move {
@@ -154,11 +154,11 @@ async fn until<T>(
 
 /// Opens two connections from `swarm` to `node`, checks that the node's gossip arrives, and returns both.
 async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Topic) -> [ConnectionId; 2] {
-    let key = peer::author_key(swarm.local_peer_id()).expect("ed25519");
+    let key = peer_id::author_key(swarm.local_peer_id()).expect("ed25519");
     let address: Multiaddr = node.address.parse().expect("a multiaddr");
     let mut connections = Vec::new();
     for _ in 0..2 {
-        let options = DialOpts::peer_id(peer::peer_id(&node.key()))
+        let options = DialOpts::peer_id(peer_id::peer_id(&node.key()))
             .condition(PeerCondition::Always)
             .addresses(vec![address.clone()])
             .build();
@@ -213,7 +213,7 @@ fn a_peer_that_loses_its_first_connection_starts_afresh() {
         swarm.close_connection(first);
         assert_eq!(until(&mut swarm, closed).await, 1);
         assert_eq!(until(&mut swarm, closed).await, 0);
-        node.wait_down(peer::author_key(swarm.local_peer_id()).expect("ed25519"));
+        node.wait_down(peer_id::author_key(swarm.local_peer_id()).expect("ed25519"));
         connect_twice(&mut swarm, &mut node, topic).await;
     });
 }

@@ -9,7 +9,7 @@ use starling_crdt::id::{AuthorKey, Topic};
 use tokio::runtime::Runtime;
 use zeroize::Zeroizing;
 
-use crate::metrics::Registry;
+use crate::monitoring::metrics::Registry;
 use crate::network::{
     Command, Event, Link, MessageToken, NetworkConfig, NetworkError, NetworkHandle, TrafficByPeer, Verdict,
     start_on,

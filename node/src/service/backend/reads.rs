@@ -202,13 +202,13 @@ mod tests {
     use tokio::{runtime::Builder, time::timeout};
 
     use super::*;
-    use crate::{
-        clock::Clock,
-        driver::Shared,
-        handle::NodeHandle,
-        metrics::Metrics,
-        service::{Service, access::Target, token_store::Credential},
-    };
+    use crate::driver::Shared;
+    use crate::driver::handle::NodeHandle;
+    use crate::monitoring::metrics::Metrics;
+    use crate::process::clock::Clock;
+    use crate::service::Service;
+    use crate::service::access::Target;
+    use crate::service::token_store::Credential;
 
     #[test]
     fn the_reads_of_a_token_leave_permits_for_local_callers() {

@@ -12,12 +12,11 @@ use starling_api::{
 use starling_crdt::admin::PlanError;
 
 use super::{Signing, key, would_stall};
+use crate::service::access::Part;
 use crate::service::roster::Roster;
-use crate::warnings::recovery::INCIDENT_WARNINGS;
-use crate::{
-    service::{Service, ServiceError, access::Part, refused},
-    warnings::warning_for,
-};
+use crate::service::warnings::recovery::INCIDENT_WARNINGS;
+use crate::service::warnings::warning_for;
+use crate::service::{Service, ServiceError, refused};
 use starling_api::Problem;
 use starling_api::warning::MEMBERS_AWAY;
 use starling_crdt::admin::Planner;

@@ -10,10 +10,10 @@ use starling_crdt::internal::WaitReason;
 use starling_crdt::{entry::Saved, id::SpaceId, replica::Command};
 use tokio::time::{sleep, timeout};
 
-use crate::{
-    entries::{ARRIVAL_MAX, Contents},
-    service::{Service, access::Target, backend::Backend},
-};
+use crate::driver::entry_cache::{ARRIVAL_MAX, Contents};
+use crate::service::Service;
+use crate::service::access::Target;
+use crate::service::backend::Backend;
 
 /// Interval at which refreshes are saved. A restarted node awaits a newer version for as long.
 const REFRESH_PERIOD: Duration = ARRIVAL_MAX;

@@ -8,8 +8,8 @@ use starling_crdt::{
 };
 
 use super::Freshness;
+use crate::service::warnings::join_names;
 use crate::service::{ServiceError, roster::Roster};
-use crate::warnings::join_names;
 
 /// The usual way around a refusal.
 pub(in crate::service) const ALLOW_STALE: &str = "pass --allow-stale";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_api::status::Warning;
 
-use crate::warnings::recovery::INCIDENT_WARNINGS;
+use crate::service::warnings::recovery::INCIDENT_WARNINGS;
 
 #[derive(Default)]
 pub(in crate::service) struct WarningLog {

@@ -13,7 +13,7 @@ use starling_crdt::{
 };
 
 use crate::service::error::ServiceError;
-use crate::store_summary;
+use crate::storage::store_summary;
 
 /// Minimum number of digits in an ID prefix.
 const PREFIX_DIGITS_MIN: usize = 4;

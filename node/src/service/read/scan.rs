@@ -21,11 +21,10 @@ use starling_crdt::{
 };
 
 use super::{Rendered, ValueCache, position, render};
-use crate::{
-    entries::LiveEntries,
-    inspect::{self, Inspector},
-    service::{ServiceError, limits::PAGE_ITEMS_MAX, refused, report},
-};
+use crate::driver::entry_cache::LiveEntries;
+use crate::inspect::{self, Inspector};
+use crate::service::limits::PAGE_ITEMS_MAX;
+use crate::service::{ServiceError, refused, report};
 use starling_api::filter::Filter;
 
 /// Documents, and entries, that one page tests against a filter.

@@ -16,11 +16,10 @@ use starling_crdt::{
 use tokio::sync::broadcast::error::RecvError;
 
 use super::spaces::Followed;
+use crate::driver::entry_cache::is_refresh;
 use crate::driver::notifier::Subscription;
-use crate::{
-    entries::is_refresh,
-    service::{ServiceError, backend::Backend, read, report},
-};
+use crate::service::backend::Backend;
+use crate::service::{ServiceError, read, report};
 
 pub(super) struct EntryWatch {
     node: Backend,

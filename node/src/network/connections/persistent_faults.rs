@@ -1,0 +1,80 @@
+//! Detects a per-peer condition that persists although it should be transient, such as repeatedly refused connections.
+//!
+//! A restart, power cut or broken link never counts as persistent, because each clears once the dead connection times
+//! out. The caller decides what the condition means.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use starling_crdt::id::AuthorKey;
+use starling_crdt::limits::CONNECTIONS_MAX;
+use tokio::time::Instant;
+
+use crate::network::liveness::Patience;
+
+/// Minimum number of occurrences. A single glitch can affect two dials.
+const OCCURRENCES_MIN: u32 = 3;
+/// A gap longer than this resets the count. Failing dials are at most a minute apart.
+const GAP_MAX: Duration = Duration::from_secs(150);
+/// Maximum tracked peers. Further peers are not tracked, which only suppresses a warning.
+const PEERS_MAX: usize = CONNECTIONS_MAX;
+
+/// Tracks the repeated occurrences of one condition for each peer.
+#[derive(Debug)]
+pub(crate) struct PersistenceTracker {
+    time_min: Duration,
+    episodes: BTreeMap<AuthorKey, Episode>,
+}
+
+#[derive(Debug)]
+struct Episode {
+    began: Instant,
+    last: Instant,
+    occurrences: u32,
+}
+
+impl PersistenceTracker {
+    /// Creates an empty tracker. A condition is persistent after twice the connection timeout.
+    pub(crate) fn new(timeouts: Patience) -> Self {
+        Self { time_min: 2 * timeouts.silence_max, episodes: BTreeMap::new() }
+    }
+
+    /// Records an occurrence. Returns true if the condition is persistent.
+    pub(crate) fn record(&mut self, peer: AuthorKey, now: Instant) -> bool {
+        self.episodes.retain(|_, episode| now.saturating_duration_since(episode.last) <= GAP_MAX);
+        if self.episodes.len() >= PEERS_MAX && !self.episodes.contains_key(&peer) {
+            return false;
+        }
+        let episode = self.episodes.entry(peer).or_insert(Episode { began: now, last: now, occurrences: 0 });
+        (episode.last, episode.occurrences) = (now, episode.occurrences.saturating_add(1));
+        episode.occurrences >= OCCURRENCES_MIN
+            && now.saturating_duration_since(episode.began) >= self.time_min
+    }
+
+    /// Clears the condition for `peer`.
+    pub(crate) fn clear(&mut self, peer: &AuthorKey) {
+        self.episodes.remove(peer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_is_persistent_only_after_twice_the_timeout() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let (ship, dock) = (AuthorKey([1; 32]), AuthorKey([2; 32]));
+        let mut refused = PersistenceTracker::new(Patience::SHORT);
+        assert_eq!(
+            [0, 4, 8, 9].map(|seconds| refused.record(ship, at(seconds))),
+            [false, false, false, true]
+        );
+        assert!(!refused.record(dock, at(9)), "each peer by itself");
+        refused.clear(&ship);
+        assert_eq!([10, 60, 70].map(|seconds| refused.record(ship, at(seconds))), [false, false, true]);
+        assert!(!refused.record(ship, at(300)), "long ago is another time");
+        assert!(!refused.record(ship, at(400)), "twice is no habit");
+    }
+}

@@ -1,0 +1,78 @@
+//! Configuration validation, using the parsers of the components that consume each value.
+//!
+//! Each fault names the origin of the value and contains no secret. Errors that only appear at startup, such as a port
+//! in use, are not detected.
+
+use starling_api::status::Warning;
+
+use crate::bootstrap::Secrets;
+use crate::config::{ConfigFault, Explained};
+use crate::http::{Exposure, socket_group_exists};
+use crate::monitoring::logging;
+use crate::network::address;
+use crate::node::{check_join_value, seeds};
+use crate::process::clock::Clock;
+
+impl Explained {
+    /// Returns the invalid settings that can be detected without starting the node.
+    #[must_use]
+    pub fn faults(&self) -> Vec<ConfigFault> {
+        let config = &self.config;
+        let mut faults = Vec::new();
+        let mut fault = |key, message: Option<String>| {
+            let origin = self.origin(key);
+            faults.extend(message.map(|message| ConfigFault { key, origin, message }));
+        };
+        for text in &config.listen {
+            fault("listen", address::listen_fault(text));
+        }
+        for text in &config.advertise {
+            let wrong = address::parse(text).err();
+            fault("advertise", wrong.map(|error| format!("cannot advertise {text:?}: {error}")));
+        }
+        for text in &config.join {
+            // The text may be a ticket, which is a secret, so report only the reason.
+            fault("join", check_join_value(text).err());
+        }
+        let group = config.api_socket_group.as_deref();
+        fault("api_socket_group", group.and_then(|group| socket_group_exists(group).err()));
+        fault("log_level", logging::check(&config.log_level).err().map(|error| error.to_string()));
+        let extras = self.parse_extras(|key, message| fault(key, Some(message)));
+        if let Err((key, message)) = Exposure::of(config, &extras) {
+            fault(key, Some(message));
+        }
+        let is_blocked = extras.proxy.is_some() && extras.egress().dials_nothing();
+        fault(
+            "dial_transports",
+            is_blocked.then(|| "quic cannot pass a proxy; add tcp or websocket".to_owned()),
+        );
+        for path in extras.bootstrap_paths() {
+            fault("bootstrap", Secrets::check(&path).err());
+        }
+        faults
+    }
+
+    /// Returns a fault if the settings allow a dial to none of the addresses in `join`. A node still starts with them,
+    /// since others may dial it.
+    #[must_use]
+    pub fn unusable_seeds(&self) -> Option<ConfigFault> {
+        let ((tickets, seeds), egress) = (seeds(&self.config.join).ok()?, self.extras().egress());
+        let texts = tickets.iter().flat_map(|ticket| &ticket.addresses).chain(&seeds);
+        let found = texts.filter_map(|text| address::parse(text.as_str()).ok()).flatten();
+        let reasons: Vec<_> = found.map(|found| egress.refusal(&found.address)).collect::<Option<_>>()?;
+        let message = format!(
+            "no address can be dialled: {}; change dial_transports or the addresses",
+            reasons.first()?
+        );
+        Some(ConfigFault { key: "join", origin: self.origin("join"), message })
+    }
+
+    /// Returns the warnings that a node would raise about the configured TLS certificate, if it started now.
+    #[must_use]
+    pub fn certificate_warnings(&self) -> Vec<Warning> {
+        match Exposure::of(&self.config, &self.extras()) {
+            Ok(Exposure::Tls(certificate)) => certificate.status().warnings(Clock::start().now().wall),
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! The file `sync.json`, which records whether the store may be a stale copy.
+//!
+//! It names the store, its last commit and the file's own inode. If any of them does not match, the directory was
+//! restored, copied or rolled back. A snapshot of the whole file system keeps all three, so only its age reveals it. A
+//! directory without the file comes from an older release and counts as synced. If it names spaces of
+//! another store that this one lacks, the store was lost.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, Read as _, Write as _},
+    ops::Not,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use serde::{Deserialize, Serialize};
+use starling_crdt::{
+    id::{AuthorKey, SpaceId},
+    internal::{CONFIRMATION_AGE_MAX, CopyState, FreshnessReport, Ready, WaitReason},
+    replica::AwaitedSync,
+    time::WallTime,
+    view::{ReadFault, Reader},
+};
+
+use crate::bootstrap::Bootstrap;
+use crate::storage::store_summary::{last_commit, space_names};
+
+/// The released log target, which filters depend on.
+const TARGET: &str = "starling_node::sync_record";
+
+/// The file's name in the data directory. An empty file marks a restored store.
+pub const SYNC_FILE: &str = "sync.json";
+
+/// Up to 0.3.0, a file with this prefix and the ID of a space took the place of [`SpaceEntry::joining`].
+const MARKER_PREFIX: &str = "joining-";
+
+/// The part of a [`CopyState`] that release 0.3.0 reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Reason {
+    /// It was joined with the secret from `space init`, so this may be the fleet's first host.
+    Bootstrapped,
+    Joined,
+    Restored,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct SpaceEntry {
+    awaits: Option<Reason>,
+    /// See [`AwaitedSync::replaced_key`].
+    replaced_key: Option<String>,
+    /// The end of the last run, or a time within it, in milliseconds. Absent unless that run completed a sync.
+    synced_at: Option<i64>,
+    /// The time of the last confirmation in any run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) confirmed_at: Option<i64>,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    joining: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    assumed: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    lost: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    behind: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    created: bool,
+    #[serde(skip)]
+    has_secret: bool,
+}
+
+impl SpaceEntry {
+    pub(crate) fn report(&self) -> FreshnessReport {
+        let state = match self.awaits {
+            None => CopyState::Current,
+            Some(Reason::Bootstrapped) if self.assumed => CopyState::Assumed,
+            Some(Reason::Bootstrapped) => CopyState::Waiting(WaitReason::Founding),
+            Some(Reason::Joined) if self.behind => CopyState::Waiting(WaitReason::Behind),
+            Some(Reason::Joined) => CopyState::Waiting(WaitReason::Joined),
+            Some(Reason::Restored) if self.lost => CopyState::Waiting(WaitReason::Lost),
+            Some(Reason::Restored) => CopyState::Waiting(WaitReason::Restored),
+        };
+        let replaced_key = self.replaced_key.as_deref().and_then(|key| key.parse().ok());
+        FreshnessReport {
+            state,
+            replaced_key,
+            is_joining: self.joining,
+            is_created: self.created,
+            ..FreshnessReport::default()
+        }
+    }
+
+    fn set_state(&mut self, state: CopyState) {
+        self.awaits = match state {
+            CopyState::Current => None,
+            CopyState::Assumed | CopyState::Waiting(WaitReason::Founding) => Some(Reason::Bootstrapped),
+            CopyState::Waiting(WaitReason::Joined | WaitReason::Behind) => Some(Reason::Joined),
+            CopyState::Waiting(WaitReason::Restored | WaitReason::Lost) => Some(Reason::Restored),
+        };
+        self.assumed = state == CopyState::Assumed;
+        self.lost = state == CopyState::Waiting(WaitReason::Lost);
+        self.behind = state == CopyState::Waiting(WaitReason::Behind);
+    }
+
+    pub(crate) fn awaited(&self) -> AwaitedSync {
+        self.report().awaited(self.has_secret)
+    }
+}
+
+/// The part of [`Ready`] that release 0.4.0 reads.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Passed {
+    Joined,
+    Synced,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct FileId {
+    inode: u64,
+    /// Creation time, where the file system records it. It tells a new file from a deleted one with the same inode.
+    created: Option<(u64, u32)>,
+}
+
+impl FileId {
+    fn of(file: &File) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Ok(Self { inode: metadata.ino(), created: created.map(|time| (time.as_secs(), time.subsec_nanos())) })
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Contents {
+    file: FileId,
+    store: String,
+    commit: u64,
+    spaces: BTreeMap<String, SpaceEntry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ready: Option<Passed>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    left: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    ready_confirmed: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    held: BTreeMap<String, bool>,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    spaces: BTreeMap<SpaceId, SpaceEntry>,
+    /// The spaces that this node has left while it still has a bootstrap secret for them.
+    left: BTreeSet<String>,
+    /// The spaces that it has left and not synced again, each with false if it still took that fleet for new.
+    held: BTreeMap<String, bool>,
+    /// The strictest check that the node has passed.
+    ready: Option<Ready>,
+}
+
+/// Reads the entry of every space that is in the store or was lost with an earlier one.
+fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
+    let parse = |mut file: File| {
+        let mut text = String::new();
+        file.read_to_string(&mut text).ok()?;
+        let contents: Contents = serde_json::from_str(&text).ok()?;
+        let is_original = FileId::of(&file).is_ok_and(|id| id == contents.file)
+            && contents.store == reader.store().store_id().to_string()
+            && last_commit(reader.store()).is_ok_and(|commit| commit >= contents.commit);
+        Some((contents, is_original))
+    };
+    let (mut stored, is_original) = match File::open(directory.join(SYNC_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (Contents::default(), true),
+        opened => opened.ok().and_then(parse).unwrap_or_default(),
+    };
+    let ready = stored.ready.filter(|_| is_original).map(|passed| match passed {
+        Passed::Joined => Ready::Joined,
+        Passed::Synced if stored.ready_confirmed => Ready::Confirmed,
+        Passed::Synced => Ready::Synced,
+    });
+    let held = stored.left.iter().map(|space| (space.clone(), true)).chain(stored.held).collect();
+    let mut state = State { ready, held, left: stored.left, ..State::default() };
+    for space in space_names(reader.store(), &BTreeMap::new()).map_err(io::Error::other)?.into_keys() {
+        let mut entry = stored.spaces.remove(&space.to_string()).unwrap_or_default();
+        entry.joining |= marker(directory, space).exists();
+        if !is_original {
+            entry.awaits = Some(Reason::Restored);
+            entry.confirmed_at = None;
+        }
+        state.spaces.insert(space, entry);
+    }
+    let is_other_store = stored.store != reader.store().store_id().to_string();
+    for (space, _) in stored.spaces.iter().filter(|(_, entry)| is_other_store || entry.lost) {
+        if let Ok(space) = space.parse() {
+            state.spaces.entry(space).or_default().set_state(CopyState::Waiting(WaitReason::Lost));
+        }
+    }
+    Ok(state)
+}
+
+fn marker(directory: &Path, space: SpaceId) -> PathBuf {
+    directory.join(format!("{MARKER_PREFIX}{space}"))
+}
+
+/// Returns the reason why a stopped node's copy of a space may be stale, or `None` if it is not.
+#[must_use]
+pub fn why_stale(directory: &Path, reader: &Reader, space: SpaceId, now: WallTime) -> Option<&'static str> {
+    let Ok(mut state) = load(directory, reader) else { return Some("its spaces cannot be read") };
+    let entry = state.spaces.remove(&space).unwrap_or_default();
+    match (entry.awaits, entry.synced_at) {
+        (Some(Reason::Restored), _) => Some("it was restored or copied, and has not synced since"),
+        (Some(_), _) => Some("it has never synced"),
+        (None, None) => Some("no sync is recorded for its last run"),
+        (None, Some(at)) => (Duration::from_millis(now.0.abs_diff(at)) > CONFIRMATION_AGE_MAX)
+            .then_some("its last run ended more than an hour ago"),
+    }
+}
+
+/// The record of a running node.
+#[derive(Default)]
+pub(crate) struct SyncRecord {
+    /// `None` for a second service of the same node, which keeps its record in memory.
+    directory: Option<PathBuf>,
+    state: Mutex<State>,
+    /// Held during a write, so that readers of `state` never wait for the disk.
+    writing: Mutex<()>,
+}
+
+impl SyncRecord {
+    /// Reads the record at the start of a run, which has not synced yet.
+    pub(crate) fn open(directory: &Path, reader: &Reader) -> io::Result<Self> {
+        let mut state = load(directory, reader)?;
+        state.spaces.values_mut().for_each(|entry| entry.synced_at = None);
+        Ok(Self {
+            directory: Some(directory.to_owned()),
+            state: Mutex::new(state),
+            writing: Mutex::default(),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A space's entry as of the last save.
+    pub(crate) fn entry(&self, space: SpaceId) -> SpaceEntry {
+        self.state().spaces.get(&space).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn spaces(&self, is_selected: impl Fn(&SpaceEntry) -> bool) -> Vec<SpaceId> {
+        self.state().spaces.iter().filter(|(_, entry)| is_selected(entry)).map(|(space, _)| *space).collect()
+    }
+
+    /// The number of spaces that were lost with a store, and have not synced since.
+    pub(crate) fn lost(&self) -> usize {
+        self.spaces(|entry| entry.lost).len()
+    }
+
+    /// Records that a space is about to be joined, unless the store has it. Returns true if so.
+    pub(crate) fn begin_join(&self, space: SpaceId, reason: WaitReason, reader: &Reader) -> bool {
+        if !matches!(reader.space(space), Err(ReadFault::UnknownSpace(_))) {
+            return false;
+        }
+        let State { spaces, left, held, .. } = &mut *self.state();
+        left.remove(&space.to_string());
+        let entry = spaces.entry(space).or_default();
+        entry.joining = true;
+        entry.set_state(CopyState::Waiting(match held.get(&space.to_string()) {
+            _ if entry.lost => WaitReason::Lost,
+            Some(true) => WaitReason::Behind,
+            Some(false) => WaitReason::Joined,
+            None => reason,
+        }));
+        true
+    }
+
+    /// Adds the space of a bootstrap secret, and returns its state for the replica. `own` is this node's key.
+    pub(crate) fn add_secret(&self, secret: &Bootstrap, reader: &Reader, own: AuthorKey) -> AwaitedSync {
+        let space = secret.ticket().genesis.space_id();
+        self.begin_join(
+            space,
+            if secret.is_reissued() { WaitReason::Joined } else { WaitReason::Founding },
+            reader,
+        );
+        let replaced = secret
+            .replaced_key()
+            .filter(|_| self.entry(space).awaits.is_some() && !secret.has_admitted(reader, own));
+        let mut state = self.state();
+        let entry = state.spaces.entry(space).or_default();
+        entry.has_secret = true;
+        entry.replaced_key = replaced.map(|key| key.to_string()).or(entry.replaced_key.take());
+        entry.awaited()
+    }
+
+    pub(crate) fn ready(&self) -> Option<Ready> {
+        self.state().ready
+    }
+
+    /// Records that a check has passed. Returns false if it had before.
+    pub(crate) fn pass(&self, check: Ready) -> bool {
+        let ready = &mut self.state().ready;
+        std::mem::replace(ready, Some(check).max(*ready)) < Some(check)
+    }
+
+    /// Drops the secrets of the spaces that this node has left. It forgets such a space once no secret names it, so that
+    /// a secret that is added later joins again.
+    pub(crate) fn skip_left(&self, secrets: &mut Vec<(PathBuf, Bootstrap)>) {
+        let (left, mut named) = (&mut self.state().left, BTreeSet::new());
+        secrets.retain(|(path, secret)| {
+            let Some(space) = left.get(&secret.ticket().genesis.space_id().to_string()) else { return true };
+            let file = path.display();
+            tracing::info!(target: TARGET, event = "bootstrap_skipped", space, %file, "this node has left the secret's space");
+            named.insert(space.clone());
+            false
+        });
+        *left = named;
+    }
+
+    pub(crate) fn leave(&self, space: SpaceId, copy: CopyState) {
+        let mut state = self.state();
+        let is_new = matches!(
+            copy,
+            CopyState::Assumed | CopyState::Waiting(WaitReason::Founding | WaitReason::Joined)
+        );
+        state.held.insert(space.to_string(), !is_new);
+        state.left.insert(space.to_string());
+        state.spaces.remove(&space);
+        if state.spaces.is_empty() {
+            state.ready = None;
+        }
+    }
+
+    /// Adopts the replica's latest `reports`, and replaces the file. Blocks.
+    pub(crate) fn save(
+        &self,
+        reader: &Reader,
+        reports: impl FnOnce() -> BTreeMap<SpaceId, FreshnessReport>,
+        now: WallTime,
+    ) -> io::Result<()> {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state();
+        for (space, report) in reports() {
+            if report.state == CopyState::Current {
+                state.held.remove(&space.to_string());
+            }
+            let entry = state.spaces.entry(space).or_default();
+            if let Some(directory) = self.directory.as_ref().filter(|_| entry.joining && !report.is_joining) {
+                // A marker that stays behind only makes the next start wait for one more sync.
+                fs::remove_file(marker(directory, space)).ok();
+            }
+            entry.set_state(report.state);
+            entry.joining = report.is_joining;
+            entry.created = report.is_created;
+            entry.replaced_key = report.replaced_key.map(|key| key.to_string());
+            entry.synced_at = report.has_synced.then_some(now.0);
+            entry.confirmed_at = report.confirmed.map(|(_, time)| time.0).or(entry.confirmed_at);
+        }
+        let contents = Contents {
+            spaces: state.spaces.iter().map(|(space, entry)| (space.to_string(), entry.clone())).collect(),
+            ready: state
+                .ready
+                .map(|ready| if ready == Ready::Joined { Passed::Joined } else { Passed::Synced }),
+            ready_confirmed: state.ready == Some(Ready::Confirmed),
+            left: state.left.clone(),
+            held: state.held.clone(),
+            ..Contents::default()
+        };
+        drop(state);
+        let Some(directory) = &self.directory else { return Ok(()) };
+        let commit = last_commit(reader.store()).map_err(io::Error::other)?;
+        let store = reader.store().store_id().to_string();
+        crate::storage::data_dir::replace_file(directory, SYNC_FILE, |file| {
+            let contents = Contents { file: FileId::of(file)?, store, commit, ..contents };
+            file.write_all(&serde_json::to_vec(&contents)?)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_testkit::mesh::Mesh;
+
+    use super::*;
+
+    #[test]
+    fn only_the_original_directory_of_a_recently_synced_run_is_not_stale() {
+        let (mut mesh, directory) = (Mesh::new(1, 1), tempfile::tempdir().expect("a directory"));
+        let (space, directory) = (mesh.create_space(0), directory.path());
+        let reader = &mesh.nodes[0].reader;
+        let why = |minutes: i64| {
+            why_stale(directory, reader, space, WallTime(minutes * 60_000)).unwrap_or("current")
+        };
+        let run = |synced: &[SpaceId]| {
+            let record = SyncRecord::open(directory, reader).expect("a readable store");
+            let report =
+                FreshnessReport { state: CopyState::Current, has_synced: true, ..FreshnessReport::default() };
+            record
+                .save(reader, || synced.iter().map(|space| (*space, report)).collect(), WallTime(0))
+                .expect("saved");
+            record.spaces(|entry| entry.awaits.is_some()).len()
+        };
+        assert!(why(0).starts_with("no sync") && run(&[]) == 0, "an upgraded node awaits nothing");
+        fs::write(marker(directory, space), "").expect("a marker of 0.3.0");
+        assert!(load(directory, reader).expect("a readable store").spaces[&space].joining);
+        run(&[space]);
+        assert_eq!([why(59), why(61)], ["current", "its last run ended more than an hour ago"]);
+        run(&[]);
+        assert!(why(0).starts_with("no sync"));
+        let (file, copy) = (directory.join(SYNC_FILE), directory.join("copy"));
+        for restore in
+            [&|| fs::copy(&file, &copy).and_then(|_| fs::rename(&copy, &file)), &|| fs::write(&file, "")]
+                as [&dyn Fn() -> io::Result<()>; 2]
+        {
+            assert_eq!((run(&[space]), why(0)), (0, "current"));
+            restore().expect("restored");
+            assert_eq!((run(&[]), run(&[])), (1, 1), "a restart does not end the wait");
+            assert!(why(0).contains("restored"));
+        }
+    }
+
+    #[test]
+    fn the_stored_spelling_is_fixed() {
+        let old = r#"{"file":{"inode":7,"created":[1,2]},"store":"s","commit":3,"spaces":{"a":{"awaits":"restored","replaced_key":"k","synced_at":4}}}"#;
+        let new = old.replace(
+            "4}}}",
+            r#"4,"confirmed_at":5,"joining":true,"assumed":true,"lost":true}},"ready":"synced","left":["b"]}"#,
+        );
+        let newer = new
+            .replace("true}}", r#"true,"behind":true,"created":true}}"#)
+            .replace(r#""]}"#, r#""],"ready_confirmed":true,"held":{"b":true}}"#);
+        for text in [old, &new, &newer] {
+            let contents: Contents = serde_json::from_str(text).expect("a record");
+            assert_eq!(serde_json::to_string(&contents).expect("JSON"), text);
+        }
+    }
+}
