@@ -3,10 +3,10 @@
 pub use crate::backoff::Backoff;
 pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
 pub use crate::identity::tables::accepts_with_new_table;
-pub use crate::replica::command::{OwnWrites, WaitRequest};
+pub use crate::replica::authority::selection::{Selected, Selection};
 pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
 pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost, WaitReason};
-pub use crate::replica::selection::{Selected, Selection};
+pub use crate::replica::interface::command::{OwnWrites, WaitRequest};
 pub use crate::retention::replaced_base_hash;
 pub use crate::store::retention::DECISIONS_SUFFIX;
 pub use crate::view::peek::is_linear;

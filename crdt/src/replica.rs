@@ -11,74 +11,56 @@
 //! messages before the step, on any thread: it decrypts and decodes them and verifies their signatures.
 //!
 //! # Source layout
-//! Six folders hold the components:
+//! Seven folders hold the components:
 //!
 //! - `documents`: writes, signs, receives, loads and validates changes.
 //! - `sync`: requests between peers, including anti-entropy and write confirmation.
 //! - `members`: connections and failure detection.
 //! - `authority`: charter statements, revocations and forks.
+//! - `freshness`: decides whether this node's copy is current.
 //! - `maintenance`: compaction, purging and store repair.
 //! - `retention`: pruning, expiry and erasure.
 //!
-//! The files beside them connect the components and define the interface:
+//! Four more connect them:
 //!
-//! - `core` owns the components. `dispatch` routes inputs to them, and `tick` runs their timers.
-//! - `step` is the working state of one step, and `failed_commit` handles a failing store.
-//! - `space` is the state of one space, and `spaces` the map of all of them.
-//! - `input` and `effect` are the inputs and outputs of release 0.1, whose enums cannot grow. `event` wraps them in
-//!   extensible enums, `command` adds local requests, and `cause` adds reasons for a refusal. `compat` is the entry
-//!   point of 0.1.
-//! - `status` and `recovery` define the status types, and `report` fills them in. `options` holds the settings.
+//! - `interface`: inputs, outputs and settings.
+//! - `core`: owns the components, routes inputs to them, runs their timers and handles a failing store.
+//! - `state`: the spaces, and the working state of one step.
+//! - `status`: the reports on the node and its spaces.
 
-mod authority;
-mod background;
-mod cause;
-pub(crate) mod command;
-mod compat;
+pub(crate) mod authority;
 mod core;
-mod dispatch;
-mod document_writer;
 mod documents;
-mod effect;
-mod event;
-mod failed_commit;
 pub(crate) mod freshness;
-mod input;
+pub(crate) mod interface;
 mod maintenance;
 mod members;
-mod options;
-mod recovery;
-mod report;
 mod retention;
-pub(crate) mod selection;
-mod space;
-mod spaces;
+mod state;
 mod status;
-mod step;
 mod sync;
-mod tick;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use cause::{RefusalCause, WRITE_AFTER_REMOVAL};
-pub use command::Command;
 pub use core::NonceSource;
 pub use documents::cache::Memory;
 pub use documents::loads::job::{Load, LoadResult};
-pub use effect::*;
-pub use event::{Action, Event};
-pub use input::*;
+pub use interface::cause::{RefusalCause, WRITE_AFTER_REMOVAL};
+pub use interface::command::Command;
+pub use interface::effect::*;
+pub use interface::event::{Action, Event};
+pub use interface::input::*;
+pub use interface::options::Options;
 pub use maintenance::purge::finish_leaving;
-pub use options::Options;
-pub use recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
 pub use retention::report::{ErasureStatus, Prune, RetentionStatus, Usage};
+pub use status::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
 pub use status::*;
 pub use sync::compare::outcome::*;
 
 use self::core::Core;
-use self::step::Step;
+use self::state::step::Step;
 use crate::charter::Label;
 use crate::gossip::Screener;
 use crate::id::{AuthorKey, SpaceId};

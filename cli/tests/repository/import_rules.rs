@@ -429,7 +429,7 @@ fn retention_and_recovery_do_not_name_core() {
         ("crdt/src/replica/retention.rs", "use super::core::Core;", 1),
         ("crdt/src/replica/authority/forks/evict.rs", "impl Core {}", 1),
         ("crdt/src/replica/authority/review.rs", "// Core", 0),
-        ("crdt/src/replica/tick.rs", "impl Core {}", 0),
+        ("crdt/src/replica/core/tick.rs", "impl Core {}", 0),
     ] {
         assert_eq!(uses_of_core(&[Source::planted(path, text)]).len(), count, "{path}: {text}");
     }

@@ -10,4 +10,5 @@ pub(super) mod forks;
 pub(super) mod gossip_key;
 pub(super) mod readmit;
 pub(super) mod review;
+pub(crate) mod selection;
 pub(super) mod statements;

@@ -1,26 +1,30 @@
 //! The replica's in-memory state. Handlers in the sibling modules connect its components.
 
+pub(super) mod dispatch;
+pub(super) mod failed_commit;
+pub(super) mod tick;
+
 use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use super::document_writer::DocumentWriter;
 use super::documents::cache::Documents;
 use super::documents::entries::Entries;
 use super::documents::loads::queue::Loads;
 use super::documents::request_ids::RequestIds;
-use super::effect::{Effect, Note, Refusal};
+use super::documents::writer::DocumentWriter;
+use super::interface::effect::{Effect, Note, Refusal};
+use super::interface::options::Options;
 use super::maintenance::compaction::Compaction;
 use super::maintenance::purge::Purge;
 use super::members::heartbeats::Membership;
 use super::members::peers::Peers;
-use super::options::Options;
-use super::report::Reporter;
-use super::space::{QuotaState, Space};
-use super::spaces::Spaces;
+use super::state::space::{QuotaState, Space};
+use super::state::spaces::Spaces;
+use super::state::step::Step;
 use super::status::Status;
-use super::step::Step;
+use super::status::report::Reporter;
 use super::sync::compare::{CompareContext, Comparisons};
 use super::sync::notices::Outbox;
 use super::sync::server::Server;
@@ -333,7 +337,7 @@ impl Core {
         let (mut core, mut step) = (core.expect("memory"), Step::new(now, 1, store));
         let key = crate::seal::EpochKey::from_bytes([9; 32]);
         let made = core.create_space(&mut step, name, [1; 16], key);
-        let Ok(super::effect::Reply::Space(space)) = made else { panic!("{made:?}") };
+        let Ok(super::interface::effect::Reply::Space(space)) = made else { panic!("{made:?}") };
         (core, step, space)
     }
 }

@@ -21,3 +21,4 @@ mod undo;
 pub(super) mod validation;
 pub(super) mod views;
 pub(super) mod write;
+pub(super) mod writer;

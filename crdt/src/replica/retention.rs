@@ -7,7 +7,7 @@
 //! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
 //! - `decisions` replicates what was decided about those edits, and `delivery` makes waits account for them.
 //!
-//! Documents are loaded and written through a [`DocumentWriter`](super::document_writer::DocumentWriter). Requests for
+//! Documents are loaded and written through a [`DocumentWriter`](super::documents::writer::DocumentWriter). Requests for
 //! sync sessions are returned to the caller.
 
 mod admission;
@@ -41,7 +41,7 @@ pub(super) use self::readmission::readmit_overdue;
 use self::receipts::Receipts;
 pub(super) use self::tick::tick;
 use self::work::{Candidate, Work};
-use super::step::Step;
+use super::state::step::Step;
 use crate::charter::{Charter, RetentionPolicy, StatementKind};
 use crate::codec::Signable;
 use crate::exchange::Signed;

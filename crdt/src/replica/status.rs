@@ -1,5 +1,8 @@
 //! Status report types for a node and its spaces, members and peers.
 
+pub(super) mod recovery;
+pub(super) mod report;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::charter::{Charter, Revocation};
 use crate::id::AuthorKey;
-use crate::replica::spaces::Spaces;
+use crate::replica::state::spaces::Spaces;
 
 #[derive(Default)]
 pub(crate) struct AllSpaces {

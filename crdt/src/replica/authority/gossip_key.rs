@@ -18,7 +18,7 @@ use crate::codec::Signable;
 use crate::exchange::notice::Notice;
 use crate::id::{AuthorKey, SpaceId};
 use crate::planted::is_planted;
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
 use crate::replica::sync::sessions::Connected;
 use crate::seal::{self, EpochKey};

@@ -13,10 +13,10 @@ use crate::document::OnClash;
 use crate::id::{ChangeHash, DocumentName};
 use crate::replica::authority::forks::reissue_readmitted;
 use crate::replica::authority::review::review;
-use crate::replica::document_writer::DocumentWriter;
-use crate::replica::effect::Refusal;
+use crate::replica::documents::writer::DocumentWriter;
+use crate::replica::interface::effect::Refusal;
 use crate::replica::retention::readmit_overdue;
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::store::tables::QuarantineRecord;
 use crate::view::quarantine_rows;
 

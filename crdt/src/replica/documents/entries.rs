@@ -10,12 +10,12 @@ use crate::exchange::confirm::Signed;
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
-use crate::replica::cause::RefusalCause;
-use crate::replica::effect::{Effect, Refusal, Verdict};
-use crate::replica::event::Action;
-use crate::replica::space::Space;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::cause::RefusalCause;
+use crate::replica::interface::effect::{Effect, Refusal, Verdict};
+use crate::replica::interface::event::Action;
+use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
 use crate::time::{Moment, Now};
 

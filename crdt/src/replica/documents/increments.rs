@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::document::{Annotation, Edit};
 use crate::id::{DocumentName, SpaceId};
-use crate::replica::event::Event;
-use crate::replica::input::{Condition, Input, LocalRequest, RequestTicket, Write};
+use crate::replica::interface::event::Event;
+use crate::replica::interface::input::{Condition, Input, LocalRequest, RequestTicket, Write};
 
 /// A unit of work in a step.
 #[expect(

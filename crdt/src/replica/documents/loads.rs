@@ -9,8 +9,8 @@ use self::job::{DocumentLoad, Finished, LoadResult, Part, Task};
 use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
-use crate::replica::effect::Refusal;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::view::{Effort, Size, WriterView};
 

@@ -14,9 +14,9 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
 use crate::presence::VerifiedBeacon;
 use crate::replica::core::Core;
-use crate::replica::effect::{Note, Verdict};
+use crate::replica::interface::effect::{Note, Verdict};
 use crate::replica::members::heartbeats::HeartbeatOutcome;
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 
 /// Violation code for a change to a document that its author may not write.

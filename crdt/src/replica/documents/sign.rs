@@ -16,9 +16,9 @@ use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, GOSSIP_BYTES_MAX};
 use crate::planted::is_planted;
 use crate::replica::authority::review::review;
 use crate::replica::core::Core;
-use crate::replica::effect::{DocumentChange, Effect, Note, Refusal};
-use crate::replica::space::Space;
-use crate::replica::step::{Step, Touch, UnsignedChanges};
+use crate::replica::interface::effect::{DocumentChange, Effect, Note, Refusal};
+use crate::replica::state::space::Space;
+use crate::replica::state::step::{Step, Touch, UnsignedChanges};
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
 use crate::store::{StoreRead, Table};
 

@@ -15,9 +15,9 @@ use crate::history::{ItemKey, Source};
 use crate::id::{Actor, ChangeHash};
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
-use crate::replica::effect::Refusal;
-use crate::replica::input::Write;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::input::Write;
+use crate::replica::state::step::Step;
 use crate::view::BuiltView;
 
 /// Maximum spare actors per incarnation. All documents share them, so this is also the most conflicting puts that one

@@ -3,9 +3,9 @@
 use super::loads::WriteError;
 use crate::document::{NotWritten, OnClash, SavedEdit};
 use crate::id::DocumentName;
-use crate::replica::document_writer::DocumentWriter;
-use crate::replica::effect::{Refusal, Written};
-use crate::replica::step::Step;
+use crate::replica::documents::writer::DocumentWriter;
+use crate::replica::interface::effect::{Refusal, Written};
+use crate::replica::state::step::Step;
 
 /// Stops at an edit whose place was written meanwhile. Those before it stay, each with its record, so a second undo
 /// continues there.

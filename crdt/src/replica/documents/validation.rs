@@ -20,9 +20,9 @@ use crate::limits::{
     DOCUMENT_OPS_MAX,
 };
 use crate::replica::core::Core;
-use crate::replica::effect::{Effect, Note, store_error};
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::{Effect, Note, store_error};
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::view::{DocumentKey, peek_linear};
 

@@ -8,8 +8,8 @@ use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::authority::review::review_if_due;
 use crate::replica::core::Core;
-use crate::replica::effect::Refusal;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::state::step::Step;
 use crate::view::{BuiltView, Effort, Size, WriterView};
 
 /// Maximum rebuilds of one document from a snapshot in one step. Writes that alternate with remote changes based on old

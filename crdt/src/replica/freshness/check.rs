@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Answer, CopyState};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName};
-use crate::replica::background::RetryTimer;
+use crate::replica::maintenance::background::RetryTimer;
 use crate::time::Moment;
 
 /// Age at which a confirmation no longer counts as recent.

@@ -2,7 +2,7 @@
 
 use super::check::{Check, CheckRequest, Shortfall, Situation};
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::replica::{Action, Refusal, Reply, RequestTicket};
 use crate::time::Moment;
 

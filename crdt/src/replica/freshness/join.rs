@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::replica::report::progress_of;
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
+use crate::replica::status::report::progress_of;
 use crate::replica::sync::sessions::Connected;
 use crate::time::Moment;
 

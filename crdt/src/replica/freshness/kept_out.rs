@@ -6,8 +6,8 @@ use minicbor::{Decode, Encode};
 
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, DocumentName};
-use crate::replica::space::Space;
-use crate::replica::step::Step;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
 use crate::store::retention::Kind;
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};

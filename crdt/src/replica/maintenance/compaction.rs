@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use self::pass::{CompactedRecord, Pass};
 use crate::limits::WAITERS_MAX;
-use crate::replica::effect::{Refusal, Reply};
-use crate::replica::input::RequestTicket;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::{Refusal, Reply};
+use crate::replica::interface::input::RequestTicket;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::record;
 use crate::store::{StoreError, StoreRead, Table};

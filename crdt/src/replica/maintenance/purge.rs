@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use crate::replica::background::RetryTimer;
-use crate::replica::step::Step;
+use crate::replica::maintenance::background::RetryTimer;
+use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::{
     LEAVING_PREFIX, REWRITE_KEY, SpaceIndex, Transaction, leaving_key, meta_prefixes, walk_prefix,

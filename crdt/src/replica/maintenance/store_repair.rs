@@ -12,8 +12,8 @@ use crate::history::{ItemKey, frontier};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
-use crate::replica::effect::{Refusal, Reply};
-use crate::replica::step::Step;
+use crate::replica::interface::effect::{Refusal, Reply};
+use crate::replica::state::step::Step;
 use crate::store::retention;
 use crate::store::tables::{
     DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,

@@ -13,11 +13,11 @@ use crate::gossip::Frame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::presence::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
-use crate::replica::effect::{Counted, Effect};
-use crate::replica::event::Action;
-use crate::replica::options::Options;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::{Counted, Effect};
+use crate::replica::interface::event::Action;
+use crate::replica::interface::options::Options;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
 use crate::time::Moment;
 

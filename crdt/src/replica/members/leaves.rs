@@ -13,8 +13,8 @@ use crate::exchange::Greeting;
 use crate::exchange::notice::Notice;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
-use crate::replica::space::Space;
-use crate::replica::step::Step;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::discovery::Tagged;
 use crate::time::Moment;
 

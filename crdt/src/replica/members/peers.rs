@@ -18,11 +18,11 @@ use crate::gossip::Refused;
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::ADDRESSES_MAX;
 use crate::presence::{Reason, Sighting, State};
-use crate::replica::effect::{Counted, Effect, Refusal, Reply, Verdict};
-use crate::replica::event::Action;
-use crate::replica::space::Space;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::{Counted, Effect, Refusal, Reply, Verdict};
+use crate::replica::interface::event::Action;
+use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::{Connected, FEW_SPACES_MAX};
 use crate::time::{Moment, Now};
 

@@ -11,7 +11,7 @@ use crate::connect::AddressSource;
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Hearsay, State, StateChange, View};
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::time::Moment;
 
 impl Membership<'_> {

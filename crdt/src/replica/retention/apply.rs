@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use crate::history::{Frontier, Source};
 use crate::id::{Actor, DocumentName};
-use crate::replica::document_writer::DocumentWriter;
-use crate::replica::effect::Refusal;
-use crate::replica::space::Space;
-use crate::replica::step::{Step, Touch};
+use crate::replica::documents::writer::DocumentWriter;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::{Step, Touch};
 use crate::retention::{Plan, Prune, Rules};
 use crate::store::cache::Cache;
 use crate::store::retention::{DormantRecord, Kind, name_in};

@@ -6,10 +6,10 @@ use super::decisions::{Decision, Decisions};
 use super::overdue::Overdue;
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
-use crate::replica::cause::RefusalCause;
-use crate::replica::effect::{Refusal, Written};
-use crate::replica::space::Space;
-use crate::replica::step::Step;
+use crate::replica::interface::cause::RefusalCause;
+use crate::replica::interface::effect::{Refusal, Written};
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
 use crate::store::{StoreError, StoreRead};
 use crate::view::ShownEdits;
 

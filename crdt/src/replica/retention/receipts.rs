@@ -7,7 +7,7 @@ use crate::exchange::confirm::Envelope;
 use crate::exchange::retention::{LISTED_MAX, Receipt};
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::EXCHANGE_CHUNK_BYTES;
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::store::retention::Kind;
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};

@@ -8,8 +8,8 @@ use super::{Progress, Retention};
 use crate::charter::RetentionPolicy;
 use crate::exchange::retention::OverdueSummary;
 use crate::id::{AuthorKey, StatementId};
-use crate::replica::recovery::{Affected, Incident, IncidentKind};
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
+use crate::replica::status::recovery::{Affected, Incident, IncidentKind};
 use crate::store::tables::DocumentRecord;
 use crate::time::{Moment, WallTime};
 

@@ -21,7 +21,7 @@ use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::retention::{BaselineId, LISTED_MAX, OFFERED_MAX, PROCESSED_MAX};
 use crate::id::{AuthorKey, StatementId};
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::retention::{
     Baseline, Blobs, Check, Checked, Cut, Deleted, Garbage, Header, Ledger, Manifest, Names, Page, Rules,
 };

@@ -23,11 +23,11 @@ use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
 use crate::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
 use crate::presence::{Reason, State};
-use crate::replica::effect::{Refusal, Reply};
-use crate::replica::event::Action;
-use crate::replica::input::RequestTicket;
+use crate::replica::interface::effect::{Refusal, Reply};
+use crate::replica::interface::event::Action;
+use crate::replica::interface::input::RequestTicket;
 use crate::replica::members::peers::Peers;
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 

@@ -15,7 +15,7 @@ use crate::exchange::{RefusalCode, Response};
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::SPACES_PER_PEER_BASE;
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 
 /// Maximum number of queued notices for each space that a peer shares: a membership view, heartbeats and a gossip key.
 /// Further notices are dropped.

@@ -22,10 +22,10 @@ use crate::replica::authority::statements::LOG_FULL;
 use crate::replica::freshness::{Claim, Claimed};
 
 use crate::replica::authority::admission::WitnessFault;
-use crate::replica::cause::JOIN_OF_REVOKED_KEY;
 use crate::replica::core::Core;
-use crate::replica::effect::{Counted, Effect, Note};
-use crate::replica::step::Step;
+use crate::replica::interface::cause::JOIN_OF_REVOKED_KEY;
+use crate::replica::interface::effect::{Counted, Effect, Note};
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 
 /// Rejection code counted for messages of an unknown version or kind.

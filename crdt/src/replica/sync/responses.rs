@@ -22,8 +22,8 @@ use crate::limits::{FETCH_WANTS_MAX, STATEMENTS_MAX};
 use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::documents::receive::DeltaOutcome;
-use crate::replica::effect::{Counted, Note};
-use crate::replica::step::Step;
+use crate::replica::interface::effect::{Counted, Note};
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 

@@ -22,11 +22,11 @@ use crate::exchange::{
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, Position, StatementId};
 use crate::limits::{COMPARED_ITEMS_MAX, EXCHANGE_CHUNK_BYTES, STATEMENT_TIPS_TOLD_MAX};
-use crate::replica::effect::{Counted, Effect, Note};
+use crate::replica::interface::effect::{Counted, Effect, Note};
 use crate::replica::members::peers::Peers;
-use crate::replica::space::Space;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::store::tables::frontier_key;
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::time::Moment;

@@ -45,12 +45,12 @@ use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::identity::Identity;
 use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
-use crate::replica::effect::Counted;
 use crate::replica::freshness::{Answer, Claimed};
-use crate::replica::options::Options;
-use crate::replica::space::QuotaState;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::Counted;
+use crate::replica::interface::options::Options;
+use crate::replica::state::space::QuotaState;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 

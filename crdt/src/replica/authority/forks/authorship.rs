@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::charter::Charter;
 use crate::history::DocumentHistory;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
 use crate::store::{StoreError, StoreRead};
 
 #[derive(Default)]

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::{Source, seqs};
 use crate::history::{chunks_up_to, frontier};
 use crate::id::{Actor, ChangeHash, DocumentName};
-use crate::replica::document_writer::DocumentWriter;
-use crate::replica::effect::Refusal;
-use crate::replica::space::Space;
-use crate::replica::step::Step;
+use crate::replica::documents::writer::DocumentWriter;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
 use crate::store::Table;
 use crate::store::tables::{
     DeltaRecord, EvictedRecord, NOT_REISSUED, delta_key, evicted_key, record, walk_prefix,

@@ -9,7 +9,7 @@ use crate::charter::Accepted;
 use crate::history::{DocumentHistory, ItemKey};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::planted::is_planted;
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
 use crate::store::{StoreError, StoreRead};
 
 pub(super) struct Exclusions {

@@ -10,7 +10,7 @@ use super::findings::Findings;
 use crate::charter::Warrant;
 use crate::history::ItemKey;
 use crate::id::{Actor, AuthorKey, DocumentName};
-use crate::replica::background::RetryTimer;
+use crate::replica::maintenance::background::RetryTimer;
 use crate::time::Moment;
 
 /// Maximum number of cached warrants. The cache is cleared when full.

@@ -9,7 +9,7 @@ use crate::charter::Cutoff;
 use crate::delta::Delta;
 use crate::history::ItemKey;
 use crate::id::{Actor, DocumentName};
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
 use crate::store::tables::named_key;
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 

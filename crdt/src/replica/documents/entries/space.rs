@@ -11,7 +11,7 @@ use crate::backoff::Backoff;
 use crate::entry::{Digest, SlotKey, Table};
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
 use crate::replica::sync::notices::Outbox;
 use crate::time::{Moment, Now};
 

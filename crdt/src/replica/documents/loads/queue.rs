@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::job::{DocumentLoad, Load, Task};
 use crate::document::Annotation;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use crate::replica::input::{RequestTicket, Write};
+use crate::replica::interface::input::{RequestTicket, Write};
 use crate::replica::retention::job::Job;
 use crate::view::{DocumentKey, Effort};
 

@@ -13,10 +13,10 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
 use crate::replica::authority::forks;
 use crate::replica::core::Core;
-use crate::replica::effect::{Counted, store_error};
+use crate::replica::interface::effect::{Counted, store_error};
 use crate::replica::retention;
-use crate::replica::space::{Space, Writer};
-use crate::replica::step::Step;
+use crate::replica::state::space::{Space, Writer};
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 
 impl Core {

@@ -6,7 +6,7 @@
 
 use crate::gossip::{ScreenedDelta, ScreenedFrame};
 use crate::history::ItemKey;
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
 use crate::time::WallTime;
 
 /// Age in milliseconds, by the author's clock, up to which an already known message is still forwarded. Anti-entropy

@@ -5,7 +5,7 @@
 
 use crate::codec::Signable;
 use crate::document::{Edit, Patch, PatchStep};
-use crate::replica::input::{Condition, Write};
+use crate::replica::interface::input::{Condition, Write};
 
 /// Hashes the document name, edit and condition.
 pub(super) fn digest(write: &Write) -> [u8; 32] {

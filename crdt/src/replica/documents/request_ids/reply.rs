@@ -5,7 +5,7 @@ use minicbor::{Decode, Encode};
 use crate::codec;
 use crate::id::{ChangeHash, Position};
 use crate::replica::documents::write::WriteOutcome;
-use crate::replica::effect::Written;
+use crate::replica::interface::effect::Written;
 use crate::store::StoreError;
 use crate::store::tables::record;
 

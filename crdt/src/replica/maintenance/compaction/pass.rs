@@ -8,10 +8,10 @@ use super::group::Group;
 use crate::delta::VerifiedDelta;
 use crate::id::{DocumentName, SpaceId};
 use crate::limits::DELTA_CHANGES_MAX;
-use crate::replica::effect::{Compacted, Note};
-use crate::replica::input::RequestTicket;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::{Compacted, Note};
+use crate::replica::interface::input::RequestTicket;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::store::tables::{DeltaRecord, SpaceIndex, changed_key, delta_key, record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 

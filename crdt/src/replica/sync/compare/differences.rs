@@ -8,8 +8,8 @@ use crate::exchange::{ItemName, Reconciliation, Standing};
 use crate::history::{ItemKey, Items};
 use crate::id::{Actor, AuthorKey};
 use crate::limits::COMPARED_ITEMS_MAX;
-use crate::replica::space::Space;
-use crate::replica::step::Step;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 
 /// The differing items, with the peer's sequence numbers.

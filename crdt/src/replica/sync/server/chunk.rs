@@ -13,8 +13,8 @@ use crate::history::{Item, stored_delta};
 use crate::id::{Actor, DocumentName};
 use crate::incarnation::Incarnation;
 use crate::limits::EXCHANGE_CHUNK_BYTES;
-use crate::replica::space::Space;
-use crate::replica::step::Step;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::store::tables::DeltaRecord;
 

@@ -13,8 +13,8 @@ use super::peer::Peer;
 use crate::exchange::{Greeting, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::{SPACES_MAX, SPACES_PER_PEER_BASE};
-use crate::replica::space::Space;
-use crate::replica::spaces::Spaces;
+use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
 
 /// Most spaces of a node that probes every peer in every session.
 pub(crate) const FEW_SPACES_MAX: usize = 8;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::AntiEntropy;
 use crate::id::AuthorKey;
 use crate::limits::PEERS_KNOWN_MAX;
-use crate::replica::effect::Effect;
-use crate::replica::event::Action;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::Effect;
+use crate::replica::interface::event::Action;
+use crate::replica::state::step::Step;
 use crate::time::Moment;
 
 /// Ages at which the loss of a connection counts as a failure if its sync has not advanced. A younger connection was

@@ -12,7 +12,7 @@ use crate::exchange::Reconciliation;
 use crate::history::ItemKey;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::jitter::between;
-use crate::replica::step::Step;
+use crate::replica::state::step::Step;
 use crate::time::Moment;
 
 impl Sessions<'_> {

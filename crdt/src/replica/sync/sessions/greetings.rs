@@ -14,7 +14,7 @@ use crate::jitter::between;
 use crate::replica::freshness::check::CONNECT_TIME;
 use crate::replica::freshness::{Answer, Claim, Claimed};
 use crate::replica::members::leaves;
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
 use crate::time::Moment;
 
 /// One in this many reconciliations of a large space uses a random salt, and so hashes all items.

@@ -13,8 +13,8 @@ use crate::exchange::notice::Notice;
 use crate::exchange::{Request, encode_message};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::EXCHANGE_CHUNK_BYTES;
-use crate::replica::effect::Effect;
-use crate::replica::step::Step;
+use crate::replica::interface::effect::Effect;
+use crate::replica::state::step::Step;
 use crate::time::Moment;
 
 impl Sessions<'_> {

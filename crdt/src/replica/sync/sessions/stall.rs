@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::Sessions;
 use crate::backoff::Backoff;
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::space::QuotaState;
+use crate::replica::state::space::QuotaState;
 use crate::time::Moment;
 
 /// Initial delay for a stalled sync. It doubles with each further reconciliation that yields nothing.

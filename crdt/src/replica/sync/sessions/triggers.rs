@@ -3,7 +3,7 @@
 use super::Sessions;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::Progress;
-use crate::replica::space::Space;
+use crate::replica::state::space::Space;
 
 /// A neighbour that is behind by more changes than this is still catching up, so its report triggers no sync.
 const CATCHING_UP: u64 = 64;

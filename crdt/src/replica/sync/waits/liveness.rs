@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Waits;
 use super::waiter::Waiter;
 use crate::id::SpaceId;
-use crate::replica::input::Nodes;
+use crate::replica::interface::input::Nodes;
 use crate::time::Moment;
 
 /// Delay of the first request in a wait for a number of members, which the hubs alone may satisfy.

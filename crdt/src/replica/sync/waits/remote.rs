@@ -11,10 +11,10 @@ use crate::feature::Feature;
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
-use crate::replica::input::Nodes;
-use crate::replica::space::Space;
-use crate::replica::spaces::Spaces;
-use crate::replica::step::Step;
+use crate::replica::interface::input::Nodes;
+use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::Connected;
 use crate::time::Moment;
 

@@ -1,7 +1,7 @@
 //! The overdue edits that concern a wait. A wait for a write follows that write, and ignores older edits.
 
 use crate::id::ChangeHash;
-use crate::replica::command::OwnWrites;
+use crate::replica::interface::command::OwnWrites;
 use crate::replica::retention::{Fate, Overdue};
 
 #[derive(Clone, Copy, Default)]

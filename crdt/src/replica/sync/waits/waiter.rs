@@ -8,8 +8,8 @@ use crate::connect::ConnectPolicy;
 use crate::exchange::DocumentHeads;
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::presence::{State, VerifiedBeacon};
-use crate::replica::input::{Nodes, RequestTicket};
-use crate::replica::space::Space;
+use crate::replica::interface::input::{Nodes, RequestTicket};
+use crate::replica::state::space::Space;
 use crate::time::Moment;
 
 /// A local request that is waiting for confirmation from other nodes. Its `holders` are the members that have

@@ -15,73 +15,73 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
-use super::core::Core;
-use super::documents::loads::WriteError;
-use super::documents::loads::queue::Loads;
-use super::effect::{Counted, Refusal, Written};
-use super::input::{Condition, Write};
-use super::retention::job::Job;
-use super::retention::prepare_write;
-use super::space::Space;
-use super::step::{Step, Touch};
+use super::loads::WriteError;
+use super::loads::queue::Loads;
 use crate::document::{Annotation, Document, Edit, Json, LocalChange, Rewrite};
 use crate::history::DocumentHistory;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::identity::Identity;
 use crate::incarnation::VerifiedIncarnation;
+use crate::replica::core::Core;
+use crate::replica::interface::effect::{Counted, Refusal, Written};
+use crate::replica::interface::input::{Condition, Write};
+use crate::replica::retention::job::Job;
+use crate::replica::retention::prepare_write;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::{Step, Touch};
 use crate::store::StoreError;
 use crate::view::DocumentKey;
 
 const SPACE_IS_HELD: &str = "the space was held when the writer was created, and no write removes a space";
 
 /// Loads, flushes and writes the documents of one space.
-pub(super) struct DocumentWriter<'a> {
+pub(crate) struct DocumentWriter<'a> {
     core: &'a mut Core,
     id: SpaceId,
 }
 
 impl<'a> DocumentWriter<'a> {
     /// Fails if this node does not hold the space.
-    pub(super) fn new(core: &'a mut Core, id: SpaceId) -> Result<Self, Refusal> {
+    pub(crate) fn new(core: &'a mut Core, id: SpaceId) -> Result<Self, Refusal> {
         core.space(id)?;
         Ok(Self { core, id })
     }
 
     // The space
 
-    pub(super) fn space(&self) -> &Space {
+    pub(crate) fn space(&self) -> &Space {
         self.core.spaces.get(&self.id).expect(SPACE_IS_HELD)
     }
 
     /// Borrows the space mutably, which keeps it awake for the next tick.
-    pub(super) fn space_mut(&mut self) -> &mut Space {
+    pub(crate) fn space_mut(&mut self) -> &mut Space {
         self.core.spaces.get_mut(&self.id).expect(SPACE_IS_HELD)
     }
 
     /// Like [`Self::space_mut`], together with what background work needs from the node.
-    pub(super) fn space_and_node(&mut self) -> (&mut Space, NodeContext<'_>) {
+    pub(crate) fn space_and_node(&mut self) -> (&mut Space, NodeContext<'_>) {
         let Core { spaces, identity, rng, loads, arrival, .. } = &mut *self.core;
         let space = spaces.get_mut(&self.id).expect(SPACE_IS_HELD);
         (space, NodeContext { identity, arrival: *arrival, rng, loads })
     }
 
     /// This node's key.
-    pub(super) fn own_key(&self) -> AuthorKey {
+    pub(crate) fn own_key(&self) -> AuthorKey {
         self.core.identity.key()
     }
 
     /// Fails if the charter does not let this node write the document.
-    pub(super) fn check_permission(&self, name: &DocumentName) -> Result<(), Refusal> {
+    pub(crate) fn check_permission(&self, name: &DocumentName) -> Result<(), Refusal> {
         self.core.check_write_permission(self.id, name)
     }
 
     /// Fails if the space has used up its quota on this node.
-    pub(super) fn check_quota(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_quota(&self) -> Result<(), Refusal> {
         self.core.quota_refusal(self.id).map_or(Ok(()), Err)
     }
 
     /// Returns an actor's incarnation from the cache, or else from the store.
-    pub(super) fn incarnation(
+    pub(crate) fn incarnation(
         &self,
         step: &Step<'_>,
         actor: Actor,
@@ -95,27 +95,27 @@ impl<'a> DocumentWriter<'a> {
     // Loading
 
     /// Returns true if the history is cached or can be loaded in the step. Otherwise starts a background load.
-    pub(super) fn has_history(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<bool, StoreError> {
+    pub(crate) fn has_history(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<bool, StoreError> {
         self.core.has_history(step, self.id, name)
     }
 
     /// Loads a history unless it is cached. A long one may lack its older changes.
-    pub(super) fn load_history(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<(), StoreError> {
+    pub(crate) fn load_history(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<(), StoreError> {
         self.core.load_history(step, self.id, name)
     }
 
     /// Loads every change that is excluded, or that a removal or a fork may exclude.
-    pub(super) fn load_for_review(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+    pub(crate) fn load_for_review(&mut self, step: &Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
         self.core.load_for_review(step, self.id, name, &[])
     }
 
     /// Returns a history that was loaded earlier in this step.
-    pub(super) fn history(&mut self, name: &DocumentName) -> Result<&mut DocumentHistory, Refusal> {
+    pub(crate) fn history(&mut self, name: &DocumentName) -> Result<&mut DocumentHistory, Refusal> {
         self.core.loaded_history(self.id, name)
     }
 
     /// [`Self::space_mut`] and [`Self::history`] in one borrow.
-    pub(super) fn space_and_history(
+    pub(crate) fn space_and_history(
         &mut self,
         name: &DocumentName,
     ) -> Result<(&mut Space, &mut DocumentHistory), Refusal> {
@@ -127,12 +127,12 @@ impl<'a> DocumentWriter<'a> {
     // Flushing
 
     /// Signs, stores and publishes this step's local changes to a document.
-    pub(super) fn sign_pending(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+    pub(crate) fn sign_pending(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
         self.core.sign_pending(step, self.id, name)
     }
 
     /// Like [`Self::sign_pending`], and also writes the document's record if this step has touched it.
-    pub(super) fn flush(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+    pub(crate) fn flush(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
         self.sign_pending(step, name)?;
         let touch = step.touched.remove(&(self.id, name.clone()));
         touch.map_or(Ok(()), |touch| self.write_record(step, name, touch))
@@ -141,13 +141,13 @@ impl<'a> DocumentWriter<'a> {
     // After a change to a document's rows
 
     /// Drops the cached history and view, after changes were removed from the store.
-    pub(super) fn invalidate(&mut self, name: &DocumentName) {
+    pub(crate) fn invalidate(&mut self, name: &DocumentName) {
         self.core.documents.invalidate(&self.key(name));
     }
 
     /// Drops the cached view and touches the document, after changes entered or left its quarantine. This node continues
     /// as a new actor if its last change is excluded. The history must be loaded.
-    pub(super) fn view_changed(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+    pub(crate) fn view_changed(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
         // The view is rebuilt from the store, so store pending local changes first.
         self.sign_pending(step, name)?;
         self.core.documents.invalidate_view(&self.key(name));
@@ -161,18 +161,18 @@ impl<'a> DocumentWriter<'a> {
     }
 
     /// Schedules a build, which validates the changes that have entered the view.
-    pub(super) fn validate_later(&mut self, step: &Step<'_>, name: &DocumentName) {
+    pub(crate) fn validate_later(&mut self, step: &Step<'_>, name: &DocumentName) {
         let key = self.key(name);
         self.core.documents.validation_queue().note(step.now.monotonic, step.commit, key);
     }
 
     /// Returns the author and time of a document's last change, or this node and the current time if unknown.
-    pub(super) fn last_touch(&self, step: &Step<'_>, name: &DocumentName) -> Result<Touch, Refusal> {
+    pub(crate) fn last_touch(&self, step: &Step<'_>, name: &DocumentName) -> Result<Touch, Refusal> {
         self.core.last_touch(step, self.id, name)
     }
 
     /// Derives a document's record from its loaded history, and notifies watchers.
-    pub(super) fn write_record(
+    pub(crate) fn write_record(
         &mut self,
         step: &mut Step<'_>,
         name: &DocumentName,
@@ -182,14 +182,14 @@ impl<'a> DocumentWriter<'a> {
     }
 
     /// Removes the record of a document that has no change left, and notifies watchers.
-    pub(super) fn remove_record(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
+    pub(crate) fn remove_record(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
         self.core.put_record(step, self.id, name, None)
     }
 
     // Writing
 
     /// Makes an edit with all the checks of a client's write. It is not queued if the document is loading.
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         step: &mut Step<'_>,
         name: &DocumentName,
@@ -203,7 +203,7 @@ impl<'a> DocumentWriter<'a> {
     /// Lets `write` make saved edits in the current document, as this node's regular actor. It must return every change
     /// that it makes. A slow build moves to the background, and the call fails with [`WriteError::Loading`]. The
     /// caller checks the quota.
-    pub(super) fn write_saved(
+    pub(crate) fn write_saved(
         &mut self,
         step: &mut Step<'_>,
         name: &DocumentName,
@@ -232,7 +232,7 @@ impl<'a> DocumentWriter<'a> {
     }
 
     /// Checks that this node may write the document, and builds it, which quarantines its invalid changes.
-    pub(super) fn build_for_write(
+    pub(crate) fn build_for_write(
         &mut self,
         step: &mut Step<'_>,
         name: &DocumentName,
@@ -253,7 +253,7 @@ impl<'a> DocumentWriter<'a> {
 
     /// Writes the value of a document whose history was just dropped. The caller checks the permission. The quota does
     /// not apply, because a refusal would lose the value.
-    pub(super) fn rewrite(
+    pub(crate) fn rewrite(
         &mut self,
         step: &mut Step<'_>,
         name: &DocumentName,
@@ -266,13 +266,13 @@ impl<'a> DocumentWriter<'a> {
     }
 
     /// Creates an actor for changes that build on only part of the view.
-    pub(super) fn single_use_actor(&mut self) -> Result<VerifiedIncarnation, Refusal> {
+    pub(crate) fn single_use_actor(&mut self) -> Result<VerifiedIncarnation, Refusal> {
         self.core.single_use_actor(self.id)
     }
 
     /// Signs a change by a single-use actor, admits it like a remote change and publishes it. The caller checks the
     /// permission and the quota: a change that is not admitted is an internal error.
-    pub(super) fn write_single_use(
+    pub(crate) fn write_single_use(
         &mut self,
         step: &mut Step<'_>,
         name: &DocumentName,
@@ -298,21 +298,21 @@ impl<'a> DocumentWriter<'a> {
 }
 
 /// The parts of the node that a space's background work uses. Writes use them too, so they are lent through the writer.
-pub(super) struct NodeContext<'a> {
-    pub(super) identity: &'a Identity,
+pub(crate) struct NodeContext<'a> {
+    pub(crate) identity: &'a Identity,
     /// Arrival number of the last stored delta.
-    pub(super) arrival: u64,
+    pub(crate) arrival: u64,
     rng: &'a mut ChaCha8Rng,
     loads: &'a mut Loads,
 }
 
 impl NodeContext<'_> {
-    pub(super) fn random_id(&mut self) -> u64 {
+    pub(crate) fn random_id(&mut self) -> u64 {
         self.rng.next_u64()
     }
 
     /// Hands a job to the shell. Returns false if the shell runs none, so that the step must do the reading.
-    pub(super) fn start_job(&mut self, job: &Job) -> bool {
+    pub(crate) fn start_job(&mut self, job: &Job) -> bool {
         self.loads.start_job(job)
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::MemberReport;
-use super::space::Space;
-use super::spaces::Spaces;
 use crate::charter::Charter;
 use crate::feature::Feature;
 use crate::id::AuthorKey;
+use crate::replica::MemberReport;
+use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
 
 /// The current and former members to report on.
 #[derive(Clone, Debug, Default)]
@@ -30,13 +30,13 @@ pub struct Selected {
     pub charter: Arc<Charter>,
     /// The reports, sorted by key.
     pub reports: Vec<MemberReport>,
-    /// As [`Recovery::refused`](super::Recovery::refused).
+    /// As [`Recovery::refused`](crate::replica::Recovery::refused).
     pub refused: BTreeSet<AuthorKey>,
 }
 
 impl Selection {
     /// The selected keys. Some may never have been members of `space`.
-    pub(super) fn keys_in(self, space: &Space, spaces: &Spaces) -> BTreeSet<AuthorKey> {
+    pub(crate) fn keys_in(self, space: &Space, spaces: &Spaces) -> BTreeSet<AuthorKey> {
         let Self { mut keys, texts, outdated, gone } = self;
         if gone {
             keys.extend(

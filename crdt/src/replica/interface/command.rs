@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{AwaitedSync, Nodes};
 use crate::charter::{Draft, Ticket, VerifiedStatement};
 use crate::entry::{Put, Saved};
 use crate::id::{ChangeHash, DocumentName};
+use crate::replica::{AwaitedSync, Nodes};
 
-/// A local request about one space. The reply is [`Reply::Done`](super::Reply::Done) unless stated.
+/// A local request about one space. The reply is [`Reply::Done`](crate::replica::Reply::Done) unless stated.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Command {
@@ -31,17 +31,17 @@ pub enum Command {
         /// The quarantined changes.
         changes: BTreeSet<ChangeHash>,
     },
-    /// Marks this node's copy as possibly out of date, until [`Action::Synced`](super::Action::Synced).
+    /// Marks this node's copy as possibly out of date, until [`Action::Synced`](crate::replica::Action::Synced).
     AwaitSync(AwaitedSync),
     /// Declares this node's copy up to date without a sync.
     AssumeSynced,
-    /// Emits [`Action::Recovery`](super::Action::Recovery) before the reply.
+    /// Emits [`Action::Recovery`](crate::replica::Action::Recovery) before the reply.
     Recovery,
-    /// Lists the removed keys, as [`Reply::Members`](super::Reply::Members).
+    /// Lists the removed keys, as [`Reply::Members`](crate::replica::Reply::Members).
     FormerMembers,
     /// Creates, refreshes or removes this node's expiring entry.
     PutEntry(Put),
-    /// Emits [`Action::Retention`](super::Action::Retention) before the reply.
+    /// Emits [`Action::Retention`](crate::replica::Action::Retention) before the reply.
     Retention,
     /// Joins the ticket's space with statements that admit this node. It takes one step, so no peer is asked to approve.
     Bootstrap {
@@ -52,7 +52,7 @@ pub enum Command {
         /// As for [`Command::AwaitSync`].
         awaited: Option<AwaitedSync>,
     },
-    /// Emits [`Action::SavedEntries`](super::Action::SavedEntries) before the reply.
+    /// Emits [`Action::SavedEntries`](crate::replica::Action::SavedEntries) before the reply.
     SaveEntries,
     /// Adds the expiring entries of an earlier run. Invalid and outdated ones are ignored.
     RestoreEntries(Vec<Saved>),
@@ -70,19 +70,19 @@ pub enum Command {
         /// The overdue change.
         change: ChangeHash,
     },
-    /// Checks that the copy is fit for a step, and emits [`Action::Checked`](super::Action::Checked) before the reply.
+    /// Checks that the copy is fit for a step, and emits [`Action::Checked`](crate::replica::Action::Checked) before the reply.
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Check(super::freshness::check::CheckRequest),
-    /// Shares the charter and reports on some members, in [`Action::Charter`](super::Action::Charter).
+    Check(crate::replica::freshness::check::CheckRequest),
+    /// Shares the charter and reports on some members, in [`Action::Charter`](crate::replica::Action::Charter).
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Charter(super::selection::Selection),
-    /// Like [`LocalRequest::Wait`](super::LocalRequest::Wait), optionally for the caller's own writes only.
+    Charter(crate::replica::authority::selection::Selection),
+    /// Like [`LocalRequest::Wait`](crate::replica::LocalRequest::Wait), optionally for the caller's own writes only.
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Wait(WaitRequest),
-    /// [`LocalRequest::Join`](super::LocalRequest::Join) and [`Command::AwaitSync`] in one step.
+    /// [`LocalRequest::Join`](crate::replica::LocalRequest::Join) and [`Command::AwaitSync`] in one step.
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Join(Box<Ticket>, AwaitedSync),

@@ -2,18 +2,18 @@
 //!
 //! An idle node sleeps: a component requests a wake-up only while it has work pending.
 
-use super::authority::{forks, review};
-use super::core::{Core, SyncParts};
-use super::freshness;
-use super::retention;
-use super::space::Space;
-use super::step::Step;
+use super::{Core, SyncParts};
+use crate::replica::authority::{forks, review};
+use crate::replica::freshness;
+use crate::replica::retention;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 
 impl Core {
     /// Runs all work that is due.
-    pub(super) fn tick(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         self.spaces.begin_tick(now);
         step.attempt(|step| self.admit_unblocked(step));
@@ -24,7 +24,7 @@ impl Core {
             self.merge_tips(step, space);
         }
         if let Some(memberships) = self.peers.update_members(step, &self.spaces, self.anti_entropy.peers()) {
-            super::authority::all_spaces::update(&mut self.spaces);
+            crate::replica::authority::all_spaces::update(&mut self.spaces);
             memberships.into_iter().for_each(|(peer, count)| self.set_memberships(peer, count));
         }
         self.peers.tick(step, &mut self.rng, &self.spaces);
@@ -128,7 +128,7 @@ impl Core {
     }
 
     /// Returns the earliest time at which a component has work due.
-    pub(super) fn next_wakeup(&self) -> Moment {
+    pub(crate) fn next_wakeup(&self) -> Moment {
         let presence = self.spaces.awake().filter_map(|space| space.presence.next_wakeup());
         presence
             .chain(self.spaces.next_timer())

@@ -6,8 +6,8 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::effect::Refusal;
 use super::space::Space;
+use crate::replica::interface::effect::Refusal;
 
 use crate::id::{AuthorKey, SpaceId};
 use crate::store::tables::SpaceIndex;
@@ -15,7 +15,7 @@ use crate::time::Moment;
 
 /// The spaces by ID, and the allocator of their store indexes.
 #[derive(Default)]
-pub(super) struct Spaces {
+pub(crate) struct Spaces {
     by_id: BTreeMap<SpaceId, Space>,
     /// This process never reuses an index, because caches are keyed by it.
     next_index: u32,
@@ -44,13 +44,13 @@ impl Spaces {
     }
 
     /// Wakes every space, after a change outside them that their work depends on.
-    pub(super) fn wake_all(&mut self) {
+    pub(crate) fn wake_all(&mut self) {
         self.awake = self.by_id.keys().map(|id| (*id, true)).collect();
         (self.asleep, self.timers, self.asleep_fingerprint) = Default::default();
     }
 
     /// Wakes the spaces whose timers are due.
-    pub(super) fn begin_tick(&mut self, now: Moment) {
+    pub(crate) fn begin_tick(&mut self, now: Moment) {
         while let Some((_, id)) = self.timers.first().copied().filter(|(due, _)| *due <= now) {
             self.wake(id);
         }
@@ -58,7 +58,7 @@ impl Spaces {
     }
 
     /// Lets the spaces sleep that the whole tick has seen in their present state, and that have no work before a timer.
-    pub(super) fn end_tick(&mut self, now: Moment) {
+    pub(crate) fn end_tick(&mut self, now: Moment) {
         self.awake.retain(|id, is_changed| {
             let Some(space) = self.by_id.get(id).filter(|_| !*is_changed) else { return true };
             let Some(due) = space.idle_until(now) else { return true };
@@ -70,95 +70,95 @@ impl Spaces {
     }
 
     /// The earliest timer of a space that is asleep.
-    pub(super) fn next_timer(&self) -> Option<Moment> {
+    pub(crate) fn next_timer(&self) -> Option<Moment> {
         self.timers.first().map(|(due, _)| *due)
     }
 
-    pub(super) fn awake(&self) -> impl Iterator<Item = &Space> {
+    pub(crate) fn awake(&self) -> impl Iterator<Item = &Space> {
         self.awake.keys().filter_map(|id| self.by_id.get(id))
     }
 
     /// Borrows a space that is awake for one component's periodic work. It does not keep the space awake.
-    pub(super) fn for_tick(&mut self, id: &SpaceId) -> Option<&mut Space> {
+    pub(crate) fn for_tick(&mut self, id: &SpaceId) -> Option<&mut Space> {
         self.by_id.get_mut(id).filter(|_| self.awake.contains_key(id))
     }
 
     /// Like [`Self::for_tick`], for each space that is awake.
-    pub(super) fn each_awake(&mut self, mut work: impl FnMut(&mut Space)) {
+    pub(crate) fn each_awake(&mut self, mut work: impl FnMut(&mut Space)) {
         for id in self.awake.keys() {
             self.by_id.get_mut(id).into_iter().for_each(&mut work);
         }
     }
 
     /// Changes whenever the statements or items of any space do.
-    pub(super) fn fingerprint(&self) -> u64 {
+    pub(crate) fn fingerprint(&self) -> u64 {
         self.awake().map(fingerprint).fold(self.asleep_fingerprint, u64::wrapping_add)
     }
 
-    pub(super) fn get_mut(&mut self, id: &SpaceId) -> Option<&mut Space> {
+    pub(crate) fn get_mut(&mut self, id: &SpaceId) -> Option<&mut Space> {
         self.wake(*id);
         self.by_id.get_mut(id)
     }
 
-    pub(super) fn entry(&mut self, id: SpaceId) -> Entry<'_, SpaceId, Space> {
+    pub(crate) fn entry(&mut self, id: SpaceId) -> Entry<'_, SpaceId, Space> {
         self.wake(id);
         self.by_id.entry(id)
     }
 
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Space> {
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Space> {
         self.wake_all();
         self.by_id.values_mut()
     }
 
-    pub(super) fn insert(&mut self, space: Space) {
+    pub(crate) fn insert(&mut self, space: Space) {
         self.remove(&space.id);
         self.awake.insert(space.id, true);
         self.by_id.insert(space.id, space);
     }
 
-    pub(super) fn remove(&mut self, id: &SpaceId) -> Option<Space> {
+    pub(crate) fn remove(&mut self, id: &SpaceId) -> Option<Space> {
         self.wake(*id);
         self.awake.remove(id);
         self.by_id.remove(id)
     }
 
-    pub(super) fn replace(&mut self, spaces: BTreeMap<SpaceId, Space>) {
+    pub(crate) fn replace(&mut self, spaces: BTreeMap<SpaceId, Space>) {
         self.by_id = spaces;
         self.wake_all();
     }
 
     /// Looks up the space of a local request.
-    pub(super) fn require(&self, id: SpaceId) -> Result<&Space, Refusal> {
+    pub(crate) fn require(&self, id: SpaceId) -> Result<&Space, Refusal> {
         self.get(&id).ok_or(Refusal::UnknownSpace(id))
     }
 
-    pub(super) fn require_mut(&mut self, id: SpaceId) -> Result<&mut Space, Refusal> {
+    pub(crate) fn require_mut(&mut self, id: SpaceId) -> Result<&mut Space, Refusal> {
         self.get_mut(&id).ok_or(Refusal::UnknownSpace(id))
     }
 
     /// Returns the space if `peer` is a member of it that this node does not refuse.
-    pub(super) fn shared_with(&self, peer: AuthorKey, id: SpaceId) -> Option<&Space> {
+    pub(crate) fn shared_with(&self, peer: AuthorKey, id: SpaceId) -> Option<&Space> {
         self.get(&id)
             .filter(|space| space.charter.is_member(peer) && !space.all_spaces.refused().contains(&peer))
     }
 
-    pub(super) fn by_index(&self, index: SpaceIndex) -> Option<&Space> {
+    pub(crate) fn by_index(&self, index: SpaceIndex) -> Option<&Space> {
         self.values().find(|space| space.index == index)
     }
 
     /// The spaces of which `key` is a member.
-    pub(super) fn of_member(&self, key: AuthorKey) -> impl Iterator<Item = &Space> {
+    pub(crate) fn of_member(&self, key: AuthorKey) -> impl Iterator<Item = &Space> {
         self.values().filter(move |space| space.charter.is_member(key))
     }
 
     /// Returns the index for a new space, or `None` if all are used up.
-    pub(super) fn allocate_index(&mut self) -> Option<SpaceIndex> {
+    pub(crate) fn allocate_index(&mut self) -> Option<SpaceIndex> {
         let next = self.next_index.checked_add(1)?;
         Some(SpaceIndex(std::mem::replace(&mut self.next_index, next)))
     }
 
     /// Keeps `allocate_index` above the held spaces and `others`.
-    pub(super) fn reserve_indexes(&mut self, others: impl Iterator<Item = SpaceIndex>) {
+    pub(crate) fn reserve_indexes(&mut self, others: impl Iterator<Item = SpaceIndex>) {
         let used = self.values().map(|space| space.index).chain(others);
         self.next_index = used.map(|index| index.0.saturating_add(1)).fold(self.next_index, u32::max);
     }

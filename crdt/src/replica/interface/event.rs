@@ -29,7 +29,7 @@ pub enum Event {
         /// The operation.
         command: Command,
     },
-    /// Like [`LocalRequest::Write`](super::LocalRequest::Write), with an annotation for the change.
+    /// Like [`LocalRequest::Write`](crate::replica::LocalRequest::Write), with an annotation for the change.
     Write {
         /// Identifies the request in its reply.
         ticket: RequestTicket,
@@ -40,8 +40,8 @@ pub enum Event {
     },
     /// A snapshot from [`crate::view::Reader::take_snapshots`].
     Snapshot(crate::view::SnapshotOffer),
-    /// The result of a background load, from [`super::Load::run`].
-    Loaded(super::LoadResult),
+    /// The result of a background load, from [`crate::replica::Load::run`].
+    Loaded(crate::replica::LoadResult),
     /// A gossip message of a kind added after 0.1. Created by [`Event::gossip`].
     #[non_exhaustive]
     Gossip {
@@ -160,11 +160,11 @@ pub enum Action {
     /// The space has completed its first sync of this run, or needs none.
     Synced(SpaceId),
     /// The result of [`Command::Recovery`].
-    Recovery(SpaceId, super::Recovery),
+    Recovery(SpaceId, crate::replica::Recovery),
     /// The result of [`Command::Retention`].
-    Retention(SpaceId, Box<super::RetentionStatus>),
+    Retention(SpaceId, Box<crate::replica::RetentionStatus>),
     /// This node has installed a baseline.
-    Pruned(SpaceId, super::Prune),
+    Pruned(SpaceId, crate::replica::Prune),
     /// Connect to a member, through a relay if necessary. The only expected result is [`Input::PeerUp`].
     Reach {
         /// The member.
@@ -203,7 +203,7 @@ pub enum Action {
     NextBase(RequestTicket, Vec<ChangeHash>),
     /// The result of [`Command::Charter`]. It is valid if the reply in the same step reports success.
     #[doc(hidden)]
-    Charter(RequestTicket, super::selection::Selected),
+    Charter(RequestTicket, crate::replica::authority::selection::Selected),
     /// A key has become a member of one space, or is one no longer. Only a replica that was asked to emits it.
     #[doc(hidden)]
     Member {
@@ -220,10 +220,10 @@ pub enum Action {
     },
     /// The state of a space's copy has changed. The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Freshness(SpaceId, super::freshness::FreshnessReport),
+    Freshness(SpaceId, crate::replica::freshness::FreshnessReport),
     /// The result of a check. The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Checked(RequestTicket, Result<(), super::freshness::check::Shortfall>),
+    Checked(RequestTicket, Result<(), crate::replica::freshness::check::Shortfall>),
     /// This payload, which the step publishes, goes over every link. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Flood(Vec<u8>),

@@ -16,13 +16,13 @@ pub struct AwaitedSync {
     pub is_restored: bool,
     /// The key of the bootstrap secret that this node's secret replaced, if that was issued without a node.
     pub replaced_key: Option<AuthorKey>,
-    pub(crate) state: super::freshness::CopyState,
+    pub(crate) state: crate::replica::freshness::CopyState,
     pub(crate) is_joining: bool,
     pub(crate) is_created: bool,
     pub(crate) has_secret: bool,
 }
 
-/// The reply to [`Command::Recovery`](super::Command::Recovery).
+/// The reply to [`Command::Recovery`](crate::replica::Command::Recovery).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Recovery {

@@ -3,13 +3,13 @@
 //! Each cause is encoded as a fixed string in a more general variant. Only this module writes or reads those strings.
 
 use super::effect::Refusal;
-use super::status::SpaceReport;
 use crate::entry::{TOO_MANY_NAMES, TOO_MANY_PUTS};
+use crate::replica::status::SpaceReport;
 
 /// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
 pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
 /// The reason that a member sends a revoked key which tries to join. The released protocol has no code for it.
-pub(super) const JOIN_OF_REVOKED_KEY: &str =
+pub(crate) const JOIN_OF_REVOKED_KEY: &str =
     "this key was revoked; only an admin's `starling grant` readmits it";
 const TOO_MANY_SPACES: &str = "spaces";
 const OVERDUE_HELD: &str = "deliver overdue edits that are held for a decision";

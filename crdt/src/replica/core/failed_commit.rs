@@ -6,18 +6,18 @@
 
 use std::collections::BTreeSet;
 
-use super::Replica;
-use super::core::stored_meta;
-use super::effect::{Effect, Note, Refusal, Verdict};
-use super::event::Event;
-use super::input::{Input, LocalRequest};
+use super::stored_meta;
 use crate::gossip::{ScreenedDelta, ScreenedFrame};
+use crate::replica::Replica;
+use crate::replica::interface::effect::{Effect, Note, Refusal, Verdict};
+use crate::replica::interface::event::Event;
+use crate::replica::interface::input::{Input, LocalRequest};
 use crate::store::{Store, StoreError, WriteBatch};
 use crate::time::Moment;
 
 impl<S: Store> Replica<S> {
     /// Commits a batch. After a failure, first checks that the store's last commit is the one that the batch builds on.
-    pub(super) fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
+    pub(crate) fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         if self.core.commit_uncertain {
             let mut empty = WriteBatch::default();
             if batch.makes_room() {
@@ -31,7 +31,7 @@ impl<S: Store> Replica<S> {
     /// Probes the store and, if it still fails, refuses the writes and ignores the gossiped deltas among `inputs`.
     /// Processing them would fail the commit and force a full reload each time. Returns the remaining inputs and the
     /// refusals.
-    pub(super) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Event>) -> (Vec<Event>, Vec<Effect>) {
+    pub(crate) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Event>) -> (Vec<Event>, Vec<Effect>) {
         if !inputs.iter().any(carries_changes) {
             return (inputs, Vec::new());
         }
@@ -62,7 +62,7 @@ impl<S: Store> Replica<S> {
     }
 
     /// Probes a failed store at the end of its backoff, before any session can download what it could not store.
-    pub(super) fn probe_if_due(&mut self, now: Moment) {
+    pub(crate) fn probe_if_due(&mut self, now: Moment) {
         if self.core.anti_entropy.probe_due().is_none_or(|due| due > now) {
             return;
         }

@@ -3,8 +3,6 @@
 use minicbor::{Decode, Encode};
 
 use super::input::{MessageToken, RequestTicket};
-use super::status::{MemberReport, PeerReport, Status};
-use super::sync::compare::outcome::Compared;
 use crate::address::Address;
 use crate::budget::Offence;
 use crate::charter::{IssueError, JoinRefused, Ticket, VoidReason};
@@ -12,6 +10,8 @@ use crate::connect::DialTarget;
 use crate::document::EditError;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, Position, SpaceId, Topic};
 use crate::presence::StateChange;
+use crate::replica::status::{MemberReport, PeerReport, Status};
+use crate::replica::sync::compare::outcome::Compared;
 use crate::store::StoreError;
 use crate::verify::Mended;
 
@@ -86,7 +86,7 @@ pub enum Effect {
     /// A document changed.
     Changed(DocumentChange),
     /// Build a document on another thread, because it would block the replica for too long. The shell reports
-    /// completion with [`Input::Built`](super::Input::Built). Only one build is outstanding at a time.
+    /// completion with [`Input::Built`](crate::replica::Input::Built). Only one build is outstanding at a time.
     Build {
         /// The space.
         space: SpaceId,
@@ -406,7 +406,7 @@ pub enum Refusal {
 }
 
 /// Converts the failure of background work, which has no client to refuse.
-pub(super) fn store_error(refusal: Refusal) -> StoreError {
+pub(crate) fn store_error(refusal: Refusal) -> StoreError {
     match refusal {
         Refusal::Store(error) => error,
         refusal => StoreError::Corrupt(refusal.to_string()),

@@ -1,9 +1,9 @@
 //! The replica's entry point of 0.1.
 
-use super::Replica;
 use super::effect::Effect;
 use super::event::{Action, Event};
 use super::input::Input;
+use crate::replica::Replica;
 use crate::store::{Store, StoreError};
 use crate::time::Now;
 

@@ -2,85 +2,85 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::effect::{Counted, Effect, Note, Refusal, Reply};
-use super::event::Action;
-use super::input::RequestTicket;
-use super::retention::OverdueEvents;
 use crate::chunk::ChangeChunk;
 use crate::document::LocalChange;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
+use crate::replica::interface::effect::{Counted, Effect, Note, Refusal, Reply};
+use crate::replica::interface::event::Action;
+use crate::replica::interface::input::RequestTicket;
+use crate::replica::retention::OverdueEvents;
 use crate::store::tables::Transaction;
 use crate::store::{StoreError, StoreRead};
 use crate::time::{Now, WallTime};
 use crate::view::DocumentKey;
 
 /// The state that a step accumulates. None of it leaves the process before the commit.
-pub(super) struct Step<'s> {
-    pub(super) now: Now,
+pub(crate) struct Step<'s> {
+    pub(crate) now: Now,
     /// The number this step's commit will have.
-    pub(super) commit: u64,
-    pub(super) transaction: Transaction<'s>,
-    pub(super) effects: Vec<Effect>,
+    pub(crate) commit: u64,
+    pub(crate) transaction: Transaction<'s>,
+    pub(crate) effects: Vec<Effect>,
     /// Released before the effects, and dropped if the commit fails.
-    pub(super) actions: Vec<Action>,
+    pub(crate) actions: Vec<Action>,
     /// Documents whose record must be rewritten.
-    pub(super) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
+    pub(crate) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
     /// Unsigned local changes. Each document's changes become one delta at the end of the step.
-    pub(super) unsigned: BTreeMap<(SpaceId, DocumentName), UnsignedChanges>,
+    pub(crate) unsigned: BTreeMap<(SpaceId, DocumentName), UnsignedChanges>,
     /// Documents whose quarantine must be reviewed.
-    pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
+    pub(crate) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
     /// The overdue edits that were saved or ended, until the waits have followed them.
-    pub(super) overdue: OverdueEvents,
+    pub(crate) overdue: OverdueEvents,
     /// Number of rebuilds of each long document in this step.
-    pub(super) rebuilds: BTreeMap<DocumentKey, u32>,
+    pub(crate) rebuilds: BTreeMap<DocumentKey, u32>,
     /// Documents created or deleted in this step.
-    pub(super) cold: Vec<DocumentKey>,
+    pub(crate) cold: Vec<DocumentKey>,
     /// Peers that sent data which this step stores or buffers. If the commit fails, the data is fetched from them
     /// again.
-    pub(super) source_peers: BTreeSet<AuthorKey>,
+    pub(crate) source_peers: BTreeSet<AuthorKey>,
     /// Set to request a probe commit after a store failure.
-    pub(super) wants_probe: bool,
+    pub(crate) wants_probe: bool,
     /// Set if work failed halfway, so that the step must not commit.
-    pub(super) abort: Option<Refusal>,
+    pub(crate) abort: Option<Refusal>,
     /// Original quarantine times of the changes that this step revalidates, by row key.
-    pub(super) quarantined_since: BTreeMap<Vec<u8>, WallTime>,
+    pub(crate) quarantined_since: BTreeMap<Vec<u8>, WallTime>,
 }
 
 /// Author and time of a document's last change.
 #[derive(Clone, Copy)]
-pub(super) struct Touch {
-    pub(super) author: AuthorKey,
-    pub(super) time: WallTime,
+pub(crate) struct Touch {
+    pub(crate) author: AuthorKey,
+    pub(crate) time: WallTime,
 }
 
 /// Consecutive unsigned local changes to one document.
-pub(super) struct UnsignedChanges {
-    pub(super) actor: Actor,
-    pub(super) changes: Vec<(ChangeChunk, Vec<u8>)>,
+pub(crate) struct UnsignedChanges {
+    pub(crate) actor: Actor,
+    pub(crate) changes: Vec<(ChangeChunk, Vec<u8>)>,
     bytes: usize,
 }
 
 impl UnsignedChanges {
-    pub(super) fn new(actor: Actor) -> Self {
+    pub(crate) fn new(actor: Actor) -> Self {
         Self { actor, changes: Vec::new(), bytes: 0 }
     }
 
     /// Returns true if a change by `actor` of this size fits under the same signature.
-    pub(super) fn fits(&self, actor: Actor, bytes: usize) -> bool {
+    pub(crate) fn fits(&self, actor: Actor, bytes: usize) -> bool {
         self.actor == actor
             && (self.changes.is_empty()
                 || (self.changes.len() < DELTA_CHANGES_MAX && self.bytes + bytes <= DELTA_BYTES_MAX))
     }
 
-    pub(super) fn push(&mut self, change: LocalChange) {
+    pub(crate) fn push(&mut self, change: LocalChange) {
         self.bytes += change.bytes.len();
         self.changes.push((change.chunk, change.bytes));
     }
 }
 
 impl<'s> Step<'s> {
-    pub(super) fn new(now: Now, commit: u64, store: &'s dyn StoreRead) -> Self {
+    pub(crate) fn new(now: Now, commit: u64, store: &'s dyn StoreRead) -> Self {
         Self {
             now,
             commit,
@@ -100,18 +100,18 @@ impl<'s> Step<'s> {
         }
     }
 
-    pub(super) fn reply(&mut self, ticket: RequestTicket, reply: Result<Reply, Refusal>) {
+    pub(crate) fn reply(&mut self, ticket: RequestTicket, reply: Result<Reply, Refusal>) {
         self.effects.push(Effect::Reply { ticket, reply });
     }
 
     /// Replies to a request that failed to start. One that started gets its reply in a later step.
-    pub(super) fn reply_if_refused(&mut self, ticket: RequestTicket, started: Result<(), Refusal>) {
+    pub(crate) fn reply_if_refused(&mut self, ticket: RequestTicket, started: Result<(), Refusal>) {
         if let Err(refusal) = started {
             self.reply(ticket, Err(refusal));
         }
     }
 
-    pub(super) fn count(&mut self, what: Counted, by: u64) {
+    pub(crate) fn count(&mut self, what: Counted, by: u64) {
         if by > 0 {
             self.effects.push(Effect::Count { what, by });
         }
@@ -123,18 +123,18 @@ impl<'s> Step<'s> {
         self.effects.push(Effect::Publish { topic, payload });
     }
 
-    pub(super) fn note(&mut self, note: Note) {
+    pub(crate) fn note(&mut self, note: Note) {
         self.effects.push(Effect::Note(note));
     }
 
     /// Runs one independent part of the step. A store error is reported and does not stop the other parts.
-    pub(super) fn attempt(&mut self, part: impl FnOnce(&mut Self) -> Result<(), StoreError>) {
+    pub(crate) fn attempt(&mut self, part: impl FnOnce(&mut Self) -> Result<(), StoreError>) {
         if let Err(error) = part(self) {
             self.note(Note::StoreFault { error });
         }
     }
 
-    pub(super) fn touch(&mut self, space: SpaceId, document: &DocumentName, touch: Touch) {
+    pub(crate) fn touch(&mut self, space: SpaceId, document: &DocumentName, touch: Touch) {
         self.touched.insert((space, document.clone()), touch);
     }
 }

@@ -1,27 +1,27 @@
 //! Routes each input to its handler.
 
-use super::authority::readmit::{readmit, readmit_all};
-use super::command::{Command, WaitRequest};
-use super::core::Core;
-use super::documents::increments::Work;
-use super::effect::{Effect, Refusal, Reply, Verdict};
-use super::event::{Action, Event};
-use super::input::{Input, LocalRequest, RequestTicket};
-use super::retention::readmit_overdue;
-use super::step::Step;
-use super::sync::compare::CompareRequest;
-use super::sync::sessions::InFlight;
+use super::Core;
 use crate::address::Address;
 use crate::charter::IssueError;
 use crate::document::Annotation;
 use crate::document::OnClash;
 use crate::gossip::{ScreenedFrame, ScreenedMessage};
 use crate::id::{AuthorKey, SpaceId};
+use crate::replica::authority::readmit::{readmit, readmit_all};
+use crate::replica::documents::increments::Work;
+use crate::replica::interface::command::{Command, WaitRequest};
+use crate::replica::interface::effect::{Effect, Refusal, Reply, Verdict};
+use crate::replica::interface::event::{Action, Event};
+use crate::replica::interface::input::{Input, LocalRequest, RequestTicket};
+use crate::replica::retention::readmit_overdue;
+use crate::replica::state::step::Step;
+use crate::replica::sync::compare::CompareRequest;
+use crate::replica::sync::sessions::InFlight;
 use crate::store::StoreError;
 
 impl Core {
     /// Handles one unit of work: an event, or a group of coalesced increments.
-    pub(super) fn work(&mut self, step: &mut Step<'_>, work: Work) {
+    pub(crate) fn work(&mut self, step: &mut Step<'_>, work: Work) {
         match work {
             Work::One(event) => step.attempt(|step| self.handle(step, event)),
             Work::Increments { requests, write, annotation } => {
@@ -313,7 +313,7 @@ impl Core {
     }
 
     /// Records the number of spaces of which a connected peer is a member.
-    pub(super) fn set_memberships(&mut self, peer: AuthorKey, count: usize) {
+    pub(crate) fn set_memberships(&mut self, peer: AuthorKey, count: usize) {
         self.sessions().set_memberships(peer, count);
         self.notices.set_spaces(peer, count);
     }
@@ -343,7 +343,7 @@ impl Core {
     }
 
     /// Notifies the failure detector that a peer's `Hello` named this space.
-    pub(super) fn record_greeting(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
+    pub(crate) fn record_greeting(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
         if let Some(since) = self.anti_entropy.peers().get(&peer).map(|known| known.since) {
             self.membership().on_greeting(step, space, peer, since);
         }

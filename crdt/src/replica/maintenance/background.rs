@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::effect::Note;
-use super::step::Step;
 use crate::backoff::Backoff;
 use crate::id::DocumentName;
+use crate::replica::interface::effect::Note;
+use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 

@@ -125,7 +125,7 @@ pub enum Input {
         /// The round-trip time.
         time: Duration,
     },
-    /// A build requested by [`Effect::Build`](super::Effect::Build) finished.
+    /// A build requested by [`Effect::Build`](crate::replica::Effect::Build) finished.
     Built {
         /// The space.
         space: SpaceId,

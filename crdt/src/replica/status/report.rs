@@ -2,39 +2,39 @@
 
 use std::collections::BTreeSet;
 
-use super::documents::cache::Documents;
-use super::effect::Refusal;
-use super::members::peers::Peers;
-use super::options::Options;
 use super::recovery::{Incident, IncidentKind, Recovery};
-use super::selection::{Selected, Selection};
-use super::space::Space;
-use super::spaces::Spaces;
-use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
-use super::sync::sessions::Connected;
-use super::sync::sessions::failures::SyncFailures;
+use super::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
 use crate::charter::{InviteState, Label, Member, StatementKind};
 use crate::codec;
 use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
+use crate::replica::authority::selection::{Selected, Selection};
+use crate::replica::documents::cache::Documents;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::options::Options;
+use crate::replica::members::peers::Peers;
+use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
+use crate::replica::sync::sessions::Connected;
+use crate::replica::sync::sessions::failures::SyncFailures;
 use crate::store::tables::record;
 use crate::store::{StoreRead, Table};
 use crate::time::Moment;
 
 /// Read-only references to the components that status requests describe.
-pub(super) struct Reporter<'a> {
-    pub(super) own: AuthorKey,
-    pub(super) options: &'a Options,
-    pub(super) spaces: &'a Spaces,
-    pub(super) documents: &'a Documents,
-    pub(super) peers: &'a Peers,
-    pub(super) connected: &'a Connected,
-    pub(super) failures: &'a SyncFailures,
+pub(crate) struct Reporter<'a> {
+    pub(crate) own: AuthorKey,
+    pub(crate) options: &'a Options,
+    pub(crate) spaces: &'a Spaces,
+    pub(crate) documents: &'a Documents,
+    pub(crate) peers: &'a Peers,
+    pub(crate) connected: &'a Connected,
+    pub(crate) failures: &'a SyncFailures,
 }
 
 impl Reporter<'_> {
     /// Describes this node. `position` is that of its last commit.
-    pub(super) fn status(&self, now: Moment, position: Position) -> Status {
+    pub(crate) fn status(&self, now: Moment, position: Position) -> Status {
         Status {
             key: self.own,
             name: self.options.name.as_str().to_owned(),
@@ -88,7 +88,7 @@ impl Reporter<'_> {
         Some(format!("revoked {how} (statement {:.12})", removal.id()))
     }
 
-    pub(super) fn recovery(&self, id: SpaceId) -> Result<Recovery, Refusal> {
+    pub(crate) fn recovery(&self, id: SpaceId) -> Result<Recovery, Refusal> {
         let space = self.spaces.require(id)?;
         let mut incidents = space.review.findings.incidents();
         incidents.extend(space.charter.struck().map(|(statement, struck)| Incident {
@@ -109,7 +109,7 @@ impl Reporter<'_> {
             missing_seeds: space.freshness.missing_seeds().cloned().collect(),
             silent_members: space.freshness.guard.silent.clone(),
             awaited_members: space.freshness.awaited_members(&space.presence).collect(),
-            is_alone: super::freshness::is_closed(&space.charter, self.own),
+            is_alone: crate::replica::freshness::is_closed(&space.charter, self.own),
             refused: space.all_spaces.refused().clone(),
             closed_joins: space
                 .charter
@@ -143,7 +143,7 @@ impl Reporter<'_> {
     }
 
     /// Reports a space's members that are not gone, sorted by key.
-    pub(super) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
+    pub(crate) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.spaces.require(id)?;
         let own = space.presence.belongs().then_some(self.own);
         let keys = BTreeSet::from_iter(space.presence.members().map(|(key, _)| key).chain(own));
@@ -154,7 +154,7 @@ impl Reporter<'_> {
             .collect())
     }
 
-    pub(super) fn former_members(
+    pub(crate) fn former_members(
         &self,
         store: &dyn StoreRead,
         now: Moment,
@@ -170,7 +170,7 @@ impl Reporter<'_> {
         Ok(reports)
     }
 
-    pub(super) fn select(&self, now: Moment, id: SpaceId, selection: Selection) -> Result<Selected, Refusal> {
+    pub(crate) fn select(&self, now: Moment, id: SpaceId, selection: Selection) -> Result<Selected, Refusal> {
         let space = self.spaces.require(id)?;
         let keys = selection.keys_in(space, self.spaces);
         let members = keys.into_iter().filter_map(|key| space.charter.node_or_former(key));
@@ -224,7 +224,7 @@ impl Reporter<'_> {
     }
 
     /// Reports the peers that are connected, blocked or have penalty points, sorted by key.
-    pub(super) fn peer_reports(&self, now: Moment) -> Vec<PeerReport> {
+    pub(crate) fn peer_reports(&self, now: Moment) -> Vec<PeerReport> {
         let blocked: Vec<(AuthorKey, Option<Moment>)> = self.peers.policy().blocked().collect();
         let charged = self.peers.budget().offenders(now).filter(|(_, standing)| standing.score > 0);
         let charged = charged.map(|(key, _)| key);
@@ -288,7 +288,7 @@ fn credited(word: LastWord, sighting: &Sighting) -> LastWord {
 }
 
 /// A member's progress, as far as this node knows.
-pub(super) fn progress_of(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
+pub(crate) fn progress_of(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
     Some(credited(last_word(space, now, sighting)?, sighting))
 }
 

@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
 
-use super::Note;
-use super::authority::all_spaces::AllSpaces;
-use super::authority::forks::state::{Forks, cuts};
-use super::authority::gossip_key::GossipKey;
-use super::authority::review::state::Review;
-use super::documents::stale_base::SpareActors;
-use super::freshness::Freshness;
-use super::freshness::kept_out::KeptOut;
-use super::members::earlier_charters::EarlierCharters;
-use super::members::leaves::LeafNeighbours;
-use super::members::views::schedule::ViewSchedule;
-use super::retention::Retention;
-use super::retention::report::Usage;
 use super::step::Step;
-use super::sync::confirm::routes::Routes;
 use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
 use crate::document::{Deletion, Rewrite};
 use crate::feature::Feature;
 use crate::planted::is_planted;
+use crate::replica::Note;
+use crate::replica::authority::all_spaces::AllSpaces;
+use crate::replica::authority::forks::state::{Forks, cuts};
+use crate::replica::authority::gossip_key::GossipKey;
+use crate::replica::authority::review::state::Review;
+use crate::replica::documents::stale_base::SpareActors;
+use crate::replica::freshness::Freshness;
+use crate::replica::freshness::kept_out::KeptOut;
+use crate::replica::members::earlier_charters::EarlierCharters;
+use crate::replica::members::leaves::LeafNeighbours;
+use crate::replica::members::views::schedule::ViewSchedule;
+use crate::replica::retention::Retention;
+use crate::replica::retention::report::Usage;
+use crate::replica::sync::confirm::routes::Routes;
 
 use crate::gossip::Screener;
 use crate::history::{Items, Source, Summary};
@@ -49,84 +49,84 @@ const WRITERS_MAX: usize = 4_096;
 const FAULTS_REPORTED_MAX: usize = 16;
 
 /// A space's charter, sync items, membership state and counters.
-pub(super) struct Space {
-    pub(super) id: SpaceId,
-    pub(super) index: SpaceIndex,
-    pub(super) key: GossipKey,
-    pub(super) review: Review,
-    pub(super) forks: Forks,
-    pub(super) all_spaces: AllSpaces,
-    pub(super) freshness: Freshness,
-    pub(super) kept_out: KeptOut,
-    pub(super) retention: Retention,
-    pub(super) topic: Topic,
+pub(crate) struct Space {
+    pub(crate) id: SpaceId,
+    pub(crate) index: SpaceIndex,
+    pub(crate) key: GossipKey,
+    pub(crate) review: Review,
+    pub(crate) forks: Forks,
+    pub(crate) all_spaces: AllSpaces,
+    pub(crate) freshness: Freshness,
+    pub(crate) kept_out: KeptOut,
+    pub(crate) retention: Retention,
+    pub(crate) topic: Topic,
     /// Shared with the requests that plan statements. An insertion copies it only while one of those runs.
-    pub(super) charter: Arc<Charter>,
-    pub(super) earlier_charters: EarlierCharters,
-    pub(super) items: Items,
+    pub(crate) charter: Arc<Charter>,
+    pub(crate) earlier_charters: EarlierCharters,
+    pub(crate) items: Items,
     /// The failure detector.
-    pub(super) presence: Presence,
-    pub(super) ephemeral: EphemeralSecrets,
+    pub(crate) presence: Presence,
+    pub(crate) ephemeral: EphemeralSecrets,
     /// The schedule for sending membership views.
-    pub(super) views: ViewSchedule,
-    pub(super) leaves: LeafNeighbours,
+    pub(crate) views: ViewSchedule,
+    pub(crate) leaves: LeafNeighbours,
     /// Return routes for write confirmations.
-    pub(super) routes: Routes,
+    pub(crate) routes: Routes,
     /// Sums over the document records.
-    pub(super) totals: Totals,
+    pub(crate) totals: Totals,
     /// False while the stored catalog is outdated. It is then not updated.
-    pub(super) has_catalog: bool,
+    pub(crate) has_catalog: bool,
     /// The stored bytes, by what they are.
-    pub(super) usage: Usage,
+    pub(crate) usage: Usage,
     /// Size of the stored fork proofs in bytes, not included in `totals`.
-    pub(super) proof_bytes: u64,
+    pub(crate) proof_bytes: u64,
     /// This node's invitation ticket, until a member approves the join.
-    pub(super) ticket: Option<Box<Ticket>>,
-    pub(super) join_refused: Option<String>,
+    pub(crate) ticket: Option<Box<Ticket>>,
+    pub(crate) join_refused: Option<String>,
     /// This node's current incarnation. If `None`, the next write creates one, and with it a new actor.
-    pub(super) own: Option<OwnIncarnation>,
+    pub(crate) own: Option<OwnIncarnation>,
     /// Errors for the first few records that were unreadable when the space was loaded.
-    pub(super) faults: Vec<StoreError>,
+    pub(crate) faults: Vec<StoreError>,
     /// Long histories that had no summary when the space was loaded. They are moved to the validation queue.
-    pub(super) unsummarised_documents: Vec<DocumentName>,
+    pub(crate) unsummarised_documents: Vec<DocumentName>,
     writers: BTreeMap<Actor, Writer>,
 }
 
 /// The state of a space's quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum QuotaState {
+pub(crate) enum QuotaState {
     Available,
     Exhausted,
 }
 
 /// The incarnation this process writes as.
-pub(super) struct OwnIncarnation {
-    pub(super) incarnation: VerifiedIncarnation,
-    pub(super) created_at: Moment,
+pub(crate) struct OwnIncarnation {
+    pub(crate) incarnation: VerifiedIncarnation,
+    pub(crate) created_at: Moment,
     /// This node's rights when the incarnation was created. It is replaced when they change.
-    pub(super) rights: Vec<Right>,
-    pub(super) spares: SpareActors,
+    pub(crate) rights: Vec<Right>,
+    pub(crate) spares: SpareActors,
     /// Number of writes so far, which is the next serial number.
-    pub(super) writes: u64,
+    pub(crate) writes: u64,
 }
 
 /// An actor's cached rights.
 #[derive(Clone)]
-pub(super) struct Writer {
-    pub(super) rights: Vec<Right>,
+pub(crate) struct Writer {
+    pub(crate) rights: Vec<Right>,
     /// The actor's incarnation, until it is stored with the first admitted change. Non-members therefore cannot store
     /// anything.
-    pub(super) unstored: Option<VerifiedIncarnation>,
+    pub(crate) unstored: Option<VerifiedIncarnation>,
 }
 
 impl Writer {
     /// Returns true if the actor may write the document.
-    pub(super) fn may_write(&self, document: &DocumentName) -> bool {
+    pub(crate) fn may_write(&self, document: &DocumentName) -> bool {
         self.rights.iter().any(|right| right.allows(Role::Writer, document))
     }
 }
 
-pub(super) fn stored_incarnation(
+pub(crate) fn stored_incarnation(
     store: &dyn StoreRead,
     index: SpaceIndex,
     actor: Actor,
@@ -146,7 +146,7 @@ pub(super) fn stored_incarnation(
 
 impl Space {
     /// Returns the time of the next timer, unless the space has work that a tick must look at before then.
-    pub(super) fn idle_until(&self, now: Moment) -> Option<Moment> {
+    pub(crate) fn idle_until(&self, now: Moment) -> Option<Moment> {
         let has_work = self.ticket.is_some()
             || !self.forks.is_empty()
             || self.routes.has_unanswered()
@@ -164,7 +164,7 @@ impl Space {
     }
 
     /// Creates an empty space.
-    pub(super) fn new(
+    pub(crate) fn new(
         genesis: Genesis,
         index: SpaceIndex,
         key: EpochKey,
@@ -210,7 +210,7 @@ impl Space {
     }
 
     /// Loads a space from the store.
-    pub(super) fn load(
+    pub(crate) fn load(
         store: &dyn StoreRead,
         stored: &SpaceRecord,
         own: AuthorKey,
@@ -303,7 +303,7 @@ impl Space {
     }
 
     /// Writes or removes a document's record, and updates the counters and the catalog.
-    pub(super) fn replace_record(
+    pub(crate) fn replace_record(
         &mut self,
         step: &mut Step<'_>,
         name: &DocumentName,
@@ -336,48 +336,48 @@ impl Space {
     }
 
     /// Returns the bytes that count against the quota. Late changes in quarantine have a budget of their own.
-    pub(super) fn quota_bytes(&self) -> u64 {
+    pub(crate) fn quota_bytes(&self) -> u64 {
         self.totals.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
     }
 
     /// Returns true if documents may be sent to the member `peer`. A member on 0.1.0 cannot read a revocation, and
     /// would pass them on to the revoked host.
-    pub(super) fn serves(&self, peer: AuthorKey) -> bool {
+    pub(crate) fn serves(&self, peer: AuthorKey) -> bool {
         let heartbeat = self.presence.member(peer).and_then(|sighting| sighting.beacon.as_ref());
         let is_old = heartbeat.is_some_and(|last| last.facts.version.as_str().starts_with("0.1."));
         !(self.withholds_from(peer) || (is_old && self.charter.has_revocation()))
     }
 
     /// Returns true if this node exchanges no documents with a member, because it may be revoked.
-    pub(super) fn withholds_from(&self, peer: AuthorKey) -> bool {
+    pub(crate) fn withholds_from(&self, peer: AuthorKey) -> bool {
         self.freshness.withholds_from(peer) || self.all_spaces.refused().contains(&peer)
     }
 
     /// Returns true if this node gossips no documents, because a member that may be revoked has the gossip key.
-    pub(super) fn withholds_gossip(&self) -> bool {
+    pub(crate) fn withholds_gossip(&self) -> bool {
         self.freshness.withholds()
             || self.all_spaces.refused().iter().any(|key| self.presence.is_connected(*key))
     }
 
     /// The way to delete a document that every member understands.
-    pub(super) fn deletion(&self) -> Deletion {
+    pub(crate) fn deletion(&self) -> Deletion {
         let may_mark =
             self.presence.lacking(Feature::RELEASE_0_2).next().is_none() && !is_planted("delete-by-clearing");
         if may_mark { Deletion::Mark } else { Deletion::Clear }
     }
 
     /// Returns true if every member counts concurrent changes that repeat or undo the same edit once.
-    pub(super) fn counts_repeats_once(&self) -> bool {
+    pub(crate) fn counts_repeats_once(&self) -> bool {
         self.presence.lacking(Feature::RELEASE_0_4).next().is_none()
     }
 
     /// Returns true if every member merges texts by line.
-    pub(super) fn merges_whole_lines(&self) -> bool {
+    pub(crate) fn merges_whole_lines(&self) -> bool {
         self.presence.lacking(Feature::RELEASE_0_5).next().is_none()
     }
 
     /// The settings with which an actor writes saved edits, without serial numbers.
-    pub(super) fn rewrite_as(&self, actor: Actor, now: Now) -> Rewrite {
+    pub(crate) fn rewrite_as(&self, actor: Actor, now: Now) -> Rewrite {
         let time_seconds = now.wall.0.div_euclid(1_000);
         Rewrite {
             actor,
@@ -390,7 +390,7 @@ impl Space {
     }
 
     /// Compares the space's size with the quota `bytes_max`.
-    pub(super) fn quota_state(&self, bytes_max: Option<u64>) -> QuotaState {
+    pub(crate) fn quota_state(&self, bytes_max: Option<u64>) -> QuotaState {
         if bytes_max.is_some_and(|limit| self.quota_bytes() >= limit) {
             QuotaState::Exhausted
         } else {
@@ -399,7 +399,7 @@ impl Space {
     }
 
     /// Returns the space's row in the store.
-    pub(super) fn record(&self) -> SpaceRecord {
+    pub(crate) fn record(&self) -> SpaceRecord {
         SpaceRecord {
             index: self.index,
             genesis: codec::encode(self.charter.genesis()),
@@ -409,13 +409,13 @@ impl Space {
     }
 
     /// Rotates the gossip key if the removals have changed, and passes the current key to the screener.
-    pub(super) fn refresh_key(&mut self, rng: &mut ChaCha8Rng, screener: &Screener) {
+    pub(crate) fn refresh_key(&mut self, rng: &mut ChaCha8Rng, screener: &Screener) {
         self.key.refresh(&self.charter, rng);
         screener.learn_key(self.topic, self.id, self.key.current().clone());
     }
 
     /// Returns this node's fingerprint and its document and change counts.
-    pub(super) fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> Progress {
         Progress {
             fingerprint: self.items.fingerprint(),
             documents: self.totals.documents,
@@ -424,7 +424,7 @@ impl Space {
     }
 
     /// Records a neighbour's items fingerprint. Its progress is known only if the fingerprint equals this node's.
-    pub(super) fn note_fingerprint(&mut self, now: Moment, peer: AuthorKey, fingerprint: u64) {
+    pub(crate) fn note_fingerprint(&mut self, now: Moment, peer: AuthorKey, fingerprint: u64) {
         let progress = self.progress();
         if progress.fingerprint == fingerprint {
             self.presence.on_progress(now, peer, progress);
@@ -435,7 +435,7 @@ impl Space {
     }
 
     /// Passes the charter's members to the failure detector.
-    pub(super) fn members_changed(&mut self, now: Now) {
+    pub(crate) fn members_changed(&mut self, now: Now) {
         let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
         self.presence.set_members(now.monotonic, members);
         self.read_markers(now);
@@ -443,7 +443,7 @@ impl Space {
     }
 
     /// Like [`Self::members_changed`], if no other key is affected.
-    pub(super) fn member_changed(&mut self, now: Now, key: AuthorKey) {
+    pub(crate) fn member_changed(&mut self, now: Now, key: AuthorKey) {
         if self.charter.is_member(key) && !self.charter.is_offline_key(key) {
             self.presence.add_member(now.monotonic, key);
             self.presence.set_terms(now, key, self.ephemeral.terms(&self.charter, key));
@@ -453,7 +453,7 @@ impl Space {
     }
 
     /// Reads the write-offs, the ephemeral secrets and the revocations from all spaces.
-    pub(super) fn read_markers(&mut self, now: Now) {
+    pub(crate) fn read_markers(&mut self, now: Now) {
         self.presence.set_write_offs(self.charter.write_offs());
         self.all_spaces.read(&self.charter);
         if std::mem::replace(&mut self.ephemeral, EphemeralSecrets::of(&self.charter)) != self.ephemeral {
@@ -466,7 +466,7 @@ impl Space {
     }
 
     /// Returns an actor's incarnation: this process's own from memory, any other from the store.
-    pub(super) fn incarnation(
+    pub(crate) fn incarnation(
         &self,
         store: &dyn StoreRead,
         actor: Actor,
@@ -478,7 +478,7 @@ impl Space {
     }
 
     /// Reads an actor's incarnation from the store.
-    pub(super) fn stored_incarnation(
+    pub(crate) fn stored_incarnation(
         &self,
         store: &dyn StoreRead,
         actor: Actor,
@@ -487,12 +487,12 @@ impl Space {
     }
 
     /// Returns an actor's cached rights.
-    pub(super) fn writer(&self, actor: Actor) -> Option<&Writer> {
+    pub(crate) fn writer(&self, actor: Actor) -> Option<&Writer> {
         self.writers.get(&actor)
     }
 
     /// Caches an actor's rights.
-    pub(super) fn remember_writer(&mut self, actor: Actor, writer: Writer) {
+    pub(crate) fn remember_writer(&mut self, actor: Actor, writer: Writer) {
         self.writers.insert(actor, writer);
         if self.writers.len() > WRITERS_MAX {
             self.writers.pop_first();
@@ -500,12 +500,12 @@ impl Space {
     }
 
     /// Evicts an actor's rights because its incarnation is no longer in the store.
-    pub(super) fn forget_writer(&mut self, actor: Actor) {
+    pub(crate) fn forget_writer(&mut self, actor: Actor) {
         self.writers.remove(&actor);
     }
 
     /// Records that an actor's incarnation has been stored.
-    pub(super) fn writer_stored(&mut self, actor: Actor) {
+    pub(crate) fn writer_stored(&mut self, actor: Actor) {
         if let Some(writer) = self.writers.get_mut(&actor) {
             writer.unstored = None;
         }
