@@ -11,23 +11,26 @@ use starling_api::ClientError;
 use crate::output::note;
 
 /// Backoff between attempts to reach the node.
-pub(crate) const RECONNECT: Backoff =
-    Backoff { first: Duration::from_millis(200), most: Duration::from_secs(5) };
+pub(crate) const RECONNECT: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
-/// Backoff parameters.
+/// The core's backoff, with jitter.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Backoff {
-    /// Upper bound of the first delay.
-    pub(crate) first: Duration,
-    /// Upper bound of any delay.
-    pub(crate) most: Duration,
-}
+pub(crate) struct Backoff(starling_crdt::internal::Backoff);
 
 impl Backoff {
+    /// Sets the upper bounds of the first delay and of any delay.
+    pub(crate) const fn new(first: Duration, max: Duration) -> Self {
+        Self(starling_crdt::internal::Backoff::new(first, max))
+    }
+
+    /// The upper bound of the first delay.
+    pub(crate) fn first(self) -> Duration {
+        self.0.delay(0)
+    }
+
     /// Returns the delay after `failures` consecutive failures, jittered by `random`.
     pub(crate) fn pause(self, failures: u32, random: u64) -> Duration {
-        let doubled = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
-        let whole = doubled.min(self.most);
+        let whole = self.0.delay(failures.saturating_sub(1));
         let half = whole / 2;
         let nanos = u64::try_from((whole - half).as_nanos()).unwrap_or(u64::MAX);
         half + Duration::from_nanos(random % nanos.max(1))
@@ -64,7 +67,7 @@ mod tests {
     use super::{Backoff, random};
     use std::time::Duration;
 
-    const BACKOFF: Backoff = Backoff { first: Duration::from_millis(200), most: Duration::from_secs(30) };
+    const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 
     #[test]
     fn pauses_double_up_to_the_bound_and_keep_within_their_half() {

@@ -3,6 +3,7 @@
 pub use crate::backoff::Backoff;
 pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
 pub use crate::identity::tables::accepts_with_new_table;
+pub use crate::locks::{lock, unpoisoned};
 pub use crate::replica::authority::selection::{Selected, Selection};
 pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
 pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost, WaitReason};

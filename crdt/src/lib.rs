@@ -41,6 +41,7 @@ pub mod incarnation;
 pub mod internal;
 mod jitter;
 pub mod limits;
+mod locks;
 #[doc(hidden)]
 pub mod planted;
 #[doc(alias("membership", "heartbeat"))]

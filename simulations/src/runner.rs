@@ -39,10 +39,11 @@ pub mod workload;
 mod writes;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use starling_crdt::identity::remembering;
+use starling_crdt::internal::{lock, unpoisoned};
 
 pub use self::compat::{run, run_seeds};
 use self::faults::PlannedFault;
@@ -211,12 +212,12 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
                     && let Some(task) = tasks.get(place)
                 {
                     let result = work(task);
-                    results.lock().unwrap_or_else(PoisonError::into_inner).push((place, result));
+                    lock(&results).push((place, result));
                 }
             });
         }
     });
-    let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut results = unpoisoned(results.into_inner());
     results.sort_by_key(|(place, _)| *place);
     results.into_iter().map(|(_, result)| result).collect()
 }

@@ -28,7 +28,7 @@ const MEMBERS_PER_REQUEST: usize = 16;
 const COMPARE_TIME_MIN: Duration = Duration::from_secs(1);
 /// Requests for one answer from a certain node behind a load balancer.
 const TRIES_MAX: usize = 8;
-const RETRY: Backoff = Backoff { first: Duration::from_millis(50), most: Duration::from_secs(1) };
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// A wait is reported after this long.
 const WAIT_SILENT_MAX: Duration = Duration::from_secs(5);
 

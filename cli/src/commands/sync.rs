@@ -41,7 +41,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(60 * 60);
 /// A wait for the complete state is reported after this long.
 const WAIT_SILENT_MAX: Duration = Duration::from_secs(3);
 /// Backoff after a file or the command fails.
-const RETRY: Backoff = Backoff { first: Duration::from_secs(1), most: Duration::from_secs(60) };
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Keep files equal to the documents and entries under a prefix.
 ///

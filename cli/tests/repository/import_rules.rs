@@ -152,8 +152,9 @@ const CLI_ON_THE_CORE: &[&str] = &[
     "cli/src/commands/offline/",
 ];
 
-/// `CLI_ON_THE_CORE` plus the file readers, which check documents by the core's rules without a node.
+/// `CLI_ON_THE_CORE` plus the file readers, which check documents by the core's rules without a node, and the backoff.
 const CLI_ON_DOCUMENT_RULES: &[&str] = &[
+    "cli/src/backoff.rs",
     "cli/src/commands/up.rs",
     "cli/src/commands/demo",
     "cli/src/commands/doctor/files.rs",
@@ -313,7 +314,7 @@ const LAYERS: [&[&str]; 23] = [
     &["bounded", "codec"],
     &["id"],
     &["time"],
-    &["limits", "planted", "feature"],
+    &["limits", "planted", "feature", "locks"],
 ];
 
 fn layer(module: &str) -> Option<usize> {

@@ -1,7 +1,7 @@
 //! Decryption and stateless validation of network input, on any thread.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use minicbor::bytes::ByteVec;
 
@@ -16,6 +16,7 @@ use crate::delta::{Delta, VerifiedAnnouncement};
 use crate::exchange::{MessageError, Request, Response, decode_message};
 use crate::id::{Actor, SpaceId, Topic};
 use crate::incarnation::{Incarnation, IncarnationFault, VerifiedIncarnation};
+use crate::locks::unpoisoned;
 use crate::presence::VerifiedBeacon;
 use crate::seal::{self, EpochKey};
 
@@ -67,12 +68,12 @@ impl Screener {
 
     fn write<T>(&self, change: impl FnOnce(&mut Shared) -> T) -> T {
         // A map update leaves no partial state, so a poisoned lock is safe to use.
-        change(&mut self.known.write().unwrap_or_else(PoisonError::into_inner))
+        change(&mut unpoisoned(self.known.write()))
     }
 
     /// The incarnation of an actor, if it is cached.
     pub fn incarnation(&self, actor: Actor) -> Option<VerifiedIncarnation> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = unpoisoned(self.known.read());
         known.incarnations.get(&actor).cloned()
     }
 
@@ -85,7 +86,7 @@ impl Screener {
     }
 
     fn space(&self, topic: Topic) -> Option<(SpaceId, EpochKey)> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).topics.get(&topic).cloned()
+        unpoisoned(self.known.read()).topics.get(&topic).cloned()
     }
 
     /// Decrypts and validates a gossip payload.
@@ -212,7 +213,7 @@ impl Screener {
     }
 
     fn has_space(&self, space: SpaceId) -> bool {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = unpoisoned(self.known.read());
         known.topics.values().any(|(held, _)| *held == space)
     }
 }

@@ -5,7 +5,7 @@
 //! it does not accept goes to `verify_strict`. All inputs are public, so it need not run in constant time.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
@@ -14,6 +14,7 @@ use sha2::{Digest, Sha512};
 
 use super::Signature;
 use crate::id::AuthorKey;
+use crate::locks::lock;
 
 /// Bits per digit. The base point's table takes 640 KiB, and a key's 128 KiB.
 const BASE_DIGIT_BITS: usize = 8;
@@ -33,7 +34,7 @@ static FREQUENT: Mutex<FrequentKeys> = Mutex::new(FrequentKeys::new());
 
 /// Returns true if the key has a table and the signature is valid. False means that it is still unchecked.
 pub(super) fn accepts(key: AuthorKey, message: &[u8], signature: &Signature) -> bool {
-    let table = FREQUENT.lock().unwrap_or_else(PoisonError::into_inner).table(key);
+    let table = lock(&FREQUENT).table(key);
     table.is_some_and(|table| table.accepts(message, signature))
 }
 

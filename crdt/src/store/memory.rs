@@ -1,10 +1,11 @@
 //! A store in memory: for tests and simulations of nodes whose disks never fail.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use super::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 use crate::id::StoreId;
+use crate::locks::unpoisoned;
 
 type Tables = BTreeMap<Table, BTreeMap<Vec<u8>, Vec<u8>>>;
 
@@ -23,7 +24,7 @@ impl MemoryStore {
 
     fn read<T>(&self, table: Table, look: impl FnOnce(&BTreeMap<Vec<u8>, Vec<u8>>) -> T) -> T {
         // A writer that panicked between two inserts would leave half a batch, but inserting does not panic.
-        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
+        let tables = unpoisoned(self.tables.read());
         look(tables.get(&table).unwrap_or(&BTreeMap::new()))
     }
 }
@@ -58,7 +59,7 @@ impl StoreRead for MemoryStore {
     }
 
     fn snapshot(&self) -> Result<Arc<dyn StoreRead>, StoreError> {
-        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let tables = unpoisoned(self.tables.read()).clone();
         Ok(Arc::new(Self { id: self.id, tables: Arc::new(RwLock::new(tables)) }))
     }
 }
@@ -69,7 +70,7 @@ impl Store for MemoryStore {
     }
 
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = unpoisoned(self.tables.write());
         for (table, key, value) in batch.iter() {
             let rows = tables.entry(table).or_default();
             match value {

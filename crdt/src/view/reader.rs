@@ -13,12 +13,13 @@ pub use selection::ChangeFilter;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::{Built, BuiltView, DocumentKey, LargeDocuments, SnapshotOffer, ViewCache, Witness};
 use crate::history::{Source, frontier};
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::limits::DOCUMENTS_SPARED_BYTES;
+use crate::locks::lock;
 use crate::store::catalog::Catalog;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, changed_key, document_record, record, space_record, walk_prefix,
@@ -126,21 +127,21 @@ impl Reader {
     /// Evicts built documents not read since the last call, sparing [`DOCUMENTS_SPARED_BYTES`] and, for a while, large
     /// documents.
     pub fn drop_idle(&self) {
-        self.views.lock().unwrap_or_else(PoisonError::into_inner).drop_idle(DOCUMENTS_SPARED_BYTES);
-        self.past.lock().unwrap_or_else(PoisonError::into_inner).drop_idle(0);
+        lock(&self.views).drop_idle(DOCUMENTS_SPARED_BYTES);
+        lock(&self.past).drop_idle(0);
     }
 
     /// Returns true if a document is cached or has a snapshot, so that reading it is fast. Does not count as a use.
     #[doc(alias = "is_cached")]
     pub fn is_at_hand(&self, key: &DocumentKey) -> bool {
-        self.views.lock().unwrap_or_else(PoisonError::into_inner).holds(key)
+        lock(&self.views).holds(key)
             || Source { store: self.store(), space: key.0, name: &key.1 }.has_snapshot() == Ok(true)
     }
 
     /// The caches' size and eviction statistics.
     pub fn built(&self) -> Built {
-        let past = self.past.lock().unwrap_or_else(PoisonError::into_inner).built();
-        self.views.lock().unwrap_or_else(PoisonError::into_inner).built().with(past)
+        let past = lock(&self.past).built();
+        lock(&self.views).built().with(past)
     }
 
     /// Returns a space's undeleted documents with more objects than advised, with their object counts. Covers documents
@@ -154,7 +155,7 @@ impl Reader {
         others: &BTreeMap<DocumentName, usize>,
     ) -> Result<BTreeMap<DocumentName, usize>, ReadFault> {
         let index = self.space(space)?.index;
-        let mut large = self.large.lock().unwrap_or_else(PoisonError::into_inner).of(index);
+        let mut large = lock(&self.large).of(index);
         for (name, objects) in others {
             let record = large.entry(name.clone()).or_default();
             *record = (*record).max(*objects);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use starling_crdt::address::Address;
 use starling_crdt::budget::Offence;
 use starling_crdt::connect::{AddressSource, DialTarget};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::internal::lock;
 use starling_crdt::presence::State;
 use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Reply, Verdict};
 
@@ -58,7 +59,7 @@ pub(crate) struct Shared(Arc<Mutex<SharedState>>);
 impl Shared {
     fn state(&self) -> MutexGuard<'_, SharedState> {
         // Every update is a single insert or removal, so the state is consistent even if the lock is poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

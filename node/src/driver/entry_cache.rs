@@ -6,10 +6,11 @@ mod file;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
+use starling_crdt::internal::lock;
 use starling_crdt::{
     entry::Entry,
     id::{DocumentName, SpaceId},
@@ -136,7 +137,7 @@ impl LiveEntries {
     }
 
     fn arrival(&self) -> MutexGuard<'_, Arrival> {
-        self.arrival.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.arrival)
     }
 
     fn is_live(&self, entry: &Entry) -> bool {
@@ -144,7 +145,7 @@ impl LiveEntries {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.entries)
     }
 }
 

@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::internal::{Selected, Shortfall};
+use starling_crdt::internal::{lock, unpoisoned};
 use starling_crdt::limits::STEP_BYTES_MAX;
 use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
@@ -142,7 +143,7 @@ impl State {
 impl Inbox {
     fn state(&self) -> MutexGuard<'_, State> {
         // No panic can interrupt an update, so the state is consistent even if the lock is poisoned.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Queues a local request.
@@ -211,7 +212,7 @@ impl Inbox {
         let space = input.space();
         while !state.closed && !state.remote.has_capacity(space, bytes) {
             state.blocked_producers += 1;
-            state = self.not_full.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = unpoisoned(self.not_full.wait(state));
             state.blocked_producers -= 1;
         }
         if !state.closed {
@@ -267,7 +268,7 @@ impl Inbox {
             }
             let left = state.precedence.pause_ends().map_or(until, |end| end.min(until)) - now;
             state.replica_waiting = true;
-            state = self.not_empty.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            state = unpoisoned(self.not_empty.wait_timeout(state, left)).0;
             state.replica_waiting = false;
         };
         let (blocked_producers, closed) = (state.blocked_producers, state.closed);

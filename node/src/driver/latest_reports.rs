@@ -1,9 +1,10 @@
 //! The replica's latest reports on freshness, incidents and retention, shared with the service.
 
 use starling_crdt::internal::FreshnessReport;
+use starling_crdt::internal::lock;
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use starling_crdt::{
@@ -57,8 +58,4 @@ impl RecoveryReports {
         lock(&self.reports).remove(&space);
         lock(&self.retention).remove(&space);
     }
-}
-
-pub(crate) fn lock<T>(reports: &Mutex<T>) -> MutexGuard<'_, T> {
-    reports.lock().unwrap_or_else(PoisonError::into_inner)
 }

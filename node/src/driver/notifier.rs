@@ -4,11 +4,12 @@
 //! ones from lagging, all are woken each time a quarter of the buffer has been used.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
 use starling_crdt::id::SpaceId;
+use starling_crdt::internal::lock;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::broadcast::{Receiver, Sender};
 
@@ -54,7 +55,7 @@ impl<T: Clone> Notifier<T> {
 
     pub(crate) fn subscribe(&self, space: Option<SpaceId>, prefix: &str) -> Subscription<T> {
         let interest = Arc::new(Interest { space, prefix: prefix.to_owned(), waker: AtomicWaker::new() });
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         state.interests.retain(|interest| interest.strong_count() > 0);
         state.interests.push(Arc::downgrade(&interest));
         Subscription { receiver: self.sender.subscribe(), interest }
@@ -67,7 +68,7 @@ impl<T: Clone> Notifier<T> {
         }
         let mut names = Vec::from_iter(names);
         names.sort_unstable();
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         state.sent = (state.sent + 1) % self.wake_all_every;
         for interest in state.interests.iter().filter_map(Weak::upgrade) {
             if state.sent == 0 || names.is_empty() || interest.covers_any(&names) {

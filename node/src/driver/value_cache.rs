@@ -5,11 +5,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use sha2::{Digest as _, Sha256};
 use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
+use starling_crdt::internal::lock;
 
 /// Estimated cost of an item besides its heads and text.
 const OVERHEAD_BYTES: usize = 128;
@@ -74,7 +75,7 @@ impl ValueCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

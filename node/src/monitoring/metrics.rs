@@ -10,7 +10,7 @@ mod shortage;
 pub mod table;
 
 use std::{
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
@@ -28,6 +28,7 @@ pub(crate) use collected::register_network_events;
 use last_event::LastEvent;
 pub use prometheus_client::registry::Registry;
 use shortage::ThrashDetector;
+use starling_crdt::internal::lock;
 use starling_crdt::{id::AuthorKey, view::Built};
 
 use crate::monitoring::certificate_expiry::ChainStatus;
@@ -230,7 +231,7 @@ impl Metrics {
     /// Lets another component, such as the network, register its own metrics.
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
         // Registration only appends, so the registry is consistent even if the lock is poisoned.
-        with(&mut self.0.registry.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut lock(&self.0.registry))
     }
 
     /// Records whether the node uses mDNS.

@@ -11,7 +11,7 @@ pub(super) mod validation_quota;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use libp2p::PeerId;
@@ -23,6 +23,7 @@ use libp2p::gossipsub::{
 use sha2::{Digest, Sha256};
 use starling_crdt::id::Topic;
 use starling_crdt::internal::router::{self, DUPLICATE_CACHE_TIME, Mode, TreeId};
+use starling_crdt::internal::unpoisoned;
 use starling_crdt::limits::GOSSIP_BYTES_MAX;
 
 use super::limits::{
@@ -75,16 +76,16 @@ pub(crate) struct SubscribedTopics(Arc<RwLock<BTreeSet<TopicHash>>>);
 
 impl SubscribedTopics {
     pub(crate) fn insert(&self, topic: TopicHash) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(topic);
+        unpoisoned(self.0.write()).insert(topic);
     }
 
     pub(crate) fn remove(&self, topic: &TopicHash) {
-        let mut topics = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = unpoisoned(self.0.write());
         topics.remove(topic);
     }
 
     fn contains(&self, topic: &TopicHash) -> bool {
-        let topics = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let topics = unpoisoned(self.0.read());
         topics.contains(topic)
     }
 }

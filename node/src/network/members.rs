@@ -1,10 +1,11 @@
 //! The members of this node's spaces, shared by the parts of the network that serve members only.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use libp2p::PeerId;
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::{lock, unpoisoned};
 
 use super::gossip::routing::TopicMembers;
 use super::peer_id;
@@ -28,21 +29,21 @@ pub(crate) struct Updates {
 impl Members {
     pub(crate) fn replace(&self, members: &[AuthorKey]) {
         let members = members.iter().map(peer_id::peer_id).collect();
-        *self.all.write().unwrap_or_else(PoisonError::into_inner) = members;
+        *unpoisoned(self.all.write()) = members;
     }
 
     pub(crate) fn contains(&self, peer: &PeerId) -> bool {
-        self.all.read().unwrap_or_else(PoisonError::into_inner).contains(peer)
+        unpoisoned(self.all.read()).contains(peer)
     }
 
     pub(crate) fn replace_by_topic(&self, members: TopicMembers) {
-        let mut updates = self.by_topic.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut updates = lock(&self.by_topic);
         *updates = Updates { lists: Some(members), keys: BTreeMap::new() };
     }
 
     pub(crate) fn set(&self, topic: Topic, key: AuthorKey, is_here: bool, is_anywhere: bool) {
-        self.by_topic.lock().unwrap_or_else(PoisonError::into_inner).keys.insert((topic, key), is_here);
-        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        lock(&self.by_topic).keys.insert((topic, key), is_here);
+        let mut all = unpoisoned(self.all.write());
         if is_anywhere {
             all.insert(peer_id::peer_id(&key))
         } else {
@@ -51,6 +52,6 @@ impl Members {
     }
 
     pub(crate) fn take_by_topic(&self) -> Updates {
-        std::mem::take(&mut self.by_topic.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.by_topic))
     }
 }

@@ -1,10 +1,11 @@
 //! Counts the documents with open conflicts in the background, for `status` and the metrics.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_crdt::id::SpaceId;
+use starling_crdt::internal::lock;
 
 use super::backend::Backend;
 use crate::inspect::Census;
@@ -22,7 +23,7 @@ pub(super) struct ConflictCounts(Mutex<BTreeMap<SpaceId, usize>>);
 
 impl ConflictCounts {
     pub(super) fn of(&self, space: SpaceId) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&space).copied().unwrap_or(0)
+        lock(&self.0).get(&space).copied().unwrap_or(0)
     }
 }
 
@@ -60,7 +61,7 @@ pub(super) async fn run(node: &Backend) {
         let counts: BTreeMap<_, _> =
             censuses.iter().map(|(space, census)| (*space, census.count())).collect();
         node.host.metrics.conflicted_documents(counts.values().sum());
-        *node.conflicts.0.lock().unwrap_or_else(PoisonError::into_inner) = counts;
+        *lock(&node.conflicts.0) = counts;
         pause = PERIOD.max(worked * PAUSE_FACTOR);
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::Duration,
 };
 
@@ -12,6 +12,7 @@ use starling_api::{
     member::{Member, MemberState},
     space::Role,
 };
+use starling_crdt::internal::lock;
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
     presence::{State, own_beacon_period},
@@ -45,7 +46,7 @@ pub(super) struct Lags(Mutex<BTreeMap<(SpaceId, AuthorKey), Checkpoint>>);
 impl Lags {
     /// Sets the lag of every connected member that is out of sync. `now` is the node's uptime.
     pub(super) fn measure(&self, now: Duration, spaces: &mut [SpaceSnapshot]) {
-        let mut checkpoints = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checkpoints = lock(&self.0);
         let previous = std::mem::take(&mut *checkpoints);
         for space in spaces {
             let period = own_beacon_period(space.members.len());

@@ -1,11 +1,12 @@
 //! The progress of first syncs, with an estimate of the time left.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use starling_api::status::SyncProgress;
 use starling_crdt::id::SpaceId;
+use starling_crdt::internal::lock;
 use starling_crdt::replica::{MemberReport, SpaceReport};
 
 use super::{
@@ -26,7 +27,7 @@ pub(super) struct SyncRates(Mutex<BTreeMap<SpaceId, VecDeque<(Duration, u64)>>>)
 impl SyncRates {
     /// Adds a sample, and returns the changes per second if the count has grown.
     fn measure(&self, space: SpaceId, now: Duration, changes: u64) -> Option<f64> {
-        let mut spaces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spaces = lock(&self.0);
         if !spaces.contains_key(&space) {
             // Nothing else removes a space that was left during its first sync.
             spaces.retain(|_, samples| samples.back().is_some_and(|(at, _)| now < *at + WINDOW));
@@ -48,7 +49,7 @@ impl SyncRates {
     }
 
     fn forget(&self, space: SpaceId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&space);
+        lock(&self.0).remove(&space);
     }
 }
 

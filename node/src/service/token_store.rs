@@ -11,7 +11,7 @@ use std::{
     fs, io,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use starling_api::{Code, Problem, token::Token};
 use starling_crdt::internal::Backoff;
+use starling_crdt::internal::lock;
 use starling_crdt::{id::SpaceId, limits::REQUEST_ID_BYTES_MAX};
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
@@ -143,7 +144,7 @@ impl TokenStore {
     }
 
     fn current(&self) -> Result<Arc<Credentials>, ServiceError> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.current).clone()
     }
 
     pub(crate) fn list(&self) -> Result<Vec<Token>, ServiceError> {
@@ -162,7 +163,7 @@ impl TokenStore {
 
     /// Blocks until the token is durable.
     pub(super) fn insert(&self, token: Token, secret: &str) -> Result<(), ServiceError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let mut all = Arc::unwrap_or_clone(self.current()?);
         if all.values().any(|known| known.token.name == token.name) {
             let problem =
@@ -221,7 +222,7 @@ impl TokenStore {
 
     /// Removes a revoked token from the file, and then from the list. Does nothing if it is already gone.
     fn store_revocation(&self, revoked: &Credential) -> io::Result<()> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let mut all = Arc::unwrap_or_clone(self.current().map_err(io::Error::other)?);
         if all.remove(&*revoked.hash).is_none() {
             return Ok(());
@@ -244,7 +245,7 @@ impl TokenStore {
     }
 
     fn publish(&self, all: Credentials) {
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Ok(Arc::new(all));
+        *lock(&self.current) = Ok(Arc::new(all));
     }
 }
 

@@ -12,11 +12,12 @@ use std::{
     ops::Not,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::{Duration, UNIX_EPOCH},
 };
 
 use serde::{Deserialize, Serialize};
+use starling_crdt::internal::lock;
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
     internal::{CONFIRMATION_AGE_MAX, CopyState, FreshnessReport, Ready, WaitReason},
@@ -240,7 +241,7 @@ impl SyncRecord {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// A space's entry as of the last save.
@@ -338,7 +339,7 @@ impl SyncRecord {
         reports: impl FnOnce() -> BTreeMap<SpaceId, FreshnessReport>,
         now: WallTime,
     ) -> io::Result<()> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let mut state = self.state();
         for (space, report) in reports() {
             if report.state == CopyState::Current {

@@ -12,9 +12,10 @@ mod disk;
 use std::fmt;
 use std::io::{ErrorKind, Result as IoResult};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use redb::StorageBackend;
+use starling_crdt::internal::lock;
 
 use self::disk::Disk;
 use crate::image::{BLOCK_BYTES, Image};
@@ -91,7 +92,7 @@ impl LossyBackend {
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
         // Nothing panics while holding the lock.
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.disk)
     }
 
     /// Returns the contents as a reader sees them, including unsynced writes.

@@ -5,10 +5,11 @@
 
 mod snapshot;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use redb::{Builder, Database, StorageBackend};
 use starling_crdt::id::StoreId;
+use starling_crdt::internal::lock;
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::check::{self, ReadCheck};
@@ -289,7 +290,7 @@ impl Generation {
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
         // A panic counts as an error, after which nothing more is written through this handle.
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.writer)
     }
 
     /// Waits for the running checkpoint if the batch does not fit in the active segment. If the checkpoint failed, the

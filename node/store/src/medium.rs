@@ -10,9 +10,10 @@ use std::io::{Error as IoError, ErrorKind, Result as IoResult};
 use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use redb::{BackendError, StorageBackend};
+use starling_crdt::internal::{lock, unpoisoned};
 
 use crate::backend::LossyBackend;
 use crate::check::ReadCheck;
@@ -304,12 +305,12 @@ impl Handle {
 
     /// Changes the handle's permissions, after waiting for operations in progress.
     pub(crate) fn allow(&self, access: Access) {
-        *self.access.write().unwrap_or_else(PoisonError::into_inner) = access;
+        *unpoisoned(self.access.write()) = access;
     }
 
     /// Runs `work` if the handle has the `needed` access. The access cannot change until `work` returns.
     fn with<T>(&self, needed: Access, work: impl FnOnce() -> IoResult<T>) -> IoResult<T> {
-        let access = self.access.read().unwrap_or_else(PoisonError::into_inner);
+        let access = unpoisoned(self.access.read());
         if *access < needed {
             return Err(IoError::other("the handle was replaced"));
         }
@@ -319,7 +320,7 @@ impl Handle {
 
 fn lock(overlay: &Mutex<Beside>) -> MutexGuard<'_, Beside> {
     // A panic between two block copies leaves a partial write in memory, which redb's checksums detect.
-    overlay.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&overlay)
 }
 
 impl StorageBackend for Handle {

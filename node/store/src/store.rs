@@ -6,11 +6,12 @@ use std::fs::{File, OpenOptions};
 use std::io::{Error as IoError, ErrorKind};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 use starling_crdt::id::StoreId;
+use starling_crdt::internal::{lock, unpoisoned};
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 use crate::backend::LossyBackend;
@@ -200,12 +201,12 @@ impl RedbStore {
     pub fn shrink(self) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         // Prevent a reader that is replacing a failed handle from reopening the store.
-        let _writing = shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&shared.writing);
         shared.medium.reserve.release();
         if let Some(read_only) = Some(shared.current()?).filter(|generation| generation.is_read_only()) {
             shared.recover(&read_only)?;
         }
-        let mut current = self.shared.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = unpoisoned(self.shared.current.write());
         let taken = current.take().map(Arc::try_unwrap);
         drop(current);
         match taken {
@@ -333,7 +334,7 @@ impl Shared {
     }
 
     fn current(&self) -> Result<Arc<Generation>, StoreError> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = unpoisoned(self.current.read());
         current.clone().ok_or_else(|| StoreError::Io("the store was closed".to_owned()))
     }
 
@@ -369,7 +370,7 @@ impl Shared {
     }
 
     fn replace(&self, generation: Option<Generation>) {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = unpoisoned(self.current.write());
         let old = std::mem::replace(&mut *current, generation.map(Arc::new));
         drop(current);
         // Closing a handle can be slow, so do it outside the lock.
@@ -386,7 +387,7 @@ impl Shared {
             match catch_panic(|| operation(&generation)) {
                 Ok(found) => return Ok(found),
                 Err(error) => {
-                    let mut failed = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut failed = lock(&self.writing);
                     let mut current = self.current()?;
                     if Arc::ptr_eq(&current, &generation)
                         && generation.should_be_replaced(&error, &mut failed)
@@ -459,7 +460,7 @@ impl Store for RedbStore {
     /// An empty batch writes nothing, but replaces a broken handle.
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
-        let mut failed_reads = shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed_reads = lock(&shared.writing);
         if !batch.makes_room() && std::mem::take(&mut self.reserve_released) {
             shared.medium.reserve.replenish();
         }
@@ -480,7 +481,7 @@ impl Store for RedbStore {
 impl Drop for RedbStore {
     fn drop(&mut self) {
         // Prevent a reader that is replacing a failed handle from reopening the store.
-        let _writing = self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.shared.writing);
         self.shared.replace(None);
     }
 }

@@ -4,10 +4,11 @@
 //! included. Readers see the same rows before, during and after it. Only one write transaction runs at a time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use redb::{Database, ReadTransaction, ReadableDatabase, TableDefinition, TableError};
 use starling_crdt::id::StoreId;
+use starling_crdt::internal::unpoisoned;
 use starling_crdt::store::{StoreError, WriteBatch};
 
 use crate::SCHEMA_VERSION;
@@ -101,7 +102,7 @@ impl Tables {
 
     /// Returns a snapshot of the read view.
     pub(crate) fn seen(&self) -> Result<ReadView, StoreError> {
-        let seen = self.seen.read().unwrap_or_else(PoisonError::into_inner);
+        let seen = unpoisoned(self.seen.read());
         seen.clone().ok_or_else(closed)
     }
 
@@ -110,19 +111,19 @@ impl Tables {
         &self,
         inspect: impl FnOnce(&ReadView) -> T,
     ) -> Result<(Arc<ReadTransaction>, T), StoreError> {
-        let seen = self.seen.read().unwrap_or_else(PoisonError::into_inner);
+        let seen = unpoisoned(self.seen.read());
         // Holding the overlay beyond the lock would force a concurrent commit to copy it.
         let seen = seen.as_ref().ok_or_else(closed)?;
         Ok((Arc::clone(&seen.pages), inspect(seen)))
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut ReadView) -> T) -> Result<T, StoreError> {
-        let mut seen = self.seen.write().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = unpoisoned(self.seen.write());
         seen.as_mut().map(change).ok_or_else(closed)
     }
 
     fn replace(&self, now: Option<ReadView>) {
-        let mut seen = self.seen.write().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = unpoisoned(self.seen.write());
         let before = std::mem::replace(&mut *seen, now);
         drop(seen);
         // Freeing the old view is slow, so do it outside the lock.

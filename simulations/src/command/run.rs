@@ -6,10 +6,11 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use clap::Args;
 use serde_json::json;
+use starling_crdt::internal::lock;
 
 use super::keep::{self, Files, keep};
 use super::{Console, FAILED, NOT_FOUND, OutputFormat, SweepArgs, USAGE};
@@ -269,7 +270,7 @@ impl Batch<'_> {
         let program = console.program;
         let progress = Mutex::new((&mut *console.err, 0usize, 0usize));
         let show_progress = |record: Option<&FullRecord>| {
-            let mut state = progress.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = lock(&progress);
             let (err, done, failed) = &mut *state;
             if let Some(record) = record {
                 *done += 1;

@@ -4,11 +4,12 @@ use starling_api::command::quote;
 use std::io;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use serde_json::json;
+use starling_crdt::internal::{lock, unpoisoned};
 use toml::Value;
 
 use super::run::{self, RunArgs};
@@ -191,7 +192,7 @@ fn run_all(
             record.make_strict();
         }
         run::complete(&mut record, &combinations[index].loaded, &combinations[index].options, program);
-        let (err, runs) = &mut *shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let (err, runs) = &mut *lock(&shared);
         keep_worst_first(&mut runs[index], record);
         let (done, all) = (done.fetch_add(1, Ordering::Relaxed) + 1, tasks.len());
         if shown {
@@ -205,7 +206,7 @@ fn run_all(
         .into_iter()
         .collect::<Result<(), crate::runner::RunError>>()
         .map_err(|error| error.to_string())?;
-    Ok(shared.into_inner().unwrap_or_else(PoisonError::into_inner).1)
+    Ok(unpoisoned(shared.into_inner()).1)
 }
 
 /// Adds a run. The worst comes first, and the others keep only what the table needs.

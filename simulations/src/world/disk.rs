@@ -5,10 +5,11 @@
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::chance::Draws;
 use starling_crdt::id::StoreId;
+use starling_crdt::internal::lock;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Loss, LossyBackend, Operation};
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
@@ -190,7 +191,7 @@ impl SimStore {
 
     /// Returns the keys of the rows that commits have written or removed since the last call.
     pub(super) fn take_keys(&self) -> Vec<Vec<u8>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).replace(Vec::new()).unwrap_or_default()
+        lock(&self.keys).replace(Vec::new()).unwrap_or_default()
     }
 
     fn read(&self) -> &dyn StoreRead {

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::{Map, Value, json};
 
 use super::queue::Time;
 use starling_crdt::connect::DialTarget;
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::lock;
 use starling_crdt::replica::{Effect, Verdict};
 
 /// Maximum lines in one trace, about 200 MB. A longer trace ends with the number of omitted events.
@@ -81,7 +82,7 @@ impl EventLog {
 
     fn sink(&self) -> MutexGuard<'_, Sink> {
         // A panic during a write leaves at worst a partial line.
-        self.sink.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.sink)
     }
 
     /// Registers the name and key of the next node.
@@ -218,7 +219,7 @@ mod tests {
 
     impl Write for Shared {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
+            lock(&self.0).write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -228,7 +229,7 @@ mod tests {
 
     impl Shared {
         fn lines(&self) -> Vec<Value> {
-            let bytes = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let bytes = lock(&self.0).clone();
             let text = String::from_utf8(bytes).expect("a trace is text");
             text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()
         }

@@ -21,7 +21,7 @@ const ASK_PERIOD: Duration = Duration::from_secs(1);
 const REFRESH_PERIOD: Duration = Duration::from_secs(10);
 
 /// Backoff while the node is not responding.
-const RETRY: Backoff = Backoff { first: Duration::from_millis(200), most: Duration::from_secs(5) };
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 /// Maximum changes shown for a document. `starling history` lists the rest.
 const HISTORY_ITEMS: u32 = 200;

@@ -84,7 +84,7 @@ impl<Key: Ord + Clone> Failover<Key> {
     pub(crate) fn admit(&mut self, key: &Key, shown: Option<Heads>, change: Change) -> Option<Change> {
         let held = self.held.remove(key).map(|(heads, _)| heads);
         if held.is_some() && !self.is_switching {
-            self.review_at = self.review_at.min(Instant::now() + RECONNECT.first);
+            self.review_at = self.review_at.min(Instant::now() + RECONNECT.first());
         }
         match held.or(shown.filter(|_| self.is_switching)) {
             Some(heads) if !heads.is_empty() && heads != change.heads => {

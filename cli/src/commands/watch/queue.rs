@@ -22,7 +22,7 @@ const DOCUMENTS_MAX: usize = 1_024;
 const MARKS_MAX: usize = 4_096;
 
 /// Backoff after a document's command fails.
-const RETRY: Backoff = Backoff { first: Duration::from_millis(400), most: Duration::from_secs(60) };
+const RETRY: Backoff = Backoff::new(Duration::from_millis(400), Duration::from_secs(60));
 
 /// Concurrency and retry limits.
 #[derive(Debug, Clone, Copy)]

@@ -1,12 +1,13 @@
 //! Builds documents for readers: from a snapshot for the present, and from further back for the past.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use super::{ReadFault, Reader, Shared};
 use crate::document::Poison;
 use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::limits::DOCUMENT_OBJECTS_ADVISED;
+use crate::locks::lock;
 use crate::store::StoreError;
 use crate::store::Table;
 use crate::store::retention::Kind;
@@ -25,11 +26,6 @@ enum Reach {
     Present,
     /// Start from a snapshot of fewer than this many changes. 0 asks for the whole history.
     Before(u64),
-}
-
-/// Build panics are caught inside the document, so the data behind a poisoned lock is still usable.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Reader {

@@ -6,10 +6,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use minicbor::{Decode, Encode};
+use starling_crdt::internal::lock;
 use starling_crdt::{codec, entry::Saved, id::SpaceId};
 
 use crate::storage::data_dir;
@@ -80,7 +81,7 @@ impl EntryFile {
 
     /// Replaces the file if it is out of date, and returns the number of bytes written. Blocks.
     pub(crate) fn write(&self) -> io::Result<usize> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let mut state = self.state();
         let Some(directory) = state.directory.clone().filter(|_| !state.is_written) else { return Ok(0) };
         let bytes = codec::encode(&state.contents);
@@ -92,7 +93,7 @@ impl EntryFile {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{OnceLock, PoisonError, RwLock};
+use std::sync::{OnceLock, RwLock};
 
 use starling_crdt::charter::Label;
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::unpoisoned;
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
@@ -37,7 +38,7 @@ pub(crate) fn recognise_peer_ids(parse: fn(&str) -> Option<AuthorKey>) {
 
 /// Records the current names of members and spaces for later log lines.
 pub(crate) fn remember_names(current: BTreeMap<[u8; 32], Label>) {
-    let mut names = NAMES.write().unwrap_or_else(PoisonError::into_inner);
+    let mut names = unpoisoned(NAMES.write());
     if names.len() > current.len() + FORMER_NAMES_MAX {
         names.clear();
     }
@@ -46,11 +47,11 @@ pub(crate) fn remember_names(current: BTreeMap<[u8; 32], Label>) {
 
 /// Records a member's name, unless one is known.
 pub(crate) fn remember_first_name(key: AuthorKey, name: Label) {
-    NAMES.write().unwrap_or_else(PoisonError::into_inner).entry(key.0).or_insert(name);
+    unpoisoned(NAMES.write()).entry(key.0).or_insert(name);
 }
 
 pub(crate) fn knows_name(key: AuthorKey) -> bool {
-    NAMES.read().unwrap_or_else(PoisonError::into_inner).contains_key(&key.0)
+    unpoisoned(NAMES.read()).contains_key(&key.0)
 }
 
 /// The form of a log line.
@@ -108,7 +109,7 @@ impl NamedField {
         let field = KEY_FIELDS.into_iter().find(|name| *name == field.name())?;
         let value = format!("{value:?}");
         let key = value.parse().ok().or_else(|| PEER_ID_PARSER.get()?(&value))?;
-        let name = NAMES.read().unwrap_or_else(PoisonError::into_inner).get(&key.0)?.clone();
+        let name = unpoisoned(NAMES.read()).get(&key.0)?.clone();
         Some(Self { field, value, key, name })
     }
 

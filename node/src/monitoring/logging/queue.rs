@@ -4,8 +4,10 @@
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
+
+use starling_crdt::internal::{lock, unpoisoned};
 
 /// Maximum bytes of queued lines, about 4,000 lines.
 const QUEUED_BYTES_MAX: usize = 1024 * 1024;
@@ -49,12 +51,12 @@ impl LogQueue {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn write_pending(&self, output: &mut impl Write) {
         let state = self.changed.wait_while(self.state(), |state| state.lines.is_empty());
-        let lines = std::mem::take(&mut state.unwrap_or_else(PoisonError::into_inner).lines);
+        let lines = std::mem::take(&mut unpoisoned(state).lines);
         // One write per line keeps lines whole on a pipe that has other writers.
         for line in lines {
             if output.write_all(&line).is_err() {

@@ -1,9 +1,10 @@
 //! The most recent occurrence of each event that raises a temporary warning.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::lock;
 
 use super::Metrics;
 
@@ -20,12 +21,12 @@ impl<T> Default for LastEvent<T> {
 impl<T: Clone> LastEvent<T> {
     /// Records an occurrence at the current time.
     pub(super) fn record(&self, what: T) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), what));
+        *lock(&self.0) = Some((Instant::now(), what));
     }
 
     /// The age and details of the last occurrence, if any.
     pub(super) fn last(&self) -> Option<(Duration, T)> {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = lock(&self.0);
         last.as_ref().map(|(at, what)| (at.elapsed(), what.clone()))
     }
 }

@@ -1,7 +1,9 @@
 //! Detects a document cache that is too small for the working set.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use starling_crdt::internal::lock;
 
 /// Number of evicted documents rebuilt within [`WINDOW`] at which the cache counts as too small. A few rebuilds are
 /// normal when a long scan wraps around.
@@ -28,7 +30,7 @@ impl ThrashDetector {
     }
 
     fn sample_at(&self, rebuilds_total: u64, now: Instant) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.0);
         let (since, before) = *state.window.get_or_insert((now, 0));
         let many = rebuilds_total.saturating_sub(before) >= REBUILDS_THRESHOLD;
         if many {
@@ -41,7 +43,7 @@ impl ThrashDetector {
 
     /// Time since the cache was last too small, if ever.
     pub(super) fn last(&self) -> Option<Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).last.map(|at| at.elapsed())
+        lock(&self.0).last.map(|at| at.elapsed())
     }
 }
 

@@ -1,10 +1,11 @@
 //! The current faults of listeners, dials and syncs, and the recent traffic, for `status` and its warnings.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::lock;
 use starling_crdt::limits::PEERS_KNOWN_MAX;
 
 use crate::network::PeerBytes;
@@ -60,7 +61,7 @@ pub(crate) struct Diagnostics(Arc<Mutex<State>>);
 impl Diagnostics {
     fn state(&self) -> MutexGuard<'_, State> {
         // No update can leave the state inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(crate) fn faults(&self) -> Faults {

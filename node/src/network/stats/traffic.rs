@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 
 use futures::io::{AsyncRead, AsyncWrite, IoSlice, IoSliceMut};
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use libp2p::{Multiaddr, PeerId};
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::lock;
 use tokio::time::{Sleep, sleep};
 
 use crate::network::address::without_peer;
@@ -99,7 +100,7 @@ impl TrafficByPeer {
     /// The bytes exchanged with `peer`, or `None` if it is not connected.
     pub fn read(&self, peer: AuthorKey) -> Option<PeerBytes> {
         // Every update is a single insert, so the map is consistent even if the lock is poisoned.
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = lock(&self.0);
         Some(all.get(&peer)?.upgrade()?.read())
     }
 
@@ -111,7 +112,7 @@ impl TrafficByPeer {
     }
 
     fn counts(&self, author: AuthorKey) -> Arc<Counts> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         if let Some(counts) = all.get(&author).and_then(Weak::upgrade) {
             return counts;
         }
@@ -143,15 +144,14 @@ impl ConnectionBytes {
 
 impl NewConnections {
     pub(crate) fn counted<M>(&self, peer: PeerId, address: &Multiaddr, inner: M) -> CountedMuxer<M> {
-        let (mut all, counts) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Arc::default());
+        let (mut all, counts) = (lock(&self.0), Arc::default());
         all.retain(|new| new.counts.strong_count() > 0);
         all.push(NewConnection { remote: (peer, without_peer(address)), counts: Arc::downgrade(&counts) });
         CountedMuxer { inner, counts, closing: None, lingers: false }
     }
 
     pub(crate) fn take(&self, peer: PeerId, address: &Multiaddr) -> ConnectionBytes {
-        let (mut all, remote) =
-            (self.0.lock().unwrap_or_else(PoisonError::into_inner), (peer, without_peer(address)));
+        let (mut all, remote) = (lock(&self.0), (peer, without_peer(address)));
         let at = all.iter().position(|new| new.remote == remote && new.counts.strong_count() > 0);
         ConnectionBytes(at.and_then(|at| all.remove(at).counts.upgrade()).unwrap_or_default())
     }

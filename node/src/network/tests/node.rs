@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::lock;
 use tokio::runtime::Runtime;
 use zeroize::Zeroizing;
 
@@ -27,7 +28,7 @@ pub(super) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().e
 /// Held by tests that keep [`RUNTIME`] busy. Together they delay pings until connections time out.
 pub(super) fn heavy_load() -> std::sync::MutexGuard<'static, ()> {
     static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    lock(&TURN)
 }
 
 /// A received gossip message.

@@ -7,7 +7,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use futures::future::{BoxFuture, select_all};
 use libp2p::Multiaddr;
 use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
+use starling_crdt::internal::lock;
 use tokio::time::{Instant, timeout_at};
 
 use super::egress::Egress;
@@ -65,10 +66,6 @@ impl<T: Transport> ResolvingTransport<T> {
     fn inner(&self) -> MutexGuard<'_, T> {
         lock(&self.inner)
     }
-}
-
-fn lock<T>(inner: &Mutex<T>) -> MutexGuard<'_, T> {
-    inner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A filter for the requested IP version.

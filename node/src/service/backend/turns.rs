@@ -7,10 +7,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
 };
 
 use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::internal::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::service::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};
@@ -74,7 +75,7 @@ impl ReadPermits {
     }
 
     fn target(&self, target: QueueKey) -> Arc<Semaphore> {
-        let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut targets = lock(&self.targets);
         targets.retain(|_, turn| turn.strong_count() > 0);
         targets.get(&target).and_then(Weak::upgrade).unwrap_or_else(|| {
             let turn = Arc::new(Semaphore::new(1));

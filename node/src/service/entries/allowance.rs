@@ -6,11 +6,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use starling_api::{Code, Problem};
+use starling_crdt::internal::lock;
 use starling_crdt::{
     entry::{CLOCK_SKEW_MAX, NAMES_PER_AUTHOR_MAX, PUTS_PER_AUTHOR},
     id::{DocumentName, SpaceId},
@@ -96,7 +97,7 @@ pub(in crate::service) struct EntryAllowances(Mutex<BTreeMap<SpaceId, Usage>>);
 
 impl EntryAllowances {
     fn spaces(&self) -> MutexGuard<'_, BTreeMap<SpaceId, Usage>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Charges a put to a token. Call it before the put, so that a caller who disconnects is charged too.

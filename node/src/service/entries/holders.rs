@@ -3,12 +3,9 @@
 //! The node has one slot for each name. The holder with the highest number keeps it for as long as it refreshes, so an
 //! older process neither overwrites nor removes its successor's entry. Holders are kept in memory only.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
+use starling_crdt::internal::lock;
 use starling_crdt::{
     id::{DocumentName, SpaceId},
     time::Moment,
@@ -36,7 +33,7 @@ impl Holders {
         ttl: Duration,
         now: Moment,
     ) -> bool {
-        let mut claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut claims = lock(&self.0);
         let current = claims.get(&key).filter(|claim| claim.until > now).map(|claim| claim.holder);
         if current.is_some_and(|current| current > holder || (current < holder && ttl.is_zero())) {
             return false;

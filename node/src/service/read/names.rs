@@ -2,10 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use starling_api::{Code, Problem, fleet};
+use starling_crdt::internal::lock;
 use starling_crdt::{
     id::SpaceId,
     store::{StoreError, StoreRead},
@@ -32,7 +33,7 @@ impl SpaceNames {
         store: &dyn StoreRead,
         revision: u64,
     ) -> Result<Names, StoreError> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.0);
         if known.0 != Some(revision) {
             *known = (Some(revision), Arc::new(store_summary::space_names(store, &known.1)?));
         }

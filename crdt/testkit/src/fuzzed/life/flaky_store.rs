@@ -1,8 +1,9 @@
 //! An in-memory store whose next commit can be made to fail, before or after it is applied.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use starling_crdt::id::StoreId;
+use starling_crdt::internal::lock;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 /// The outcome of a commit.
@@ -29,7 +30,7 @@ impl FlakyStore {
 
     /// Sets the outcome of the next commit.
     pub fn decide(&self, fate: Fate) {
-        *self.fate.lock().unwrap_or_else(PoisonError::into_inner) = fate;
+        *lock(&self.fate) = fate;
     }
 }
 
@@ -61,8 +62,7 @@ impl Store for FlakyStore {
     }
 
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
-        let fate =
-            std::mem::replace(&mut *self.fate.lock().unwrap_or_else(PoisonError::into_inner), Fate::Holds);
+        let fate = std::mem::replace(&mut *lock(&self.fate), Fate::Holds);
         if !matches!(fate, Fate::FailsBefore) {
             self.rows.commit(batch)?;
         }

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use starling_crdt::internal::lock;
 use tokio::time::Instant;
 
 /// The first and the longest pause after rejected credentials. Frequent tries could lock the account for every site.
@@ -39,7 +40,7 @@ struct Rejection {
 
 impl Logins {
     fn lock(&self) -> MutexGuard<'_, Outcomes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Repeats the last rejection until the next try of `target` is due.
