@@ -252,46 +252,24 @@ fn a_planted_name_is_found() {
     }
 }
 
-// The node's layers
+// Layers
 
-/// Modules of the node, and the modules that each must not import.
-const NODE_LAYERS: [(&str, &[&str]); 2] =
-    [("service", &["http", "node"]), ("http", &["node", "driver", "inspect"])];
+/// A crate's modules from the top down. A module may import those in later rows.
+type Layers = &'static [&'static [&'static str]];
 
-fn forbidden_node_imports(sources: &[Source]) -> Vec<String> {
-    let mut complaints = Vec::new();
-    for Source { path, text } in sources {
-        let Some(inner) = path.strip_prefix("node/src/") else { continue };
-        let module = inner.split(['/', '.']).next().unwrap_or_default();
-        let Some((_, forbidden)) = NODE_LAYERS.iter().find(|layer| layer.0 == module) else { continue };
-        let code = text::code(text);
-        for root in ["crate::", &"super::".repeat(inner.split('/').count())] {
-            for (line, name) in text::first_names(&code, root) {
-                if forbidden.contains(&name) {
-                    complaints.push(format!("{path}:{line}: {module} must not import {name}"));
-                }
-            }
-        }
-    }
-    complaints
-}
+const NODE_LAYERS: Layers = &[
+    &["node"],
+    &["http"],
+    &["service"],
+    &["driver", "inspect"],
+    &["storage"],
+    &["config", "bootstrap"],
+    &["network"],
+    &["monitoring"],
+    &["process"],
+];
 
-#[test]
-fn http_depends_on_the_service_and_never_the_reverse() {
-    assert_eq!(forbidden_node_imports(&files("rs")), Vec::<String>::new());
-    for (path, text) in [
-        ("node/src/service.rs", "use crate::{clock::Clock, http::Http};"),
-        ("node/src/service/read.rs", "use super::super::http::verified;"),
-        ("node/src/http.rs", "use crate::node::STORE_FILE;"),
-    ] {
-        assert_eq!(forbidden_node_imports(&[Source::planted(path, text)]).len(), 1, "{path}: {text}");
-    }
-}
-
-// The core's layers
-
-/// The core's modules from the top down. A module may import those in later rows.
-const LAYERS: [&[&str]; 23] = [
+const CORE_LAYERS: Layers = &[
     &["internal"],
     &["replica", "backup"],
     &["verify", "admin"],
@@ -317,34 +295,39 @@ const LAYERS: [&[&str]; 23] = [
     &["limits", "planted", "feature", "locks"],
 ];
 
-fn layer(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
-}
-
 /// Returns true for a file of tests, which may import any layer.
 fn is_test(inner: &str) -> bool {
-    inner.ends_with("/tests.rs") || inner.contains("/tests/")
+    inner.ends_with("tests.rs") || inner.contains("/tests/")
+}
+
+/// Blanks out each `pub use`. A released path may lead to an item in any layer.
+fn without_reexports(code: &str) -> String {
+    let lines = code.lines().map(|line| if line.starts_with("pub use ") { "" } else { line });
+    Vec::from_iter(lines).join("\n")
 }
 
 fn upward_imports(sources: &[Source]) -> Vec<String> {
     let mut complaints = Vec::new();
     for Source { path, text } in sources {
-        let Some(inner) =
-            path.strip_prefix("crdt/src/").filter(|inner| *inner != "lib.rs" && !is_test(inner))
-        else {
-            continue;
+        let code = text::without_tests(&text::code(text));
+        let (inner, layers, code) = match (path.strip_prefix("crdt/src/"), path.strip_prefix("node/src/")) {
+            (Some(inner), _) => (inner, CORE_LAYERS, code),
+            (_, Some(inner)) => (inner, NODE_LAYERS, without_reexports(&code)),
+            _ => continue,
         };
+        if inner == "lib.rs" || inner.starts_with("bin/") || is_test(inner) {
+            continue;
+        }
+        let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
         let module = inner.split(['/', '.']).next().unwrap_or_default();
         let Some(here) = layer(module) else {
             complaints
                 .push(format!("{path}: give the module {module} a place among the layers of this test"));
             continue;
         };
-        let code = text::without_tests(&text::code(text));
-        // The root as seen from `src/module.rs`, and from one file further down.
-        let root = if inner.contains('/') { "super::super::" } else { "super::" };
+        let root = "super::".repeat(inner.split('/').count());
         let mut names = text::first_names(&code, "crate::");
-        names.extend(text::first_names(&code, root).into_iter().filter(|(_, name)| layer(name).is_some()));
+        names.extend(text::first_names(&code, &root).into_iter().filter(|(_, name)| layer(name).is_some()));
         for (line, name) in names {
             match layer(name) {
                 _ if name == module => {}
@@ -359,7 +342,7 @@ fn upward_imports(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn the_core_imports_downward_only() {
+fn the_core_and_the_node_import_downward_only() {
     let sources = files("rs");
     let id = sources.iter().find(|source| source.path == "crdt/src/id.rs").unwrap();
     assert!(text::first_names(&text::code(&id.text), "crate::").iter().any(|found| found.1 == "limits"));
@@ -377,6 +360,12 @@ fn a_planted_upward_import_is_found() {
         ("crdt/src/presence.rs", "use crate::budget::Budget;"),
         ("crdt/src/view.rs", "use crate::Anything;"),
         ("crdt/src/novelty.rs", ""),
+        ("node/src/service.rs", "use crate::{process::clock::Clock, http::Http};"),
+        ("node/src/service/read.rs", "use super::super::http::verified;"),
+        ("node/src/http.rs", "use crate::node::STORE_FILE;"),
+        ("node/src/network/nat/relays.rs", "use super::super::super::config::Config;"),
+        ("node/src/driver.rs", "use crate::clock::Clock;"),
+        ("node/src/novelty.rs", ""),
     ] {
         assert_eq!(upward_imports(&[Source::planted(path, text)]).len(), 1, "{path}: {text}");
     }
@@ -390,9 +379,37 @@ fn a_planted_upward_import_is_found() {
             "crdt/src/delta.rs",
             "#[cfg(test)]\nmod tests { use crate::replica::Replica; fn f() { g() } }\nfn h() {}",
         ),
-        ("node/src/driver.rs", "use crate::anything;"),
+        ("node/src/bootstrap.rs", "pub use crate::service::issuer::Issuer;"),
+        ("cli/src/main.rs", "use crate::anything;"),
     ] {
         assert_eq!(upward_imports(&[Source::planted(path, text)]), Vec::<String>::new(), "{path}: {text}");
+    }
+}
+
+/// Finds the places where the HTTP layer bypasses the service. A released constructor takes the driver's handle.
+fn bypasses_of_the_service(sources: &[Source]) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for Source { path, text } in sources.iter().filter(|source| source.path.starts_with("node/src/http")) {
+        let code = text::code(text).replace("driver::handle", "");
+        for root in ["crate::", &"super::".repeat(path.split('/').count() - 2)] {
+            for (line, name) in text::first_names(&code, root) {
+                if ["driver", "inspect"].contains(&name) {
+                    complaints.push(format!("{path}:{line}: call the service instead of {name}"));
+                }
+            }
+        }
+    }
+    complaints
+}
+
+#[test]
+fn http_reaches_the_replica_only_through_the_service() {
+    assert_eq!(bypasses_of_the_service(&files("rs")), Vec::<String>::new());
+    for (text, count) in
+        [("use crate::inspect;", 1), ("use super::driver::Inbox;", 1), ("use crate::driver::handle::A;", 0)]
+    {
+        let planted = Source::planted("node/src/http.rs", text);
+        assert_eq!(bypasses_of_the_service(&[planted]).len(), count, "{text}");
     }
 }
 
