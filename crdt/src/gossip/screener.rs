@@ -68,7 +68,7 @@ impl Screener {
 
     fn write<T>(&self, change: impl FnOnce(&mut Shared) -> T) -> T {
         // A map update leaves no partial state, so a poisoned lock is safe to use.
-        change(&mut unpoisoned(self.known.write()))
+        change(&mut *unpoisoned(self.known.write()))
     }
 
     /// The incarnation of an actor, if it is cached.

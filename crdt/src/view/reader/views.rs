@@ -1,6 +1,6 @@
 //! Builds documents for readers: from a snapshot for the present, and from further back for the past.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex};
 
 use super::{ReadFault, Reader, Shared};
 use crate::document::Poison;
