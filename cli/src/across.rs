@@ -84,7 +84,8 @@ pub(crate) async fn each(
     spaces: &[SpaceLabel],
     mut command: impl AsyncFnMut(&Global, &mut Output) -> Outcome,
 ) -> Outcome {
-    let (mut failures, mut absent) = (Vec::new(), Vec::new());
+    let mut failures = Vec::new();
+    let mut absent = Vec::new();
     for space in spaces {
         out.enter_space(space, layout);
         suggest::select_space(Some(if space.text == space.name { &space.name } else { &space.id }));

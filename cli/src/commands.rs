@@ -113,12 +113,14 @@ fn relative(time: Timestamp, now: Timestamp) -> String {
 
 /// Formats a byte count with a binary unit.
 pub(crate) fn bytes(count: f64) -> String {
-    let (mut count, mut unit) = (count, "B");
+    let mut count = count;
+    let mut unit = "B";
     for larger in ["KiB", "MiB", "GiB", "TiB"] {
         if count < 1024.0 {
             break;
         }
-        (count, unit) = (count / 1024.0, larger);
+        count = count / 1024.0;
+        unit = larger;
     }
     if unit == "B" { format!("{count:.0} {unit}") } else { format!("{count:.1} {unit}") }
 }

@@ -46,7 +46,8 @@ impl Session {
 
     /// Finds the node, for writes that carry a message.
     pub(crate) fn open_to_write(global: &Global, message: &MessageArg) -> Result<Self, Failure> {
-        let (session, mut annotation) = (Self::open(global)?, AnnotationQuery::default());
+        let session = Self::open(global)?;
+        let mut annotation = AnnotationQuery::default();
         annotation.message.clone_from(&message.message);
         Ok(Self { client: session.client.with_annotation(annotation), ..session })
     }
@@ -247,8 +248,9 @@ mod tests {
     #[test]
     fn a_dead_socket_is_passed_over_and_every_place_is_named() {
         let directory = tempfile::tempdir().unwrap();
-        let (absent, dead, alive) =
-            (directory.path().join("absent"), directory.path().join("dead"), directory.path().join("alive"));
+        let absent = directory.path().join("absent");
+        let dead = directory.path().join("dead");
+        let alive = directory.path().join("alive");
         drop(UnixListener::bind(&dead).unwrap());
         let failure = find_socket(&[absent.clone(), dead.clone()]).unwrap_err();
         assert_eq!(failure.exit(), Exit::Unreachable);

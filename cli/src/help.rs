@@ -160,7 +160,8 @@ pub(crate) fn extend(command: Command) -> Command {
 
 /// The help that fits on one screen.
 pub(crate) fn overview(command: &Command) -> StyledStr {
-    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     let mut text = format!(
         "Starling is a leaderless, replicated JSON document store.\n\n{header}Usage:{header:#} starling [OPTIONS] <COMMAND>\n\n"
     );
@@ -190,7 +191,8 @@ fn with_global_options(command: Command, parent: &str, globals: &[Arg]) -> Comma
 
 /// The layout of the top-level help. Commands in no group are listed last, so that none is ever hidden.
 fn template(command: &Command) -> String {
-    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     let visible = || command.get_subcommands().filter(|sub| !sub.is_hide_set());
     let width = visible().map(|sub| sub.get_name().len()).max().unwrap_or_default();
     let row = |name: &str, summary: &str| format!("  {literal}{name:width$}{literal:#}  {summary}\n");

@@ -56,7 +56,8 @@ pub(crate) fn parts(mut text: &str) -> Vec<Part<'_>> {
 
 /// The offset of the first backtick that is not quoted.
 fn command_length(text: &str) -> Option<usize> {
-    let (mut is_quoted, mut characters) = (false, text.char_indices());
+    let mut is_quoted = false;
+    let mut characters = text.char_indices();
     loop {
         match characters.next()? {
             (_, '\'') => is_quoted = !is_quoted,

@@ -6,7 +6,8 @@ use crate::suggest::{self, Part};
 /// Escapes text and wraps it between words. A word or a command that is longer than a line stays whole, so that it can
 /// be copied. Returns at least one line.
 pub(crate) fn wrapped(text: &str, columns: usize) -> Vec<String> {
-    let (mut lines, mut line) = (Vec::new(), None::<String>);
+    let mut lines = Vec::new();
+    let mut line = None::<String>;
     for word in words(&escape::one_line(text)) {
         line = Some(match line {
             None => word,
@@ -34,7 +35,8 @@ pub(crate) fn width(text: &str) -> usize {
 }
 
 fn words(text: &str) -> Vec<String> {
-    let (mut words, mut word) = (Vec::new(), String::new());
+    let mut words = Vec::new();
+    let mut word = String::new();
     for part in suggest::parts(text) {
         match part {
             Part::Command(line) => word += &format!("`{line}`"),

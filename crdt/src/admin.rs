@@ -397,12 +397,13 @@ impl<'a> Planner<'a> {
     /// that joined by an invite that it closes, at an unknown time relative to `from`.
     fn reject(&self, from: StatementId, removal: &Removal) -> Result<(Charter, Vec<AuthorKey>), PlanError> {
         self.charter.statement(from).ok_or(PlanError::UnknownStatement(from))?;
-        let (seen, closed) =
-            (first_seen(self.store, self.index)?, self.invites_to_close(&self.charter, removal));
+        let seen = first_seen(self.store, self.index)?;
+        let closed = self.invites_to_close(&self.charter, removal);
         let arrival = |id| seen.get(&id).map(|seen| seen.commit);
         let concurrent = BTreeSet::from_iter(self.charter.beyond(&[from]).map(|statement| statement.id()));
         let named: BTreeSet<_> = removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
-        let (mut charter, mut unordered) = (Charter::new(self.charter.genesis().clone()), Vec::new());
+        let mut charter = Charter::new(self.charter.genesis().clone());
+        let mut unordered = Vec::new();
         for statement in self.charter.statements().filter(|statement| statement.id() != from) {
             if let StatementKind::Join(join) = statement.kind()
                 && closed.contains(&join.invite)

@@ -98,7 +98,8 @@ struct Identity {
 impl Identity {
     fn new(pem: &[u8], files: Option<Vec<u8>>) -> Self {
         let files_hash = files.as_ref().map(|files| <[u8; 32]>::from(Sha256::digest(files)).into());
-        let (hash, files) = (Sha256::digest(pem).into(), files.map(ByteVec::from));
+        let hash = Sha256::digest(pem).into();
+        let files = files.map(ByteVec::from);
         Self { pem: pem.to_vec(), hash, files, files_hash }
     }
 }
@@ -196,7 +197,8 @@ mod tests {
     }
 
     fn read(bytes: &[u8], piece: usize) -> Result<Vec<Part>, BackupError> {
-        let (mut reader, mut parts) = (BackupReader::new(), Vec::new());
+        let mut reader = BackupReader::new();
+        let mut parts = Vec::new();
         for piece in bytes.chunks(piece) {
             parts.extend(reader.take(piece)?);
         }
@@ -209,7 +211,9 @@ mod tests {
         let bytes = [backup(&store), identity_frame(b"secret")].concat();
         for piece in [1 << 20, 7_919, 13] {
             let parts = read(&bytes, piece).unwrap();
-            let (id, key, created) = (StoreId([1; 16]), AuthorKey([2; 32]), WallTime(3));
+            let id = StoreId([1; 16]);
+            let key = AuthorKey([2; 32]);
+            let created = WallTime(3);
             let header = Header { version: VERSION, store: id, key, created };
             assert_eq!(parts.first(), Some(&Part::Header(header)));
             assert_eq!(
@@ -232,7 +236,9 @@ mod tests {
     }
 
     fn host_files() -> [HostFile; 1] {
-        let (name, origin, setting) = ("k".to_owned(), "/k".to_owned(), Some("tls_key".to_owned()));
+        let name = "k".to_owned();
+        let origin = "/k".to_owned();
+        let setting = Some("tls_key".to_owned());
         [HostFile { name, bytes: vec![7], origin, setting }]
     }
 

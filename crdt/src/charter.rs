@@ -207,7 +207,8 @@ impl Charter {
             return Ok(Inserted::Waiting { missing });
         }
         self.check_capacity(&statement)?;
-        let (mut effective, mut void) = (Vec::new(), Vec::new());
+        let mut effective = Vec::new();
+        let mut void = Vec::new();
         let mut ready = vec![statement];
         // Terminates because each iteration consumes one statement, and a waiting statement is released only once.
         while let Some(statement) = ready.pop() {
@@ -451,7 +452,8 @@ impl Charter {
         self.fingerprint = self.fingerprint.wrapping_add(term);
         self.offline_keys.extend(offline::marked_by(&statement).map(|key| (key, id)));
         self.charge(&statement);
-        let (position, evaluations) = (self.graph.push(statement), self.evaluations());
+        let position = self.graph.push(statement);
+        let evaluations = self.evaluations();
         self.authority.push(&self.graph, authorised);
         self.index_frontier(position);
         self.index(position);
@@ -462,7 +464,8 @@ impl Charter {
     }
 
     fn index(&mut self, at: usize) {
-        let (statement, rank) = (self.graph.statement(at), self.graph.rank(at));
+        let statement = self.graph.statement(at);
+        let rank = self.graph.rank(at);
         if let Some(name) = members::name_in(self, at) {
             self.names.insert((members::name_hash(name.as_str()), at as u32), ());
         }

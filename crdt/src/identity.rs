@@ -206,7 +206,8 @@ MC4CAQAwBQYDK2VwBCIEINTuctv5E1hK1bbY8fdp+K06/nwoy/HU++CXqI9EdVhC
 
     #[test]
     fn a_signature_binds_key_and_bytes() {
-        let (one, two) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]));
+        let one = Identity::from_seed(&[1; 32]);
+        let two = Identity::from_seed(&[2; 32]);
         let signable = Signable::new("starling/test").number(7);
         let signature = one.sign(&signable);
         assert_eq!(verify(one.key(), &signable, &signature), Ok(()));

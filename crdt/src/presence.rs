@@ -184,7 +184,8 @@ impl Presence {
         if beacon.space != self.space || !sighting.is_new_heartbeat(beacon.counter) {
             return Vec::new();
         }
-        let (leaving, lost) = (beacon.leaving, beacon.lost.clone());
+        let leaving = beacon.leaving;
+        let lost = beacon.lost.clone();
         if sighting.beacon.is_none() {
             self.dirty.insert(author);
         }
@@ -278,7 +279,8 @@ impl Presence {
             if !self.deadlines.is_expired(at, author, sighting) {
                 continue;
             }
-            let (state, reason) = (sighting.state, sighting.reason);
+            let state = sighting.state;
+            let reason = sighting.reason;
             // Other nodes may not know that a neighbour from before this node's restart is gone, so report it.
             if state == State::Alive && std::mem::take(&mut sighting.former_neighbour) {
                 self.schedule.report(author, sighting.counter(), now);
@@ -401,7 +403,8 @@ impl Presence {
 
     /// A member's write-off, unless it has been heard from since. The admin's node may have missed its last heartbeats.
     pub(crate) fn write_off(&self, member: AuthorKey) -> Option<&WriteOff> {
-        let (write_off, seen) = (self.write_offs.of(member)?, self.members.get(&member)?);
+        let write_off = self.write_offs.of(member)?;
+        let seen = self.members.get(&member)?;
         let is_heard = seen
             .beacon
             .as_ref()

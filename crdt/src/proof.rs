@@ -157,7 +157,9 @@ impl ForkProof {
             (one.hash != other.hash).then(|| (one.seq, [contradiction_of(one), contradiction_of(other)]))
         });
         let (seq, changes) = contradiction.ok_or(ProofFault::NoContradiction)?;
-        let (space, author, actor) = (incarnation.space(), incarnation.author(), incarnation.actor());
+        let space = incarnation.space();
+        let author = incarnation.author();
+        let actor = incarnation.actor();
         Ok(ProvenFork { space, document, author, actor, seq, changes })
     }
 }

@@ -214,7 +214,8 @@ mod tests {
         let one = seal(&key(7), b"starling");
         assert_eq!(one, seal(&key(7), b"starling"));
         assert_eq!(one.len(), b"starling".len() + SEAL_OVERHEAD);
-        let (other_text, other_key) = (seal(&key(7), b"starlinG"), seal(&key(8), b"starling"));
+        let other_text = seal(&key(7), b"starlinG");
+        let other_key = seal(&key(8), b"starling");
         assert_ne!(one[1..25], other_text[1..25]);
         assert_ne!(one[1..25], other_key[1..25]);
         for length in [0, 1, 63, 64, 65, 48 * 1024] {
@@ -251,7 +252,8 @@ mod tests {
 
     #[test]
     fn topics_depend_on_space_and_key() {
-        let (one, two) = (SpaceId([1; 32]), SpaceId([2; 32]));
+        let one = SpaceId([1; 32]);
+        let two = SpaceId([2; 32]);
         assert_ne!(topic(one, &key(7)), topic(two, &key(7)));
         assert_ne!(topic(one, &key(7)), topic(one, &key(8)));
         // The layout is the same as for all other hashed bytes.
@@ -262,7 +264,8 @@ mod tests {
     #[test]
     fn random_keys_differ_and_are_not_shown() {
         let mut rng = ChaCha8Rng::from_seed([1; 32]);
-        let (one, two) = (EpochKey::random(&mut rng), EpochKey::random(&mut rng));
+        let one = EpochKey::random(&mut rng);
+        let two = EpochKey::random(&mut rng);
         assert!(one != two);
         assert_eq!(format!("{one:?}"), "EpochKey(not shown)");
         let bytes = crate::codec::encode(&one);

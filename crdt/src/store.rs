@@ -289,7 +289,8 @@ mod tests {
 
     #[test]
     fn of_two_batches_the_later_one_wins() {
-        let (mut batch, mut later) = (WriteBatch::default(), WriteBatch::default());
+        let mut batch = WriteBatch::default();
+        let mut later = WriteBatch::default();
         for key in [b"a", b"b", b"c"] {
             batch.put(Table::Meta, key.to_vec(), b"old".to_vec());
         }

@@ -273,7 +273,8 @@ impl Verifier<'_, '_> {
     }
 
     fn spaces(&mut self) -> Result<Vec<(SpaceId, SpaceRecord)>, StoreError> {
-        let (mut spaces, mut damaged) = (Vec::new(), Vec::new());
+        let mut spaces = Vec::new();
+        let mut damaged = Vec::new();
         let mut numbers = BTreeSet::new();
         walk_prefix(self.store, Table::Spaces, &[], |key, value| {
             match space::record_of(key, value) {

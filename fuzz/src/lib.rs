@@ -30,7 +30,11 @@ thread_local! {
 /// # Panics
 /// If there is no such target.
 pub fn run(name: &str, bytes: &[u8]) {
-    HOOK.call_once(|| set_hook(Box::new(|panic| LAST_PANIC.with(|panic_message| *panic_message.borrow_mut() = panic.to_string()))));
+    HOOK.call_once(|| {
+        set_hook(Box::new(|panic| {
+            LAST_PANIC.with(|panic_message| *panic_message.borrow_mut() = panic.to_string())
+        }))
+    });
     let mut targets = fuzzed::TARGETS.into_iter().chain(scenarios::TARGETS);
     let (_, body) = targets.find(|(target, _)| *target == name).expect("a target");
     if catch_unwind(AssertUnwindSafe(|| body(bytes))).is_err() {

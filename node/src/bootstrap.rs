@@ -165,8 +165,8 @@ mod tests {
         let secret = Bootstrap::parse(&secret().replace('\n', "\r\n")).expect("a secret");
         let mut merged = Charter::new(secret.ticket.genesis.clone());
         for seed in 2..5 {
-            let (host, name) =
-                (Identity::from_seed(&[seed; 32]), Label::new(OFFLINE_KEY_NAME).expect("a name"));
+            let host = Identity::from_seed(&[seed; 32]);
+            let name = Label::new(OFFLINE_KEY_NAME).expect("a name");
             for statement in secret.admit(&host, name, WallTime(0)) {
                 merged.insert(statement).expect("room");
             }
@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn a_secret_issued_from_another_names_it_and_needs_the_admin_key() {
-        let (old, admin) = (Bootstrap::parse(&secret()).expect("a secret"), Identity::from_seed(&[1; 32]));
+        let old = Bootstrap::parse(&secret()).expect("a secret");
+        let admin = Identity::from_seed(&[1; 32]);
         let issue = |admin| {
             Issuer::from_secret(Bootstrap::parse(&old.to_text()).expect("a secret"), admin).bootstrap()
         };
@@ -195,7 +196,8 @@ mod tests {
 
     #[test]
     fn a_secret_gives_only_its_right_and_its_key_cannot_be_rotated() {
-        let (admin, host) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]));
+        let admin = Identity::from_seed(&[1; 32]);
+        let host = Identity::from_seed(&[2; 32]);
         for (role, prefix, writes) in
             [(ApiRole::Reader, None, [false, false]), (ApiRole::Writer, Some("a/"), [true, false])]
         {
@@ -206,7 +208,8 @@ mod tests {
                 .to_text();
             assert!(text.starts_with("starling-bootstrap-2\n-\n"));
             let secret = Bootstrap::parse(&text).expect("a secret");
-            let (mut charter, key) = (secret.charter.clone(), secret.ticket.invite_identity());
+            let mut charter = secret.charter.clone();
+            let key = secret.ticket.invite_identity();
             let mut drafts = charter.drafts_citing_all(key.key(), WallTime(0));
             drafts.amend(Amendment::Succession(Succession { successor: AuthorKey([9; 32]), frontier: None }));
             let rotation = drafts.finish().into_iter().map(|draft| draft.sign(&key).expect("its own draft"));

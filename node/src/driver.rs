@@ -216,12 +216,14 @@ mod tests {
 
     #[test]
     fn every_try_to_read_a_store_that_is_gone_counts_as_a_fault() {
-        let (clock, metrics) = (Clock::start(), Metrics::new());
+        let clock = Clock::start();
+        let metrics = Metrics::new();
         let name = Label::new("n").expect("a name");
         let options =
             Options { name: name.clone(), version: name.clone(), seeds: Vec::new(), space_bytes_max: None };
         let store = Failing::new(MemoryStore::new(StoreId([1; 16])));
-        let (identity, nonces) = (Identity::from_seed(&[1; 32]), Box::new(|| [1_u8; 16]));
+        let identity = Identity::from_seed(&[1; 32]);
+        let nonces = Box::new(|| [1_u8; 16]);
         let mut replica = Replica::open(store.clone(), identity, options, [1; 32], nonces, clock.now())
             .expect("it is there");
         assert!(is_ready(&mut replica, &clock, &metrics));
@@ -240,10 +242,12 @@ mod tests {
 
     #[test]
     fn watchers_reread_the_store_before_changes_that_follow_an_uncertain_commit() {
-        let (runtime, config) =
-            (Runtime::new().expect("threads"), NetworkConfig::new(Zeroizing::new([1; 32])));
+        let runtime = Runtime::new().expect("threads");
+        let config = NetworkConfig::new(Zeroizing::new([1; 32]));
         let network = network::start(runtime.handle(), &config, &mut Registry::default(), |_| Ok(()));
-        let (own, store, inbox) = (AuthorKey([1; 32]), StoreId([1; 16]), Arc::<Inbox>::default());
+        let own = AuthorKey([1; 32]);
+        let store = StoreId([1; 16]);
+        let inbox = Arc::<Inbox>::default();
         let reader = Reader::new(MemoryStore::new(store).reader(), 0);
         let shared = Shared::default();
         let handle =
@@ -258,7 +262,8 @@ mod tests {
             position: Position { store, commit: 9 },
             deleted: false,
         };
-        let (fault, topic) = (Note::StoreFault { error: StoreError::Full }, Topic([1; 32]));
+        let fault = Note::StoreFault { error: StoreError::Full };
+        let topic = Topic([1; 32]);
         for trigger in [Effect::Note(fault), Effect::Subscribe(topic), Effect::Unsubscribe(topic)] {
             outlet.release(vec![Effect::Changed(change.clone()), trigger], &Default::default());
             let batch_sizes = [changes.try_recv(), changes.try_recv()].map(|step| step.expect("told").len());

@@ -163,7 +163,8 @@ fn open_sync_record(
 
 /// Splits the `--join` values into tickets and seed addresses.
 pub(crate) fn seeds(join: &[String]) -> Result<(Vec<Ticket>, Vec<Address>), StartError> {
-    let (mut tickets, mut addresses) = (Vec::new(), Vec::new());
+    let mut tickets = Vec::new();
+    let mut addresses = Vec::new();
     for text in join {
         if text.contains("starling-ticket") {
             tickets.push(Ticket::parse(text)?);
@@ -417,7 +418,8 @@ impl Node {
     #[must_use]
     pub fn with_watchdog(self) -> Self {
         if let Some(watchdog) = Watchdog::from_environment() {
-            let (inbox, mut stopping) = (self.inbox.0.clone(), self.service.stopping());
+            let inbox = self.inbox.0.clone();
+            let mut stopping = self.service.stopping();
             tokio::spawn(async move {
                 tokio::select! {
                     () = watchdog.feed(|| inbox.replica_made_progress()) => {}
@@ -610,7 +612,8 @@ fn start_network(
     };
     if extras.is_metered {
         // Each further connection to a hub would be pinged too.
-        (network.patience, network.connections.per_peer) = (Patience::METERED, 1);
+        network.patience = Patience::METERED;
+        network.connections.per_peer = 1;
     }
     handle.metrics().mdns_enabled(config.mdns);
     let deliver = move |event| intake.take(event);

@@ -121,7 +121,8 @@ impl Journal {
     pub(crate) fn allows(&mut self, write: &OwnWrite, value: Option<&Value>) -> bool {
         let operation = &write.operation;
         let Some(condition) = &operation.condition else { return true };
-        let (name, value) = (operation.document.as_str(), value.unwrap_or(&Value::Null));
+        let name = operation.document.as_str();
+        let value = value.unwrap_or(&Value::Null);
         let result = Filter::parse(condition).and_then(|filter| filter.matches(name, value));
         let is_allowed = result.map_err(|problem| self.errors.insert(problem.detail)).unwrap_or(false);
         if !is_allowed {
@@ -166,7 +167,8 @@ impl Journal {
     }
 
     pub(crate) fn refused(&mut self, write: &OwnWrite, why: &str) {
-        let (name, what) = (write.operation.document.as_str(), describe(&write.operation.line));
+        let name = write.operation.document.as_str();
+        let what = describe(&write.operation.line);
         let tally = self.tables.answered(write);
         tally.counts.refused += 1;
         let refusal = tally.first_refusal.get_or_insert_with(|| format!("{what} in {name}: {why}"));
@@ -183,7 +185,8 @@ impl Journal {
             return;
         }
         let timeline = self.timelines.entry(version.name.clone()).or_default();
-        let (node, text) = (node as u32, display(version.value.as_ref()));
+        let node = node as u32;
+        let text = display(version.value.as_ref());
         if timeline.values.iter().rfind(|step| step.node == node).is_some_and(|last| last.text == text) {
             return;
         }
@@ -302,7 +305,8 @@ impl Journal {
             .zip(&coverage.writes)
             .filter(|(_, it)| it.unmatched > 0 && it.unmatched + it.missed == it.planned);
         self.data.never_matched = unmatched.map(|(table, _)| table).collect();
-        (self.data.timeline, self.data.stale) = (self.timeline(), Stale::of(&record));
+        self.data.timeline = self.timeline();
+        self.data.stale = Stale::of(&record);
         record.undecided.extend(self.errors);
         if !record.violations.is_empty() {
             record.verdict = Verdict::Violated;
@@ -319,7 +323,8 @@ impl Journal {
         Version { name, heads, value }: &Version,
         dependencies: impl Fn(&str, &str) -> Vec<String>,
     ) -> Failure {
-        let (mut past, mut next) = (BTreeSet::new(), heads.clone());
+        let mut past = BTreeSet::new();
+        let mut next = heads.clone();
         while let Some(hash) = next.pop() {
             if !past.contains(&hash) {
                 next.extend(dependencies(name, &hash));
@@ -333,7 +338,9 @@ impl Journal {
         let mut writes = Vec::from_iter(had.map(|(step, _)| step.clone()));
         let writes_total = writes.len() as u64;
         writes.drain(..writes.len().saturating_sub(WRITES_LISTED_MAX));
-        let (node, document, value) = (node as u32, name.clone(), display(value.as_ref()));
+        let node = node as u32;
+        let document = name.clone();
+        let value = display(value.as_ref());
         Failure { at_us: at, node, document, value, writes_total, writes }
     }
 

@@ -127,7 +127,8 @@ impl Oracle {
 
     /// Sets the fleet's spaces and their IDs. Without this call, it has only the shared space.
     pub(crate) fn set_layout(&mut self, layout: Arc<Layout>, spaces: Vec<SpaceId>) {
-        (self.ledger.layout, self.spaces) = (layout, spaces);
+        self.ledger.layout = layout;
+        self.spaces = spaces;
     }
 
     /// Records the initial chains that the nodes start with.
@@ -365,7 +366,8 @@ impl Oracle {
             let took = now.saturating_sub(entry.born);
             self.delays.push(took);
             if took >= WAIT_MIN {
-                let (author, seq) = (entry.author, place as u64 + 1);
+                let author = entry.author;
+                let seq = place as u64 + 1;
                 self.fresh.push(Wait { node, author, key: key.clone(), seq, took, at: now });
             }
         }

@@ -278,8 +278,11 @@ impl RunRecord {
     #[doc(alias = "drop_time_series")]
     pub fn forget_curves(&mut self) {
         self.bytes = self.bytes.pop().into_iter().collect();
-        (self.lag, self.divergence, self.resources) = (Lag::default(), Vec::new(), Vec::new());
-        (self.missed, self.waits) = (Vec::new(), Vec::new());
+        self.lag = Lag::default();
+        self.divergence = Vec::new();
+        self.resources = Vec::new();
+        self.missed = Vec::new();
+        self.waits = Vec::new();
     }
 
     /// Returns true if the run used real processes, in real time.
@@ -308,7 +311,8 @@ impl RunRecord {
 impl FaultRecord {
     /// An action of the operator.
     pub(crate) fn action(kind: &str, words: String, span: FaultSpan) -> Self {
-        let (kind, counted) = (kind.to_owned(), ACTION_UNIT.to_owned());
+        let kind = kind.to_owned();
+        let counted = ACTION_UNIT.to_owned();
         Self { kind, words, drawn: false, occurrences: 1, fired: 1, counted, spans: vec![span] }
     }
 

@@ -53,7 +53,8 @@ impl Failure {
         let violates = |record: &RunRecord| record.violations.iter().any(|violation| violation.name == name);
         let holds_without_faults = || {
             let mut healthy = loaded.clone();
-            (healthy.scenario.faults, healthy.scenario.random) = (Vec::new(), None);
+            healthy.scenario.faults = Vec::new();
+            healthy.scenario.random = None;
             Stage::load(&healthy)
                 .and_then(|stage| stage.run_once(record.seed))
                 .is_ok_and(|run| !violates(&run))
@@ -133,7 +134,8 @@ impl Shrinker {
         let Some(loaded) = load(&file) else { return false };
         let keep = loaded.digest == self.loaded.digest || test(self, &loaded);
         if keep {
-            (self.file, self.loaded) = (file, loaded);
+            self.file = file;
+            self.loaded = loaded;
         }
         keep
     }
@@ -166,7 +168,8 @@ impl Shrinker {
                     if partition.shape != Shape::SwizzleClog && partition.sides.is_empty() =>
                 {
                     partition.sides = once.sides.iter().filter(|side| !side.is_empty()).map(select).collect();
-                    (partition.count, fault.on) = (None, Selector::all());
+                    partition.count = None;
+                    fault.on = Selector::all();
                 }
                 _ if fault.on.percent.is_some() || fault.on.random.is_some() => {
                     fault.on = select(&once.nodes)

@@ -229,7 +229,8 @@ impl Target<'_> {
     ) -> Result<Option<Line<Parsed>>, Failure> {
         let (sender, mut results) = self.start(first.number).await?;
         let (sent, mut unanswered) = mpsc::channel(LINES_UNANSWERED_MAX);
-        let (mut wrong, mut large) = (Vec::new(), None);
+        let mut wrong = Vec::new();
+        let mut large = None;
         let send = async {
             let mut next = Some((first.origin, first.read.line));
             while let Some((origin, line)) = next.take() {
@@ -287,8 +288,9 @@ impl Target<'_> {
         out: &mut Output,
     ) -> Result<Option<Line<Parsed>>, Failure> {
         let name = self.id.clone().map(|id| BatchName { id, first: first.number });
-        let (mut origins, mut batch, mut bytes) =
-            (vec![first.origin], vec![first.read.line], first.read.size.bytes);
+        let mut origins = vec![first.origin];
+        let mut batch = vec![first.read.line];
+        let mut bytes = first.read.size.bytes;
         let mut unsent = None;
         while let Ok(Some(line)) = tokio::time::timeout(WHOLE_IDLE_TIME_MAX, lines.recv()).await {
             match line.read {

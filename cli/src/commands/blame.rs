@@ -47,7 +47,8 @@ impl BlameArgs {
 
 pub(crate) async fn run(global: &Global, args: BlameArgs, out: &mut Output) -> Outcome {
     let reader = Reader::open(global).await?;
-    let (mut printer, mut query) = (Printer::default(), args.query());
+    let mut printer = Printer::default();
+    let mut query = args.query();
     loop {
         let page = reader.blame(&args.doc, &query).await?;
         if !printer.page(page, &mut query, out)? {
@@ -95,7 +96,8 @@ impl Printer {
         if !out.is_terminal() {
             let row = |state: &str, value: &WrittenValue, out: &Output| {
                 let time = value.writer.claimed_time.clone().unwrap_or_default();
-                let (value, writer) = (value.value.to_string(), &value.writer);
+                let writer = &value.writer;
+                let value = value.value.to_string();
                 let cells = [item.pointer.clone(), state.to_owned(), value, name(writer, out), time];
                 let attested = self.attested.contains(&writer.change).then(|| "attested".to_owned());
                 Vec::from_iter(cells.into_iter().chain([writer.change.clone()]).chain(attested))

@@ -199,7 +199,8 @@ pub(crate) fn check_prefix(prefix: Option<&str>) -> Result<(), Failure> {
 
 /// Asks a yes-or-no question on the terminal. Returns `None` if there is no terminal.
 pub(crate) fn ask(question: &str) -> io::Result<Option<bool>> {
-    let (stdin, mut answer) = (io::stdin(), String::new());
+    let stdin = io::stdin();
+    let mut answer = String::new();
     if !stdin.is_terminal() {
         return Ok(None);
     }

@@ -26,7 +26,8 @@ pub(crate) struct CharterArgs {
 
 pub(crate) async fn run(global: &Global, args: CharterArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
-    let (space, mut query) = (session.space().await?, CharterQuery::default());
+    let space = session.space().await?;
+    let mut query = CharterQuery::default();
     let mut log = session.client.charter(&space, &query).await?;
     while log.next.is_some() {
         query.after = log.next;

@@ -153,7 +153,8 @@ async fn is_document(session: &Session, space: &str, name: &str) -> Result<bool,
 /// Prints the verdict, and then only the members that are not equal.
 fn print_summary(items: &[Compared], out: &mut Output) -> io::Result<()> {
     let others = Vec::from_iter(items.iter().filter(|item| exit(std::slice::from_ref(item)) != Exit::Done));
-    let (equal, all) = (items.len() - others.len(), items.len());
+    let equal = items.len() - others.len();
+    let all = items.len();
     let colour = if others.is_empty() { Colour::Green } else { Colour::Yellow };
     out.pieces(&[(Some(colour), &format!("equal to {equal} of {all} members"))])?;
     others.into_iter().try_for_each(|item| print(item, out))
@@ -210,8 +211,8 @@ fn line(out: &mut Output, name: &str, word: &str, colour: Option<Colour>, more: 
     if !out.is_terminal() {
         return out.rows(&[], [vec![name.to_owned(), word.to_owned(), more.to_owned()]]);
     }
-    let (name, mark) =
-        (format!("{name}: "), if more.is_empty() || more.starts_with("in ") { " " } else { ": " });
+    let name = format!("{name}: ");
+    let mark = if more.is_empty() || more.starts_with("in ") { " " } else { ": " };
     out.prose((None, &name), (colour, format!("{word}{mark}{more}").trim_end()))
 }
 

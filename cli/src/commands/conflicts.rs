@@ -58,7 +58,8 @@ fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json_line(item);
     }
-    let (doc, conflict) = (item.doc.as_str(), &item.conflict);
+    let doc = item.doc.as_str();
+    let conflict = &item.conflict;
     let excerpts = out.is_terminal().then(|| excerpt::of(&conflict.values)).flatten();
     for (rank, value) in conflict.values.iter().enumerate() {
         let shown = if value.shown { "shown" } else { "hidden" };

@@ -50,8 +50,11 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
     let space = session.space().await?;
     let (count, things) = if args.prefix.is_some() {
         // Without a document, each version is one argument earlier.
-        let (mut query, mut report) = (SpaceDiffQuery::default(), Report::new(None));
-        (query.prefix, query.from, query.to) = (args.prefix, moment::time(&args.doc), args.from);
+        let mut query = SpaceDiffQuery::default();
+        let mut report = Report::new(None);
+        query.prefix = args.prefix;
+        query.from = moment::time(&args.doc);
+        query.to = args.from;
         let page = async |after| {
             query.after = after;
             session.client.space_diff(&space, &query).await
@@ -91,7 +94,8 @@ async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Re
         )
         .next("`starling ls` lists the documents"));
     };
-    let (heads, mut query) = (listed.heads.to_string(), ChangesQuery::default());
+    let heads = listed.heads.to_string();
+    let mut query = ChangesQuery::default();
     query.changes = Some(heads.clone());
     let changes = client.changes(space, Some(doc), &query).await?.items.into_iter().map(|change| change.item);
     let Some(last) = changes

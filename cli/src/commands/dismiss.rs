@@ -52,9 +52,11 @@ pub(crate) async fn run(global: &Global, args: DismissArgs, out: &mut Output) ->
 async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Outcome {
     let key = args.key.load()?;
     let session = Session::open(global)?;
-    let (space, mut request) = (session.space().await?, Dismiss::default());
-    (request.code, request.force, request.issuer) =
-        (args.code.clone(), args.force, key.as_ref().map(|key| key.public()));
+    let space = session.space().await?;
+    let mut request = Dismiss::default();
+    request.code = args.code.clone();
+    request.force = args.force;
+    request.issuer = key.as_ref().map(|key| key.public());
     request.members.clone_from(&args.member);
     let mut dismissed = session.client.dismiss(&space, &request).await?;
     if let Some(key) = key {

@@ -124,7 +124,8 @@ async fn running(
     prober: &Prober,
     time_max: Duration,
 ) -> Result<Report, Failure> {
-    let (address, client) = (session.address, session.client.with_request_time_max(time_max));
+    let address = session.address;
+    let client = session.client.with_request_time_max(time_max);
     let (FullStatus { status, network, .. }, took, peers) = match summary(&client).await {
         Ok(summary) => summary,
         Err(ClientError::TimedOut { .. }) => {
@@ -176,7 +177,9 @@ async fn on_this_host(
     prober: &Prober,
 ) -> Vec<Check> {
     let RunningNode { status, network, spaces, peers, mdns } = node;
-    let (mut checks, mut seeds, mut own_egress) = (Vec::new(), asked, Default::default());
+    let mut checks = Vec::new();
+    let mut seeds = asked;
+    let mut own_egress = Default::default();
     match path.map(Directory::new) {
         Some(directory) => {
             checks.extend(directory.files(Some(&status.key)));
@@ -265,7 +268,9 @@ async fn stopped(
 async fn without_status(node: Check, path: Option<&Path>, asked: Vec<Target>, prober: &Prober) -> Report {
     // Skip the store and ports if the node may be running: being in use would look like a fault.
     let is_stopped = node.state == State::Warning;
-    let (mut checks, mut seeds, mut egress) = (vec![node], asked, Default::default());
+    let mut checks = vec![node];
+    let mut seeds = asked;
+    let mut egress = Default::default();
     if let Some(directory) = path.map(Directory::new) {
         checks.extend(directory.files(None));
         if is_stopped {

@@ -39,7 +39,8 @@ pub(crate) struct EditArgs {
 pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Outcome {
     let flags = WriteArgs { confirm: args.confirm, message: args.message, ..WriteArgs::default() };
     let write = Write::open(global, &args.doc, flags).await?;
-    let (session, space) = (&write.session, &write.space);
+    let session = &write.session;
+    let space = &write.space;
     let found = match session.client.document(space, &args.doc).await {
         Ok(found) => Some(found),
         Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => None,

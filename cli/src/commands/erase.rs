@@ -73,7 +73,8 @@ pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> O
             "--prefix cannot cover names that were deleted and pruned; erase each of those by name, with --force",
         );
     }
-    let (space, timeout) = (session.space().await?, args.timeout);
+    let space = session.space().await?;
+    let timeout = args.timeout;
     let earlier = session.client.retention(&space).await?.erasure.map(|progress| progress.statement);
     let erasure = submit((&session, &space), args).await?;
     let progress = match erasure.applied {
@@ -96,14 +97,18 @@ pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> O
 }
 
 async fn submit((session, space): (&Session, &str), args: EraseArgs) -> Result<Erasure, Failure> {
-    let (key, mut request) = (args.admin.key.load()?, Erase::default());
-    (request.doc, request.prefix, request.issuer) =
-        (args.doc, args.prefix, key.as_ref().map(|key| key.public()));
-    (request.force, request.allow_stale) = (args.admin.force, args.admin.allow_stale);
+    let key = args.admin.key.load()?;
+    let mut request = Erase::default();
+    request.doc = args.doc;
+    request.prefix = args.prefix;
+    request.issuer = key.as_ref().map(|key| key.public());
+    request.force = args.admin.force;
+    request.allow_stale = args.admin.allow_stale;
     request.dry_run = args.admin.dry_run || !args.yes;
     let mut erasure = session.client.erase(space, &request).await?;
     if args.admin.dry_run {
-        (erasure.drafts, erasure.names) = (None, None);
+        erasure.drafts = None;
+        erasure.names = None;
         return Ok(erasure);
     }
     if !args.yes {
@@ -128,7 +133,9 @@ async fn wait(
     earlier: Option<&str>,
     timeout: Duration,
 ) -> Result<ErasureProgress, Failure> {
-    let (_working, began, mut applied_at) = (activity_indicator("erasing"), Instant::now(), None);
+    let _working = activity_indicator("erasing");
+    let began = Instant::now();
+    let mut applied_at = None;
     loop {
         let progress = session.client.retention(space).await?.erasure;
         let progress = progress.filter(|progress| Some(progress.statement.as_str()) != earlier);
@@ -159,7 +166,8 @@ async fn wait(
 
 fn lines(erasure: &Erasure) -> Vec<String> {
     let verb = if erasure.applied { "erased" } else { "would erase" };
-    let (changes, documents) = (counted(erasure.changes, "change"), counted(erasure.documents, "document"));
+    let changes = counted(erasure.changes, "change");
+    let documents = counted(erasure.documents, "document");
     let mut lines = vec![format!("{verb} {changes} of {documents}")];
     lines.extend(CONSEQUENCES.map(str::to_owned));
     lines.extend(erasure.opts_in.then(|| OPT_IN.to_owned()));

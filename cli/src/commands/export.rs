@@ -168,8 +168,10 @@ impl ExportArgs {
     /// Selects the documents. Expiring entries are never exported.
     fn query(&self) -> ListingQuery {
         let mut query = ListingQuery::default();
-        (query.prefix, query.filter) = (self.prefix.clone(), self.filter.clone());
-        (query.at, query.values) = (self.at.clone(), self.at.is_some());
+        query.prefix = self.prefix.clone();
+        query.filter = self.filter.clone();
+        query.at = self.at.clone();
+        query.values = self.at.is_some();
         query
     }
 
@@ -234,7 +236,8 @@ impl Sink {
             .space
             .as_ref()
             .map(|space| format!("{}/{name}", space.text.replace('%', "%25").replace('/', "%2F")));
-        let (plain, name) = (name, qualified.as_deref().unwrap_or(name));
+        let plain = name;
+        let name = qualified.as_deref().unwrap_or(name);
         match (&self.directory, &mut self.table, content) {
             (Some(directory), _, content) => {
                 let (extension, bytes) = match content {
@@ -289,7 +292,8 @@ fn line(name: &str, value: Value, space: Option<&SpaceLabel>) -> Result<String, 
     let line = BatchLine::Put { doc: name.to_owned(), value, base: None };
     let Some(space) = space else { return serde_json::to_string(&line).map_err(not_json) };
     let mut line = serde_json::to_value(line).map_err(not_json)?;
-    (line["space"], line["space_name"]) = (space.id.as_str().into(), space.name.as_str().into());
+    line["space"] = space.id.as_str().into();
+    line["space_name"] = space.name.as_str().into();
     Ok(line.to_string())
 }
 

@@ -47,7 +47,8 @@ impl ForksArgs {
 
 pub(crate) async fn run(global: &Global, args: ForksArgs, out: &mut Output) -> Outcome {
     let reader = Reader::open(global).await?;
-    let (mut printer, mut query) = (Printer::new(&args), args.query());
+    let mut printer = Printer::new(&args);
+    let mut query = args.query();
     while printer.wants_page() {
         let page = reader.forks(&query).await?;
         printer.page(page, &mut query, out)?;
@@ -150,7 +151,8 @@ fn print(item: &ForkItem, out: &mut Output) -> io::Result<()> {
         return out.json_line(item);
     }
     let author = item.author_name.clone().unwrap_or_else(|| out.id(&item.author));
-    let (since, seq) = (item.since.clone().unwrap_or_default(), item.seq.to_string());
+    let since = item.since.clone().unwrap_or_default();
+    let seq = item.seq.to_string();
     let mut sides: Vec<_> = item.changes.iter().collect();
     sides.sort_by_key(|side| !side.held);
     if !out.is_terminal() {

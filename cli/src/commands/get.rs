@@ -73,8 +73,8 @@ async fn read(client: &Client, space: &str, args: &GetArgs) -> Result<Document, 
 /// Mentions the conflicts in and around the value that was printed.
 async fn mention_conflicts(reader: &Reader, args: &GetArgs) {
     let is_within = |inner: &str, outer: &str| format!("{inner}/").starts_with(&format!("{outer}/"));
-    let (shown, mut conflicts) =
-        (args.pointer.as_deref().unwrap_or_default(), reader.conflicts(&args.doc).await.0);
+    let shown = args.pointer.as_deref().unwrap_or_default();
+    let mut conflicts = reader.conflicts(&args.doc).await.0;
     conflicts.retain(|it| is_within(&it.pointer, shown) || is_within(shown, &it.pointer));
     let what = match &conflicts[..] {
         [] => return,

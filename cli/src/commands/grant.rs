@@ -40,14 +40,18 @@ pub(crate) struct GrantArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> Outcome {
-    let (key, role) = (args.key.load()?, Role::from(args.role));
+    let key = args.key.load()?;
+    let role = Role::from(args.role);
     let session = Session::open(global)?;
     let space = session.space().await?;
     warn_of_reader_prefix(role, args.prefix.as_deref());
     let mut request = Grant::default();
-    (request.member, request.role, request.prefix, request.name) =
-        (args.member, Some(role), args.prefix, args.name);
-    (request.dry_run, request.issuer) = (args.dry_run, key.as_ref().map(|key| key.public()));
+    request.member = args.member;
+    request.role = Some(role);
+    request.prefix = args.prefix;
+    request.name = args.name;
+    request.dry_run = args.dry_run;
+    request.issuer = key.as_ref().map(|key| key.public());
     request.force = args.force;
     let mut change = session.client.grant(&space, &request).await?;
     if let Some(key) = key.filter(|_| !args.dry_run) {

@@ -60,8 +60,10 @@ impl HistoryArgs {
     /// Returns the query for the first page.
     pub(crate) fn query(&self) -> ChangesQuery {
         let mut query = ChangesQuery::default();
-        (query.author, query.since) = (self.author.clone(), self.since.as_deref().map(moment::time));
-        (query.prefix, query.unit) = (self.prefix.clone(), self.unit.clone());
+        query.author = self.author.clone();
+        query.since = self.since.as_deref().map(moment::time);
+        query.prefix = self.prefix.clone();
+        query.unit = self.unit.clone();
         query
     }
 
@@ -128,7 +130,8 @@ impl Printer {
             self.seen += 1;
         }
         self.ended = page.next.is_none();
-        (query.after, self.pruned) = (page.next, page.pruned);
+        query.after = page.next;
+        self.pruned = page.pruned;
         out.flush()
     }
 
@@ -169,7 +172,8 @@ fn note_late(item: &ChangeItem, late: &LateChanges, out: &mut Output) -> io::Res
         |run: &KeptRun| run.doc == item.doc && run.actor == item.writer.actor && run.first_seq <= item.seq;
     if late.items.iter().any(covers) {
         out.flush()?;
-        let (change, author) = (&item.writer.change, name(&item.writer, out));
+        let change = &item.writer.change;
+        let author = name(&item.writer, out);
         note(&format!(
             "note: {change:.12} by revoked member {author} was not accepted, but a member built on it"
         ));
@@ -178,7 +182,8 @@ fn note_late(item: &ChangeItem, late: &LateChanges, out: &mut Output) -> io::Res
 }
 
 fn describe_pruned(oldest: &OldestVersion, out: &Output) -> String {
-    let (heads, time) = (out.heads(&oldest.heads), oldest.claimed_time.as_deref().unwrap_or("invalid time"));
+    let heads = out.heads(&oldest.heads);
+    let time = oldest.claimed_time.as_deref().unwrap_or("invalid time");
     format!(
         "earlier changes were pruned or erased; the oldest available version is {heads}, dated {}",
         when(time, out)

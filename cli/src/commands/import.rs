@@ -181,7 +181,8 @@ impl Sender<'_> {
         tally: &mut Tally,
         out: &mut Output,
     ) -> Result<(), Failure> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for item in items {
             match item {
                 Item::Record(record) if record.size.is_large() => {
@@ -395,7 +396,8 @@ impl Tally {
 
     fn end(self, dry_run: bool, took: Duration, out: &mut Output) -> Outcome {
         if !dry_run && !out.is_json() {
-            let (written, seconds) = (self.written, took.as_secs_f64());
+            let written = self.written;
+            let seconds = took.as_secs_f64();
             out.sentence(&format!(
                 "{} imported in {seconds:.1} s, {} refused",
                 counted(written, "document"),

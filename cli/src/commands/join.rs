@@ -104,7 +104,9 @@ async fn follow_first_sync(
     joined: &mut Joined,
     time_max: Option<Duration>,
 ) -> Result<Option<SyncProgress>, Failure> {
-    let (began, indicator, mut next_line) = (Instant::now(), activity_indicator("syncing"), LINE_INTERVAL);
+    let began = Instant::now();
+    let indicator = activity_indicator("syncing");
+    let mut next_line = LINE_INTERVAL;
     loop {
         let asked = Instant::now();
         let full = session.client.full_status().await?;

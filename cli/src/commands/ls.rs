@@ -43,8 +43,11 @@ pub(crate) struct LsArgs {
 impl LsArgs {
     fn query(&self) -> ListingQuery {
         let mut query = ListingQuery::default();
-        (query.prefix, query.filter) = (self.prefix.clone(), self.filter.clone());
-        (query.deleted, query.values, query.entries) = (self.deleted, self.values, true);
+        query.prefix = self.prefix.clone();
+        query.filter = self.filter.clone();
+        query.deleted = self.deleted;
+        query.values = self.values;
+        query.entries = true;
         query
     }
 }

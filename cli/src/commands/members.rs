@@ -144,7 +144,8 @@ fn rights(FullMember { member, rights, .. }: &FullMember, out: &Output) -> Strin
 }
 
 fn row(full: &FullMember, out: &Output) -> Vec<String> {
-    let (member, role): (&Member, _) = (&full.member, rights(full, out));
+    let member: &Member = &full.member;
+    let role = rights(full, out);
     let unknown = if member.age_ms.is_some() { out.wording("unknown", "") } else { "" };
     let in_sync = member.in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
     let state = match &member.reason {

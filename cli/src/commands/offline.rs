@@ -74,8 +74,10 @@ fn give_to_owner(made: &Path, name: &Path, like: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    let (owner, has) = (fs::metadata(like)?, fs::symlink_metadata(made)?);
-    let (uid, gid) = (owner.uid(), owner.gid());
+    let owner = fs::metadata(like)?;
+    let has = fs::symlink_metadata(made)?;
+    let uid = owner.uid();
+    let gid = owner.gid();
     if (has.uid(), has.gid()) == (uid, gid) {
         return Ok(());
     }

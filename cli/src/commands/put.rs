@@ -41,7 +41,8 @@ pub(crate) struct PutArgs {
 pub(crate) async fn run(global: &Global, args: PutArgs, out: &mut Output) -> Outcome {
     let json = input::argument(args.json.as_deref())?;
     let mut write = Write::open(global, &args.doc, args.write).await?;
-    let (client, space) = (&write.session.client, &write.space);
+    let client = &write.session.client;
+    let space = &write.space;
     if let Some(base) = args.base {
         write.options.base = Some(base.resolve(client, space, &args.doc).await?);
     }

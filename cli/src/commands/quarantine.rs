@@ -37,7 +37,8 @@ impl QuarantineArgs {
 
 pub(crate) async fn run(global: &Global, args: QuarantineArgs, out: &mut Output) -> Outcome {
     let reader = Reader::open(global).await?;
-    let (mut printer, mut query) = (Printer::default(), args.query());
+    let mut printer = Printer::default();
+    let mut query = args.query();
     while printer.wants_page() {
         let page = reader.quarantine(&query).await?;
         printer.page(page, &mut query, out)?;
@@ -102,7 +103,8 @@ fn print(item: &QuarantineItem, out: &mut Output) -> io::Result<()> {
         let cells = [item.doc.as_str(), &item.writer.change, &author, &seq, &item.code, &item.reason, &since];
         return out.rows(&[], [cells.map(str::to_owned).to_vec()]);
     }
-    let (change, claims) = (out.id(&item.writer.change), item.writer.claimed_time.as_deref());
+    let change = out.id(&item.writer.change);
+    let claims = item.writer.claimed_time.as_deref();
     out.pieces(&[
         (None, item.doc.as_str()),
         (None, "  "),

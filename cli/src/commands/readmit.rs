@@ -90,13 +90,17 @@ async fn run_in_one(global: &Global, mut args: ReadmitArgs, out: &mut Output) ->
 }
 
 async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome {
-    let (space, mut request) = (session.space().await?, ReadmitAll::default());
-    (request.author, request.prefix, request.dry_run) = (args.author, args.prefix, args.dry_run);
+    let space = session.space().await?;
+    let mut request = ReadmitAll::default();
+    request.author = args.author;
+    request.prefix = args.prefix;
+    request.dry_run = args.dry_run;
     request.force = args.force;
     if !args.dry_run && !args.yes {
         bulk::confirm("restore the hidden changes on every node")?;
     }
-    let (mut all, working) = (ReadmitPage::default(), activity_indicator("reading"));
+    let mut all = ReadmitPage::default();
+    let working = activity_indicator("reading");
     loop {
         let page = session.client.readmit_all(&space, &request).await?;
         all.items.extend(page.items);
@@ -169,7 +173,8 @@ fn report_failures(items: &[Readmitted]) -> Outcome {
 }
 
 async fn one(session: &Session, request: Readmit, out: &mut Output) -> Outcome {
-    let (space, mut query) = (session.space().await?, LateQuery::default());
+    let space = session.space().await?;
+    let mut query = LateQuery::default();
     query.doc = Some(request.doc.clone());
     let quarantined = async || session.client.late_changes(&space, &query).await.map(|late| late.quarantined);
     let before = quarantined().await?;

@@ -136,7 +136,9 @@ impl Registration {
 
     /// Returns true if the put changed the entry's value.
     async fn put(&self, ttl: Duration) -> Result<bool, ClientError> {
-        let (client, space, name) = (&self.session.client, &self.space, &self.args.doc);
+        let client = &self.session.client;
+        let space = &self.space;
+        let name = &self.args.doc;
         let written = match client.put_entry_as(self.holder, space, name, self.json.clone(), ttl).await {
             // A 0.2 node knows no holders, so only the value tells whose entry it is.
             Err(error) if error.is_unknown_parameter("holder") => {

@@ -75,8 +75,8 @@ pub(crate) fn expiry_rule(text: &str) -> Result<ExpiryRule, String> {
     let (prefix, age) =
         parts.ok_or("expected PREFIX=AGE with a prefix that is not empty, such as sales/=400d")?;
     let mut rule = ExpiryRule::default();
-    (rule.prefix, rule.age_s) =
-        (prefix.to_owned(), duration(age).map_err(|error| error.to_string())?.as_secs());
+    rule.prefix = prefix.to_owned();
+    rule.age_s = duration(age).map_err(|error| error.to_string())?.as_secs();
     Ok(rule)
 }
 
@@ -127,7 +127,8 @@ async fn accept_prune(
     args: &RemovalArgs,
     out: &mut Output,
 ) -> Outcome {
-    let (key, mut request) = (args.key.load()?, SetRetention::default());
+    let key = args.key.load()?;
+    let mut request = SetRetention::default();
     request.accept_prune = Some(id.to_owned());
     request.issuer = key.as_ref().map(|key| key.public());
     request.dry_run = args.dry_run;
@@ -154,11 +155,15 @@ async fn set(
     period_s: u64,
     args: RetentionArgs,
 ) -> Result<RetentionChange, Failure> {
-    let (key, mut request) = (args.admin.key.load()?, SetRetention::default());
-    (request.period_s, request.grace_s) = (period_s, args.grace.map(|grace| grace.as_secs()));
+    let key = args.admin.key.load()?;
+    let mut request = SetRetention::default();
+    request.period_s = period_s;
+    request.grace_s = args.grace.map(|grace| grace.as_secs());
     request.expire = Some(args.expire).filter(|rules| args.no_expire || !rules.is_empty());
-    (request.keepers, request.issuer) = (args.keeper, key.as_ref().map(|key| key.public()));
-    (request.force, request.allow_stale) = (args.admin.force, args.admin.allow_stale);
+    request.keepers = args.keeper;
+    request.issuer = key.as_ref().map(|key| key.public());
+    request.force = args.admin.force;
+    request.allow_stale = args.admin.allow_stale;
     request.dry_run = args.admin.dry_run || !args.yes;
     let mut change = session.client.set_retention(space, &request).await?;
     if args.admin.dry_run || change.statement.is_none() {
@@ -186,7 +191,9 @@ fn lines(change: &RetentionChange) -> Vec<String> {
     let Some(policy) = &change.policy else {
         return vec![format!("{verb} off: history is kept from now on")];
     };
-    let (period, grace, keepers) = (span(policy.period_s), span(policy.grace_s), names(&policy.keepers));
+    let period = span(policy.period_s);
+    let grace = span(policy.grace_s);
+    let keepers = names(&policy.keepers);
     let mut lines = vec![format!("{verb} {period}, grace {grace}, kept by {keepers}")];
     lines.extend(policy.expire.iter().map(|rule| {
         format!("documents under {} are deleted after {} without a change", rule.prefix, span(rule.age_s))

@@ -50,7 +50,9 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
     let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
     let mut request = Revert::default();
-    (request.doc, request.prefix, request.to) = (args.doc.clone(), args.prefix.clone(), args.to.clone());
+    request.doc = args.doc.clone();
+    request.prefix = args.prefix.clone();
+    request.to = args.to.clone();
     let Some(doc) = &args.doc else { return revert_many(session, &space, request, &args, out).await };
     // The preview only supplies warnings. An older node lacks its route, and the revert reports any other error.
     request.dry_run = true;
@@ -69,8 +71,8 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
         diff::print_all(&found, out)?;
         return Ok(Exit::Done);
     }
-    let (operation, write) =
-        (Operation::Revert { to: args.to }, Write::in_space(session, space, doc, args.write).await?);
+    let operation = Operation::Revert { to: args.to };
+    let write = Write::in_space(session, space, doc, args.write).await?;
     let written = write.session.client.operate(&write.space, doc, &operation, &write.options).await?;
     warn();
     write.end(Kind::Whole, written.into(), out).await

@@ -93,9 +93,11 @@ pub(crate) async fn run(global: &Global, args: RevokeArgs, out: &mut Output) -> 
 
 async fn run_in_one(global: &Global, args: RevokeArgs, out: &mut Output) -> Outcome {
     let mut request = Revoke::default();
-    (request.members, request.away_for_s) = (args.members, args.away_for.map(|time| time.as_secs()));
-    (request.prefix, request.keep_invites, request.reject_from) =
-        (args.prefix, args.keep_invite, args.reject_from);
+    request.members = args.members;
+    request.away_for_s = args.away_for.map(|time| time.as_secs());
+    request.prefix = args.prefix;
+    request.keep_invites = args.keep_invite;
+    request.reject_from = args.reject_from;
     request.all_spaces = args.all_spaces && args.away_for.is_none();
     if args.close_invites {
         let session = Session::open(global)?;
@@ -116,8 +118,10 @@ pub(crate) async fn remove(
     let key = args.key.load()?;
     let session = Session::open(global)?;
     let space = session.space().await?;
-    (request.force, request.issuer) = (args.force, key.as_ref().map(|key| key.public()));
-    (request.dry_run, request.allow_stale) = (args.dry_run || prompt == Prompt::Ask, args.allow_stale);
+    request.force = args.force;
+    request.issuer = key.as_ref().map(|key| key.public());
+    request.dry_run = args.dry_run || prompt == Prompt::Ask;
+    request.allow_stale = args.allow_stale;
     let before = match key.as_ref().filter(|_| !args.dry_run) {
         Some(key) => Some(key.charter(&session, &space).await?),
         None => None,
@@ -159,7 +163,8 @@ pub(crate) async fn remove(
         }
         // Revoke exactly the keys that were shown, even if a member has since changed its name or gone away.
         request.members = change.members.into_iter().map(|member| member.key).collect();
-        (request.away_for_s, request.dry_run) = (None, false);
+        request.away_for_s = None;
+        request.dry_run = false;
         change = session.client.revoke(&space, &request).await?;
     }
     if let Some((key, before)) = key.zip(before).filter(|_| !request.dry_run) {
@@ -213,8 +218,8 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     let mut lines: Vec<_> = revoked.into_iter().map(|member| format!("{revoke} {}", who(member))).collect();
     lines.extend(change.granted.iter().map(|member| format!("{restore} {}", who(member))));
     if !change.members.is_empty() {
-        let (changes, documents) =
-            (counted(change.accepted_changes, "change"), counted(change.accepted_documents, "document"));
+        let changes = counted(change.accepted_changes, "change");
+        let documents = counted(change.accepted_documents, "document");
         lines.push(format!("{keep} {changes} in {documents}; any others go to quarantine"));
     }
     for id in &change.closed_invites {

@@ -114,7 +114,8 @@ async fn remove_below(
     };
     let mut pages = Pages::new(&session.client, space, Some(prefix), false, None);
     let bar = progress(None, "deleted");
-    let (mut first_refusal, mut printed) = (None, Printed::default());
+    let mut first_refusal = None;
+    let mut printed = Printed::default();
     // Deleting changes what is listed, but a page continues after a name, so nothing is skipped.
     while let Some(items) = pages.next().await? {
         if args.dry_run {

@@ -144,7 +144,8 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     for growing in &full.growing {
         let space =
             status.spaces.iter().find(|space| space.id == growing.space).map_or("", |space| &space.name);
-        let (rate, total) = (bytes(growing.bytes_per_day as f64), bytes(growing.bytes as f64));
+        let rate = bytes(growing.bytes_per_day as f64);
+        let total = bytes(growing.bytes as f64);
         out.fields([(
             "growing",
             Some(format!("{:?} in {space}: {rate} a day, {total} of history", growing.doc)),
@@ -215,8 +216,8 @@ fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
 fn print_totals(full: &FullStatus, out: &mut Output) -> io::Result<()> {
     let spaces = &full.status.spaces;
     let sum = |count: fn(&Space) -> u64| spaces.iter().map(count).sum::<u64>();
-    let (documents, changes) =
-        (counted(sum(|space| space.documents), "document"), counted(sum(|space| space.changes), "change"));
+    let documents = counted(sum(|space| space.documents), "document");
+    let changes = counted(sum(|space| space.changes), "change");
     let prunable = full.usage.iter().filter(|usage| needs_retention(usage)).count();
     out.fields([(
         "spaces",
@@ -404,7 +405,9 @@ mod tests {
             (250, Some(1_000), Some(4_100), "250 of 1000 changes (25%), about 5 s left"),
         ] {
             let mut progress = SyncProgress::default();
-            (progress.changes, progress.total, progress.left_ms) = (changes, total, left_ms);
+            progress.changes = changes;
+            progress.total = total;
+            progress.left_ms = left_ms;
             assert_eq!(describe_progress(&progress), expected);
         }
     }

@@ -132,7 +132,8 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     let mut query = FeedQuery::default();
     query.prefix = Some(args.prefix.clone());
     query.filter.clone_from(&args.filter);
-    (query.initial, query.entries) = (true, true);
+    query.initial = true;
+    query.entries = true;
     let other_store = OtherStore::StartOver;
     let follower =
         Feed { session: &session, command: "sync", space: space.clone(), query, other_store }.open().await?;
@@ -163,7 +164,8 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         remote: remote_environment(global),
         stdout: Stdio::inherit,
     };
-    let (hook, check) = (args.exec.map(hook), args.check.map(hook));
+    let check = args.check.map(hook);
+    let hook = args.exec.map(hook);
     let mut mirror = Mirror::new(&args.prefix, args.filter, layout, files);
     mirror.begin_state(follower.node());
     let job = Job {
@@ -205,9 +207,11 @@ impl Job<'_> {
     async fn run(mut self, follower: Follower<'_>, stop: watch::Receiver<bool>) -> Outcome {
         let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
         let mut follow = pin!(follower.run(to));
-        let (mut is_synced, mut failures) = (false, 0_u32);
+        let mut is_synced = false;
+        let mut failures = 0_u32;
         // The time of the next pass, and that of the first change that it covers.
-        let (mut due, mut first_change) = (None, None);
+        let mut due = None;
+        let mut first_change = None;
         let mut report_at = Some(Instant::now() + WAIT_SILENT_MAX);
         while !*stop.borrow() {
             if due.take_if(|due| *due <= Instant::now()).is_some() && self.may_write() {
@@ -244,11 +248,15 @@ impl Job<'_> {
                             note("sync: nothing matches; check the prefix and the filter");
                         }
                         self.mirror.files.set_position(position.0);
-                        (is_synced, due, report_at) = (true, Some(Instant::now()), None);
+                        is_synced = true;
+                        due = Some(Instant::now());
+                        report_at = None;
                     }
                     Delivery::Reset { node } => {
                         self.mirror.begin_state(node);
-                        (is_synced, due, report_at) = (false, None, Some(Instant::now() + WAIT_SILENT_MAX));
+                        is_synced = false;
+                        due = None;
+                        report_at = Some(Instant::now() + WAIT_SILENT_MAX);
                     }
                     Delivery::Reached(_) => {}
                 },

@@ -128,10 +128,13 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
 /// Returns one request for the author, for each unit, and for each document with a named change.
 async fn requests(client: &Client, space: &str, args: &UndoArgs) -> Result<Vec<Undo>, Failure> {
     let mut request = Undo::default();
-    (request.doc, request.prefix, request.dry_run) = (args.doc.clone(), args.prefix.clone(), args.dry_run);
+    request.doc = args.doc.clone();
+    request.prefix = args.prefix.clone();
+    request.dry_run = args.dry_run;
     request.allow_stale = args.allow_stale;
     if args.author.is_some() {
-        (request.author, request.since) = (args.author.clone(), args.since.as_deref().map(moment::time));
+        request.author = args.author.clone();
+        request.since = args.since.as_deref().map(moment::time);
         return Ok(vec![request]);
     }
     let (units, hashes): (Vec<&str>, Vec<&str>) =
@@ -139,7 +142,9 @@ async fn requests(client: &Client, space: &str, args: &UndoArgs) -> Result<Vec<U
     let mut requests = Vec::new();
     for (doc, changes) in find_changes(client, space, &hashes, args).await? {
         let mut request = request.clone();
-        (request.doc, request.prefix, request.changes) = (Some(doc), None, changes);
+        request.doc = Some(doc);
+        request.prefix = None;
+        request.changes = changes;
         requests.push(request);
     }
     for unit in units {
@@ -156,8 +161,9 @@ async fn find_changes(
     prefixes: &[&str],
     args: &UndoArgs,
 ) -> Result<BTreeMap<String, Vec<String>>, Failure> {
-    let (mut found, mut query, mut by_document) =
-        (Vec::new(), ChangesQuery::default(), BTreeMap::<_, Vec<_>>::new());
+    let mut found = Vec::new();
+    let mut query = ChangesQuery::default();
+    let mut by_document = BTreeMap::<_, Vec<_>>::new();
     if prefixes.is_empty() {
         return Ok(by_document);
     }

@@ -39,9 +39,10 @@ impl Unit {
                     .because(error.to_string())
             })?,
         }
-        let (id, mut annotation) =
-            (format!("u{:016x}", u64::from_be_bytes(bytes)), AnnotationQuery::default());
-        (annotation.unit, annotation.message) = (Some(id.clone()), message.message.clone());
+        let id = format!("u{:016x}", u64::from_be_bytes(bytes));
+        let mut annotation = AnnotationQuery::default();
+        annotation.unit = Some(id.clone());
+        annotation.message = message.message.clone();
         let client = session.client.clone().with_annotation(annotation);
         // An empty batch shows whether the node records units and accepts the message. The first write reports any other
         // error.

@@ -46,7 +46,9 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     let Some(spaces) = across::matching(global).await? else {
         return report(&wait(&session, &session.space().await?, &args, args.timeout).await?, &args, out);
     };
-    let (began, session, args) = (Instant::now(), &session, &args);
+    let began = Instant::now();
+    let session = &session;
+    let args = &args;
     let waits = stream::iter(&spaces).map(|space| async move {
         // The timeout is for all spaces together.
         let left = args.timeout.saturating_sub(began.elapsed()).max(SPACE_TIME_MIN.min(args.timeout));

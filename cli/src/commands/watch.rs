@@ -104,8 +104,12 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
     let session = Session::open(global)?;
     let mut space = session.await_space("watch").await?;
     let mut query = FeedQuery::default();
-    (query.prefix, query.since, query.filter) = (args.prefix, args.since, args.filter);
-    (query.initial, query.values, query.entries) = (args.initial, args.values, true);
+    query.prefix = args.prefix;
+    query.since = args.since;
+    query.filter = args.filter;
+    query.initial = args.initial;
+    query.values = args.values;
+    query.entries = true;
     let mut place = None;
     if let Some(name) = &args.resume {
         space = match past_proxy("watch", async || session.client.space(&space).await).await {

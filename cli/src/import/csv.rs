@@ -61,8 +61,10 @@ impl Iterator for Table {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let (start, row) = (self.rows?.at, self.rows.as_mut()?.row(&self.text)?);
-            let (origin, header) = (self.origin.at(row.line), &self.header.row);
+            let start = self.rows?.at;
+            let row = self.rows.as_mut()?.row(&self.text)?;
+            let origin = self.origin.at(row.line);
+            let header = &self.header.row;
             let is_repeat = row.has_titles_of(header);
             if row.flaw.is_none() && (row.width() == 0 || is_repeat && header.width() > 1) {
                 continue;
@@ -91,7 +93,8 @@ impl Iterator for Table {
 
 impl Table {
     fn part(&self, row: &Row, written: &str, origin: Origin) -> Result<Part, Fault> {
-        let (header, columns) = (&self.header, self.header.row.cells.len());
+        let header = &self.header;
+        let columns = self.header.row.cells.len();
         let mismatch =
             |advice| origin.fault(format!("expected {columns} cells, found {}; {advice}", row.cells.len()));
         if row.width() > columns {
@@ -122,7 +125,8 @@ impl Table {
 
     /// A warning if each line of a row would be a whole row, were it not for its quotes.
     fn joined_rows(&self, written: &str) -> Option<String> {
-        let (columns, count) = (self.header.row.cells.len(), lines(written).count());
+        let columns = self.header.row.cells.len();
+        let count = lines(written).count();
         let is_whole = |line: &str| line.split(self.header.end.separator).count() == columns;
         (count > 1 && columns > 1 && self.first_field == 0 && lines(written).all(is_whole)).then(|| {
             format!("quotes join {count} lines into this row, although each looks like a row; if they are rows, quote the cells that contain a quote, and double it")

@@ -21,7 +21,9 @@ pub(crate) fn document(name: &str, current: Option<&Value>, wanted: &Value) -> R
             (_, None) => PatchOp::Remove,
             _ => PatchOp::Replace,
         };
-        let (path, value, before) = (found.pointer.to_string(), shown(found.after)?, shown(found.before)?);
+        let path = found.pointer.to_string();
+        let value = shown(found.after)?;
+        let before = shown(found.before)?;
         diff.patch.push(Difference { op, path, value, before });
     }
     diff.doc = name.to_owned();

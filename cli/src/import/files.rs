@@ -262,7 +262,8 @@ impl Sources {
         entries.sort_by_cached_key(fs::DirEntry::file_name);
         let place = if is_export(directory) { Place::Export } else { place };
         for entry in entries {
-            let (path, relative) = (entry.path(), relative.join(entry.file_name()));
+            let path = entry.path();
+            let relative = relative.join(entry.file_name());
             let metadata = if is_volume_link(directory, &path) { path.metadata() } else { entry.metadata() };
             match (metadata, self.format_of_entry(&path, place)) {
                 (Ok(kind), _) if kind.is_dir() => self.walk(&path, &relative, place),

@@ -106,7 +106,8 @@ impl Documents {
     }
 
     fn convert(&mut self, key: &[u8], entry: &Entry, origin: Origin) -> Result<Part, Fault> {
-        let (name, shown) = (self.name(key, &entry.namespace).map_err(|why| origin.fault(why))?, shown(key));
+        let name = self.name(key, &entry.namespace).map_err(|why| origin.fault(why))?;
+        let shown = shown(key);
         let value = STANDARD.decode(entry.value.as_deref().unwrap_or_default());
         let value =
             value.map_err(|_| origin.fault(format!("the value of {shown} is not base64; dump it again")))?;

@@ -4,7 +4,9 @@
 /// is wrong is left for the parser to report.
 pub(crate) fn standard_json(text: String) -> String {
     let mut bytes = text.into_bytes();
-    let (mut at, mut previous, mut comma) = (0, b',', None);
+    let mut at = 0;
+    let mut previous = b',';
+    let mut comma = None;
     while let Some(&byte) = bytes.get(at) {
         if byte == b'/' {
             let Some(length) = comment_length(&bytes[at..]) else { break };

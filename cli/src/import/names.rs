@@ -27,7 +27,9 @@ fn fingerprint(value: impl Hash) -> Fingerprint {
 
 /// The items of one source, with every record but the last of its name marked as superseded.
 pub(super) fn last_wins<'a>(source: &Source, read: impl Fn() -> Items<'a>) -> Items<'a> {
-    let (mut rest, mut window, mut bytes) = (read().fuse(), Vec::new(), 0);
+    let mut rest = read().fuse();
+    let mut window = Vec::new();
+    let mut bytes = 0;
     // A single large record must not cause a second read of its file.
     let is_whole = loop {
         let Some(item) = rest.next() else { break true };

@@ -224,7 +224,8 @@ impl Reader {
 
 /// A whole JSON file, with valid syntax.
 fn json(source: &Source) -> Result<Part, Fault> {
-    let (text, origin) = (standard_json(source.text()?), Origin::of(&source.path));
+    let text = standard_json(source.text()?);
+    let origin = Origin::of(&source.path);
     let Err(error) = serde_json::from_str::<IgnoredAny>(&text) else {
         return Ok(Part::new(text, origin.at(1)));
     };

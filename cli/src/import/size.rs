@@ -33,7 +33,10 @@ impl Size {
     /// Measures JSON text. Fails as soon as it exceeds a limit for one document.
     pub(crate) fn measure(text: &str, values_max: usize) -> Result<Self, String> {
         let mut size = Self { bytes: text.len(), ..Self::default() };
-        let (mut at, mut depth, mut previous, mut key) = (0, 0_usize, b' ', "");
+        let mut at = 0;
+        let mut depth = 0_usize;
+        let mut previous = b' ';
+        let mut key = "";
         while let Some(&byte) = text.as_bytes().get(at) {
             let start = at;
             at += 1;
@@ -86,7 +89,8 @@ impl Size {
 
 /// Counts the characters in a JSON string. An escaped surrogate pair counts twice.
 fn characters(string: &str) -> usize {
-    let (mut rest, mut count) = (string.chars(), 0_usize);
+    let mut rest = string.chars();
+    let mut count = 0_usize;
     while let Some(character) = rest.next() {
         if character == '\\' && rest.next() == Some('u') {
             rest.nth(3);

@@ -26,7 +26,8 @@ pub(super) fn members(object: Part) -> Parts<'static> {
     };
     let mut names = BTreeSet::new();
     Box::new(from_fn(move || {
-        let (key, part) = (scanner.value(&object.text)?, scanner.part(&object)?);
+        let key = scanner.value(&object.text)?;
+        let part = scanner.part(&object)?;
         Some(match serde_json::from_str::<String>(key) {
             Ok(name) if names.insert(name.clone()) => Ok(Part { name: Some(name), ..part }),
             Ok(_) => Err(part.origin.fault(format!("the key {key} appears twice in one object"))),
@@ -39,7 +40,9 @@ pub(super) fn members(object: Part) -> Parts<'static> {
 pub(super) fn members_by_line(mut lines: Lines, origin: Origin) -> Parts<'static> {
     const LAYOUT: &str = "a file over 64 MiB needs one document per line, as `starling export` writes it; \
                           this one is cut off or laid out differently, and the rest was not read";
-    let (mut opening, mut closed, mut failed) = ("{", false, false);
+    let mut opening = "{";
+    let mut closed = false;
+    let mut failed = false;
     let objects = from_fn(move || {
         if failed {
             return None;

@@ -41,7 +41,9 @@ pub(crate) fn strict_json(text: &str) -> Result<Value, StrictError> {
 /// The first integer of valid JSON that neither `i64` nor `u64` holds; the parser would round it.
 fn oversized_integer(text: &str) -> Option<(usize, String)> {
     let bytes = text.as_bytes();
-    let (mut at, mut line, mut in_string) = (0, 1, false);
+    let mut at = 0;
+    let mut line = 1;
+    let mut in_string = false;
     while at < bytes.len() {
         match bytes[at] {
             b'\\' if in_string => at += 1,

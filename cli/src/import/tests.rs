@@ -34,7 +34,8 @@ fn read_with(
     format: Option<FileFormat>,
     paths: &[PathBuf],
 ) -> (Vec<(String, String)>, Vec<String>) {
-    let (mut records, mut faults) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut faults = Vec::new();
     for item in reader.read(&Sources::find(paths, format, &reader.naming).found) {
         match item {
             Item::Record(record) | Item::Superseded(record) => {

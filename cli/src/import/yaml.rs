@@ -198,7 +198,8 @@ impl<'a> Converter<'a> {
     }
 
     fn mapping(&mut self) -> Result<(), Fault> {
-        let (mut keys, mut merged) = (HashSet::new(), None);
+        let mut keys = HashSet::new();
+        let mut merged = None;
         self.json.push('{');
         loop {
             let event = self.event()?;

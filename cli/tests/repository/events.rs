@@ -41,7 +41,8 @@ fn every_event_of_the_node_is_listed_and_the_other_way_round() {
     let sources = files("rs");
     let of_the_node =
         |source: &&Source| source.path.starts_with("node/src/") && !source.path.contains("/tests");
-    let (mut logged, mut complaints) = (BTreeSet::new(), Vec::new());
+    let mut logged = BTreeSet::new();
+    let mut complaints = Vec::new();
     for event in sources.iter().filter(of_the_node).flat_map(events) {
         match event {
             Ok(event) => drop(logged.insert(event)),

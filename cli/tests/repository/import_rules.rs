@@ -56,7 +56,8 @@ const LIBRARIES: [(&str, &str); 4] = [
 
 /// Returns a manifest's dependencies from all sections, with line numbers.
 fn dependencies(manifest: &str) -> Vec<(usize, String)> {
-    let (mut found, mut inside) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut inside = false;
     for (number, line) in manifest.lines().enumerate() {
         let line = line.trim();
         if let Some(header) = line.strip_prefix('[') {

@@ -12,7 +12,8 @@ const FILE_ENDINGS: [&str; 16] = [
 
 /// The words in backticks that name files, outside of code blocks, with their line.
 fn named_files(prose: &str) -> Vec<(usize, &str)> {
-    let (mut found, mut fenced) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut fenced = false;
     for (number, line) in prose.lines().enumerate() {
         if line.trim_start().starts_with("```") {
             fenced = !fenced;

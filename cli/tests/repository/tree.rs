@@ -23,10 +23,13 @@ pub fn root() -> PathBuf {
 
 /// Returns every file with this extension, except under `target`, `.git` and `node_modules`.
 pub fn files(extension: &str) -> Vec<Source> {
-    let (root, mut found, mut directories) = (root(), Vec::new(), vec![root()]);
+    let mut found = Vec::new();
+    let mut directories = vec![root()];
+    let root = root();
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(&directory).unwrap().map(Result::unwrap) {
-            let (path, name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let name = entry.file_name();
             if entry.file_type().unwrap().is_dir() {
                 if name != "target" && name != ".git" && name != "node_modules" {
                     directories.push(path);

@@ -62,7 +62,8 @@ fn replicates(from: &Node, to: &Node, name: &str) {
 #[test]
 fn hosts_that_start_apart_end_in_one_space_and_restarts_add_nothing() {
     let home = Home::new();
-    let (a, b) = (home.start("a", "bootstrap"), home.start("b", "bootstrap"));
+    let a = home.start("a", "bootstrap");
+    let b = home.start("b", "bootstrap");
     b.run(&["put", "early", "{}", "--confirm", "all"]).expect(0);
     until("a lone host is ready", TIMEOUT, || probe(&a, "/readyz?joined").0 == 200);
     assert_eq!(json(&a, "status")["warnings"], serde_json::json!([]));
@@ -79,7 +80,8 @@ fn hosts_that_start_apart_end_in_one_space_and_restarts_add_nothing() {
 #[test]
 fn a_withdrawn_secret_keeps_its_hosts_and_admits_no_more() {
     let home = Home::new();
-    let (a, b) = (home.start("a", "bootstrap"), home.start("b", "bootstrap"));
+    let a = home.start("a", "bootstrap");
+    let b = home.start("b", "bootstrap");
     connect(&b, &a);
     replicates(&b, &a, "before");
     until("a knows b's version", TIMEOUT, || json(&a, "members")["items"][1]["version"].is_string());
@@ -141,7 +143,8 @@ fn a_host_is_not_synced_until_it_reaches_its_seed() {
 #[test]
 fn doctor_warns_when_hosts_have_different_secrets() {
     let (one, other) = (Home::new(), Home::new());
-    let (a, b) = (one.start("a", "bootstrap"), other.start("b", "bootstrap"));
+    let a = one.start("a", "bootstrap");
+    let b = other.start("b", "bootstrap");
     connect(&a, &b);
     until("doctor warns", TIMEOUT, || {
         a.run(&["doctor"]).stdout.contains("shares no space with 1 connected peer")

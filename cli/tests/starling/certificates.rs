@@ -36,12 +36,14 @@ rZ/d1fICIFJv7VN6UNTWmcSQyDWpbE2UlsAJWgj9q6DJyv5I9dkI
 
 fn named(name: &str, (from, to): (i64, i64)) -> CertificateParams {
     let day = |days: i64| {
-        let (now, span) = (SystemTime::now(), Duration::from_secs(days.unsigned_abs() * 24 * 60 * 60));
+        let now = SystemTime::now();
+        let span = Duration::from_secs(days.unsigned_abs() * 24 * 60 * 60);
         if days < 0 { now - span } else { now + span }
     };
     let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
     params.distinguished_name.push(DnType::CommonName, name);
-    (params.not_before, params.not_after) = (day(from).into(), day(to).into());
+    params.not_before = day(from).into();
+    params.not_after = day(to).into();
     params
 }
 
@@ -69,7 +71,8 @@ fn issue(directory: &Path, server: CertificateParams, intermediate: (i64, i64)) 
 }
 
 fn configure(directory: &Path) {
-    let (chain, key) = (directory.join("chain"), directory.join("key"));
+    let chain = directory.join("chain");
+    let key = directory.join("key");
     let settings = format!("http = \"127.0.0.1:0\"\ntls_cert = {chain:?}\ntls_key = {key:?}\n");
     fs::write(directory.join("starling.toml"), settings).expect("a file");
 }

@@ -21,8 +21,8 @@ fn compare(node: &Node, args: &[&str]) -> (Option<i32>, Value) {
 
 #[test]
 fn two_nodes_are_compared_while_they_repair_each_other_and_apart() {
-    let (here, there) =
-        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let here = tempfile::tempdir().expect("a directory");
+    let there = tempfile::tempdir().expect("a directory");
     let one = Node::start(here.path(), &["--name", "one"]);
     one.run(&["space", "create", "shop"]).expect(0);
     one.run(&["put", "two", "{}"]).expect(0);

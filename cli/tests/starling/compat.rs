@@ -66,7 +66,8 @@ fn assert_opens_whole(recording: &Path, store: &str, answers: &str) {
 
 fn assert_simulation_opens(recording: &Path, scenario: &str, saved_run: &str) {
     run(["sim", "run", &file(recording, scenario), "--out", &file(recording, "runs")]).expect(0);
-    let (saved, page) = (file(recording, saved_run), file(recording, "run.html"));
+    let saved = file(recording, saved_run);
+    let page = file(recording, "run.html");
     run(["sim", "explain", &saved]).expect(0);
     run(["sim", "report", &saved, "--out", &page]).expect(0);
     let hash = json(recording, saved_run)["trace_hash"].as_str().unwrap().to_owned();
@@ -151,7 +152,8 @@ fn a_scenario_with_its_own_data_and_its_saved_run_open() {
 #[test]
 fn no_command_flag_route_metric_or_output_member_is_gone_or_narrowed() {
     let (_directory, node) = crate::node_with_shop("one");
-    let (commands, openapi) = (surface::commands(), surface::openapi(&node));
+    let commands = surface::commands();
+    let openapi = surface::openapi(&node);
     for release in releases() {
         let mut breaks = surface::breaks(&json(&release, "commands.json"), &commands);
         breaks.extend(schemas::api_breaks(&json(&release, "openapi.json"), &openapi));

@@ -50,7 +50,8 @@ fn a_limit_per_document_keeps_a_busy_one_from_filling_the_recent_changes() {
         node.run(&["put", name, &format!(r#"{{"n": {n}}}"#)]).expect(0);
     }
     for limit in [2, 3, 100] {
-        let (mut listed, mut after) = (Vec::new(), Some(String::new()));
+        let mut listed = Vec::new();
+        let mut after = Some(String::new());
         while let Some(cursor) = after {
             let path = format!("/v1/spaces/shop/history?per_document=2&limit={limit}{cursor}");
             let page: ChangesPage = serde_json::from_str(&ask(&node, &path)).expect("a page");

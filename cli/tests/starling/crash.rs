@@ -37,7 +37,9 @@ fn kills_under_eight_writers_lose_no_acknowledged_write() {
         .enable_all()
         .build()
         .expect("a runtime");
-    let (mut all, mut last, mut space) = (Acknowledged::new(), Acknowledged::new(), None);
+    let mut all = Acknowledged::new();
+    let mut last = Acknowledged::new();
+    let mut space = None;
     let began = Instant::now();
     for round in 0..rounds {
         let node = Node::start(directory.path(), &[]);
@@ -51,7 +53,8 @@ fn kills_under_eight_writers_lose_no_acknowledged_write() {
         all.extend(last.clone());
         sound(directory.path(), round);
     }
-    let (took, most) = (began.elapsed(), ROUND_TIME_MEAN_MAX * u32::try_from(rounds).expect("fewer rounds"));
+    let took = began.elapsed();
+    let most = ROUND_TIME_MEAN_MAX * u32::try_from(rounds).expect("fewer rounds");
     assert!(took <= most, "{rounds} rounds took {took:?}, not {most:?}");
     let _node = Node::start(directory.path(), &[]);
     let space = space.expect("the first round made it");
@@ -91,7 +94,8 @@ async fn write_until_killed(directory: &Path, space: &str, round: usize, node: N
     let acknowledged = Mutex::new(Acknowledged::new());
     let ended = AtomicUsize::new(0);
     let writers = (0..WRITERS).map(|writer| {
-        let (acknowledged, ended) = (&acknowledged, &ended);
+        let acknowledged = &acknowledged;
+        let ended = &ended;
         async move {
             let client = client(directory);
             for number in 0_u64.. {

@@ -137,7 +137,8 @@ fn a_stopped_nodes_directory_is_checked() {
         assert!(state == "ok" && message.contains(expected), "{code}: {message}");
     }
 
-    let (identity, kept) = (at.join("identity.pem"), directory.path().join("kept.pem"));
+    let identity = at.join("identity.pem");
+    let kept = directory.path().join("kept.pem");
     fs::rename(&identity, &kept).expect("own file");
     fails(&report(&doctor(&[]).expect(8)), "identity", "is missing");
     let refused = run(["--data-dir", &at.display().to_string(), "id"]).expect(3);

@@ -156,7 +156,8 @@ fn each_line_of_a_batch_is_answered_while_the_next_is_not_yet_written() {
     let mut command = node.command(&["batch"]);
     let mut batch =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program was built");
-    let (mut lines, results) = (batch.stdin.take().expect("piped"), batch.stdout.take().expect("piped"));
+    let mut lines = batch.stdin.take().expect("piped");
+    let results = batch.stdout.take().expect("piped");
     lines.write_all(b"{\"op\":\"put\",\"doc\":\"a\",\"value\":{}}\n").expect("it reads");
     let answered = thread::spawn(move || {
         let mut line = String::new();
@@ -207,7 +208,8 @@ fn bulk_commands_continue_after_their_output_is_closed() {
     // More records than fit in one page or batch.
     let records: String = (0..1_100).map(|number| format!("{{\"id\":\"r/{number}\"}}\n")).collect();
     let at = |name: &str| directory.path().join(name).display().to_string();
-    let (file, files) = (at("records.ndjson"), at("files"));
+    let file = at("records.ndjson");
+    let files = at("files");
     fs::write(&file, records).expect("a file");
     let unread = |args: &[&str]| {
         let mut command = node.command(&[&["--output", "json"][..], args].concat());

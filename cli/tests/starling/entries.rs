@@ -78,8 +78,11 @@ fn entries_are_opt_in_and_paged_among_documents() {
         assert_eq!(plain.next().await.expect("a change").name, "d");
         assert_eq!(client.documents("shop", &Default::default()).await.expect("a page").items.len(), 4);
         for limit in 1..=9 {
-            let (mut query, mut names) = (starling_api::listing::ListingQuery::default(), String::new());
-            (query.entries, query.limit, query.after) = (true, Some(limit), Some(String::new()));
+            let mut query = starling_api::listing::ListingQuery::default();
+            let mut names = String::new();
+            query.entries = true;
+            query.limit = Some(limit);
+            query.after = Some(String::new());
             while query.after.is_some() {
                 let page = client.list("shop", &query).await.expect("a page");
                 names.extend(page.items.into_iter().map(|item| item.document.name));
@@ -141,7 +144,8 @@ fn a_removal_that_no_peer_saw_survives_a_crash() {
 #[test]
 fn a_stopping_register_leaves_the_entry_of_its_successor() {
     let (_home, node) = node_with_shop("one");
-    let (client, watch) = (client(&node), watch(&node));
+    let client = client(&node);
+    let watch = watch(&node);
     let mut old = Running::start(node.command(&["register", "svc/a", "{}", "--ttl", "1h"]));
     until("it registers", TIMEOUT, || next(&watch) == "changed svc/a {}");
     let put = |holder, json, ttl| {
@@ -188,7 +192,8 @@ fn a_host_that_has_not_joined_holds_back_the_marker_and_the_registration() {
     let client = client(&shop);
     runtime().block_on(async {
         let mut query = starling_api::feed::FeedQuery::default();
-        (query.initial, query.markers) = (true, true);
+        query.initial = true;
+        query.markers = true;
         let mut feed = client.follow("shop", query).await.expect("a feed");
         let address = shop.run(&["--output", "json", "id"]).expect(0).json()["addresses"][0].clone();
         let hub = Node::start(home.path(), &["--join", address.as_str().expect("an address")]);

@@ -37,7 +37,8 @@ fn holds_secret(directory: &Path) -> bool {
 #[test]
 fn a_restart_removes_a_left_space_from_every_file() {
     let (directory, node) = node_that_left();
-    let (at, backups) = (directory.path(), tempfile::tempdir().expect("a directory"));
+    let at = directory.path();
+    let backups = tempfile::tempdir().expect("a directory");
     let backup = |node: &Node, name: &str| {
         node.run(&["backup", &backups.path().join(name).display().to_string()]).expect(0);
     };
@@ -67,7 +68,8 @@ fn a_restart_removes_a_left_space_from_every_file() {
 fn offline_compact_removes_a_left_space_and_names_other_copies() {
     let (directory, node) = node_that_left();
     stop(node);
-    let (at, damaged) = (directory.path(), directory.path().join("store.redb.damaged-1"));
+    let at = directory.path();
+    let damaged = directory.path().join("store.redb.damaged-1");
     fs::write(&damaged, "").expect("a file");
     let compacted = on(at, &["compact"]).expect(0);
     assert!(compacted.stderr.contains("store.redb.damaged-1") && damaged.exists(), "{compacted:?}");

@@ -104,7 +104,8 @@ pub fn hostile_directory(directory: &Path, below: &str, text: &str) {
         let twin = identity::load_or_make(directory).expect("an identity");
         Rogue::new(twin, space, EpochKey::from_bytes(EPOCH), nonce, Vec::new())
     };
-    let (one, two) = (rogue(7), rogue(6));
+    let one = rogue(7);
+    let two = rogue(6);
     let says = |words: &str| vec![put(text, format!("{text}{words}"))];
     for (author, words) in [(&one, "one"), (&two, "two")] {
         stepped.take(author, &format!("{below}/conflict"), &[&author.change(1, 1, &[], says(words))]);

@@ -106,11 +106,12 @@ fn the_marker_also_ends_the_replay_after_a_restore() {
 
 /// Serves a node below `/base`, one request on each connection, after some gateway errors. Returns the URL.
 fn proxy(node: &Node, errors: usize) -> String {
-    let (listener, socket) =
-        (TcpListener::bind("127.0.0.1:0").expect("a port"), node.directory.join(SOCKET_FILE));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let socket = node.directory.join(SOCKET_FILE);
     let url = format!("http://{}/base/", listener.local_addr().expect("an address"));
     let serve = move |number: usize, mut client: std::net::TcpStream| -> io::Result<()> {
-        let (mut request, mut line) = (BufReader::new(client.try_clone()?), String::new());
+        let mut request = BufReader::new(client.try_clone()?);
+        let mut line = String::new();
         request.read_line(&mut line)?;
         if number < errors {
             write!(

@@ -20,7 +20,8 @@ pub fn is_ready_at(socket: impl AsRef<std::path::Path>) -> bool {
 }
 
 fn passes(socket: impl AsRef<Path>, check: &str) -> bool {
-    let (mut socket, mut reply) = (UnixStream::connect(socket).unwrap(), String::new());
+    let mut socket = UnixStream::connect(socket).unwrap();
+    let mut reply = String::new();
     write!(socket, "GET /readyz?{check} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     socket.read_to_string(&mut reply).unwrap();
     reply.starts_with("HTTP/1.1 200")

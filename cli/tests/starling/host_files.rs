@@ -82,7 +82,8 @@ fn a_backup_with_the_identity_restores_the_whole_host() {
 fn a_plain_backup_names_what_it_lacks_and_its_new_key_does_not_count_as_revoked() {
     let (host, node) = Host::start();
     let invites = host.run("node", &["invite", "list"]).expect(0).json();
-    let (invite, admin) = (invites["items"][0]["invite"].as_str().unwrap(), host.path("secrets/admin.pem"));
+    let invite = invites["items"][0]["invite"].as_str().unwrap();
+    let admin = host.path("secrets/admin.pem");
     node.run(&["invite", "close", invite, "--admin-key", &admin]).expect(0);
     let made = host.run("node", &["backup", &host.path("plain")]).expect(0).json();
     let lacking = ["node/starling.toml", "node/bootstrap", "node/tls/api.crt", "api.key"];

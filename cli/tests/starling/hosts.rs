@@ -209,8 +209,8 @@ fn a_rolled_back_node_refuses_positions_from_its_lost_future() {
 
 /// A founder and one other member.
 fn pair(directory: &Path) -> (Node, Node) {
-    let (one, two) =
-        (founder(&directory.join("one")), Node::start(&directory.join("two"), &["--name", "two"]));
+    let one = founder(&directory.join("one"));
+    let two = Node::start(&directory.join("two"), &["--name", "two"]);
     two.run(&["join", one.run(&["invite", "--role", "writer"]).expect(0).line()]).expect(0);
     one.run(&["put", "a", "{}", "--confirm", "1", "--timeout", "60s"]).expect(0);
     (one, two)

@@ -267,9 +267,11 @@ fn a_dry_run_refuses_what_the_real_run_refuses() {
 
 #[test]
 fn every_export_loads_back_with_the_same_names_and_values() {
-    let (host, copy) = (Host::new(), Host::new());
+    let host = Host::new();
+    let copy = Host::new();
     let value = json!({"n": {"$counter": 1}, "t": {"$text": "é"}, "plain": {"$$text": 1.0}, "big": u64::MAX});
-    let (long, deep) = (" é".repeat(150), "a/".repeat(100) + "a");
+    let long = " é".repeat(150);
+    let deep = "a/".repeat(100) + "a";
     for name in ["Meeting notes", "db:5432", ".env", "100%/a%20b", "a.json/b.", &long, &deep] {
         host.node.run(&["put", name, &value.to_string()]).expect(0);
     }

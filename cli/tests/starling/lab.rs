@@ -46,7 +46,8 @@ impl Home {
     }
 
     fn command(&self, words: &str) -> Command {
-        let (mut command, home) = (starling(["lab"]), self.0.path());
+        let mut command = starling(["lab"]);
+        let home = self.0.path();
         command
             .args(words.split(' '))
             .current_dir(home)
@@ -92,7 +93,8 @@ fn http(url: &str, request: &str, headers: &str, body: &str) -> (u16, Value) {
     let length = body.len();
     let text =
         format!("{method} /{root}api/{route} HTTP/1.0\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
-    let (mut stream, mut response) = (TcpStream::connect(host).expect("it listens"), String::new());
+    let mut stream = TcpStream::connect(host).expect("it listens");
+    let mut response = String::new();
     stream.write_all(text.as_bytes()).expect("it reads");
     stream.read_to_string(&mut response).expect("it answers");
     let (head, body) = response.split_once("\r\n\r\n").expect("a body");

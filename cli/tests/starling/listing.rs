@@ -60,7 +60,8 @@ fn the_initial_state_is_complete_at_the_marker_while_documents_change() {
     node.run(&["rm", "d/1100"]).expect(0);
     let watch = Running::start(node.command(&["watch", "d/", "--initial", "--output", "json"]));
     fill(&node, 1_100, 1);
-    let (mut rounds, mut synced) = (BTreeMap::<String, Value>::new(), false);
+    let mut rounds = BTreeMap::<String, Value>::new();
+    let mut synced = false;
     while !synced || rounds.values().any(|round| round != 1) {
         let line = watch.json();
         if let Some(name) = line["name"].as_str() {

@@ -72,7 +72,8 @@ fn the_listener_serves_only_metrics_and_health_and_shows_lag_and_member_states()
 #[test]
 fn a_node_is_ready_after_its_first_sync_and_stays_ready_alone() {
     let home = tempfile::tempdir().expect("a directory");
-    let (hub_dir, leaf_dir) = (home.path().join("hub"), home.path().join("leaf"));
+    let hub_dir = home.path().join("hub");
+    let leaf_dir = home.path().join("leaf");
     let joined = |node: &Node| probe(node, "/readyz?joined").0;
     let hub = monitored(&hub_dir, &[]);
     assert_eq!(joined(&hub), 503);

@@ -47,7 +47,8 @@ fn a_host_that_moved_is_found_again_by_its_name() {
         .find(|rest| rest.starts_with("tcp/"));
     let seed = format!("/dns4/{NAME}/{}", tcp.expect("it listens by TCP"));
 
-    let (hosts, at) = (directory.path().join("hosts"), directory.path().join("ship"));
+    let hosts = directory.path().join("hosts");
+    let at = directory.path().join("ship");
     // Nothing listens on this loopback address.
     write_hosts(&hosts, "127.0.0.9");
     let log = directory.path().join("log");

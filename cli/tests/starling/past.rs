@@ -356,7 +356,8 @@ fn conflicts_are_found_blamed_and_resolved_and_a_stopped_node_agrees() {
     one.run(&["resolve", "a", "/absent"]).expect(3);
 
     let history = output(&one, &["history", "a"]);
-    let (at, whole) = (one.directory.display().to_string(), output(&one, &["history"]));
+    let at = one.directory.display().to_string();
+    let whole = output(&one, &["history"]);
     one.kill();
     let nameless = |mut value: Value| {
         for item in value["items"].as_array_mut().expect("a list") {

@@ -94,7 +94,8 @@ fn requests_that_no_command_sends_are_refused_alike() {
 #[test]
 fn a_reader_who_writes_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (one_at, two_at) = (directory.path().join("1"), directory.path().join("2"));
+    let one_at = directory.path().join("1");
+    let two_at = directory.path().join("2");
     let one = Node::start(&one_at, &[]);
     one.run(&["space", "create", "shop"]).expect(0);
     one.run(&["put", "a", "{}"]).expect(0);

@@ -68,7 +68,8 @@ fn a_watch_continues_with_a_renewed_token_and_ends_with_a_revoked_one() {
     until("it prints its URL", TIMEOUT, || node.log().contains("http://127.0.0.1:"));
     let log = node.log();
     let url = log.split_whitespace().find(|word| word.starts_with("http://127.0.0.1:")).expect("a URL");
-    let (token, output) = (home.path().join("token"), home.path().join("output"));
+    let token = home.path().join("token");
+    let output = home.path().join("output");
     let renew = |name: &str| {
         let created = node.run(&["token", "create", name, "--role", "reader"]).expect(0);
         fs::write(&token, created.stdout).expect("a file");

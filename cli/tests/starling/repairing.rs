@@ -47,7 +47,8 @@ fn a_damaged_store_is_repaired_under_a_running_node_and_nobody_waits() {
     stop(b);
     harm(&at);
 
-    let (backup, restored) = (directory.path().join("b.backup"), directory.path().join("restored"));
+    let backup = directory.path().join("b.backup");
+    let restored = directory.path().join("restored");
     on(&at, &["backup", &backup.display().to_string()]).expect(0);
     let reported = on(&restored, &["restore", &backup.display().to_string()]).expect(8);
     assert!(reported.stdout.contains("mended delta: ") && reported.stdout.contains("lost "), "{reported:?}");

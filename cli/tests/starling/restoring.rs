@@ -79,7 +79,8 @@ fn a_restored_backup_is_the_same_member_in_a_new_incarnation_and_old_positions_a
 
     // Restore into an existing directory that a rename cannot replace: a link to a mount point with a configuration
     // file.
-    let (disk, restored) = (directory.path().join("disk"), directory.path().join("restored"));
+    let disk = directory.path().join("disk");
+    let restored = directory.path().join("restored");
     fs::create_dir_all(disk.join("lost+found")).expect("a directory");
     fs::write(disk.join("starling.toml"), "log_level = \"info\"\n").expect("a file");
     symlink(&disk, &restored).expect("a link");
@@ -114,13 +115,16 @@ fn bad_backups_change_nothing_and_say_what_is_wrong() {
     let ran = node.run(&["backup", &file.display().to_string()]).expect(0);
     assert!(ran.stderr.contains("does not contain the node's private key"), "{}", ran.stderr);
     let good = fs::read(&file).expect("a file");
-    let (mut altered, mut newer, mut older) = (good.clone(), good.clone(), good.clone());
+    let mut altered = good.clone();
+    let mut newer = good.clone();
+    let mut older = good.clone();
     let middle = good.len() / 2;
     altered[middle] ^= 1;
     // The header's version is the first number in it.
     let version = 16 + 5 + 2;
     assert_eq!(good[version], 2);
-    (newer[version], older[version]) = (9, 1);
+    newer[version] = 9;
+    older[version] = 1;
     for (bytes, message) in [
         (good[..good.len() - 1].to_vec(), "truncated"),
         (altered, "altered"),
@@ -212,7 +216,8 @@ fn a_damaged_store_is_found_repaired_and_fetches_the_rest_from_its_peer() {
 #[test]
 fn a_start_waits_for_a_command_that_has_the_store_open_and_can_be_stopped_meanwhile() {
     let home = tempfile::tempdir().expect("a directory");
-    let (directory, socket) = (home.path().join("node"), home.path().join("systemd"));
+    let directory = home.path().join("node");
+    let socket = home.path().join("systemd");
     on(&directory, &["id"]).expect(0);
     let options = starling_store::StoreOptions::create(starling_crdt::id::StoreId([1; 16]));
     let held = starling_store::RedbStore::open(&directory.join("store.redb"), options).expect("a store");
@@ -221,7 +226,8 @@ fn a_start_waits_for_a_command_that_has_the_store_open_and_can_be_stopped_meanwh
     let waiting = || {
         let mut up = starling(["up", "--no-mdns", "--profile", "local"]);
         up.env("NOTIFY_SOCKET", &socket);
-        let (node, mut bytes) = (Node::launch(&directory, up), [0; 256]);
+        let node = Node::launch(&directory, up);
+        let mut bytes = [0; 256];
         let length = systemd.recv(&mut bytes).expect("a notification");
         assert!(String::from_utf8_lossy(&bytes[..length]).contains("EXTEND_TIMEOUT_USEC="));
         node

@@ -25,7 +25,8 @@ impl Fleet {
     pub(crate) fn new() -> (Self, Node, Node) {
         let fleet = Self { home: tempfile::tempdir().expect("a directory") };
         run(["space", "init", "shop", "--out", &fleet.path("")]).expect(0);
-        let (hub, till) = (fleet.start("hub"), fleet.start("till"));
+        let hub = fleet.start("hub");
+        let till = fleet.start("till");
         connect(&till, &hub);
         until("the hub has heard from the till", TIMEOUT, || {
             let members = json(&hub, "members")["items"].take();
@@ -90,8 +91,8 @@ impl Watcher {
     fn start(node: &Node, line: &str) -> Self {
         let words = Vec::from_iter(["--output", "json", "watch"].into_iter().chain(line.split(' ')));
         let mut child = node.command(&words).stdout(Stdio::piped()).spawn().expect("the program was built");
-        let (lines, (send, receive)) =
-            (BufReader::new(child.stdout.take().expect("piped")).lines(), mpsc::channel());
+        let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
+        let (send, receive) = mpsc::channel();
         std::thread::spawn(move || {
             lines
                 .map_while(Result::ok)
@@ -134,8 +135,10 @@ fn a_prune_keeps_values_and_names_the_oldest_version() {
     let deletion = json(&hub, "history gone")["items"].take();
     assert_eq!((&deletion[0]["deletes"], deletion.as_array().map(Vec::len)), (&json!(true), Some(2)));
     assert!(!deletion.to_string().contains("message"), "{deletion}");
-    let (value, heads) = (text(&hub, "get doc"), text(&hub, "get doc --heads"));
-    let (all, idle) = (Watcher::start(&hub, "--initial"), Watcher::start(&hub, "new/ --initial"));
+    let value = text(&hub, "get doc");
+    let heads = text(&hub, "get doc --heads");
+    let all = Watcher::start(&hub, "--initial");
+    let idle = Watcher::start(&hub, "new/ --initial");
     assert_eq!([all.next(), all.next(), idle.next()], [json!("doc"), Value::Null, Value::Null]);
 
     let set = fleet.admin(&hub, "--output json space retention 5s --yes").expect(0).json();
@@ -180,7 +183,8 @@ fn a_prune_keeps_values_and_names_the_oldest_version() {
     assert_eq!([all.next(), idle.next()], ["new/a", "new/a"]);
     drop((all, idle, fresh));
     text(&hub, "set doc /a 3");
-    let (blame, history) = (json(&hub, "blame doc"), json(&hub, "history doc"));
+    let blame = json(&hub, "blame doc");
+    let history = json(&hub, "history doc");
     fits("blame", &blame);
     fits("history", &history);
     assert_eq!((&blame["attested"], &blame["items"][1]["author_name"]), (&json!([first]), &json!("hub")));
@@ -232,7 +236,8 @@ fn an_erased_secret_is_in_no_file_after_a_restart() {
     text(&hub, &format!("backup {}", fleet.path("before-restart.backup")));
     stop(hub);
     stop(till);
-    let (hub, till) = (fleet.start("hub"), fleet.start("till"));
+    let hub = fleet.start("hub");
+    let till = fleet.start("till");
     connect(&till, &hub);
     text(&till, &format!("backup {}", fleet.path("after-restart.backup")));
     assert!(

@@ -95,7 +95,8 @@ fn a_stolen_host_stops_writing_and_reading_although_it_reached_an_uninformed_mem
     );
     fits("readmitted", &json(&hub, &["readmit", "price", &late["change"].as_str().unwrap()[..8]]));
     until_printed(&shop, &["get", "price"], "0");
-    let (log, invites) = (json(&shop, &["charter"]), json(&shop, &["invite", "list"]));
+    let log = json(&shop, &["charter"]);
+    let invites = json(&shop, &["invite", "list"]);
     fits("charter", &log);
     fits("invites", &invites);
     let kinds: Vec<_> = log["items"].as_array().unwrap().iter().map(|entry| &entry["kind"]).collect();
@@ -161,7 +162,8 @@ fn a_rotated_founder_keeps_its_rights_and_the_old_key_is_retired() {
     let shop = joined(&home.path().join("shop"), "shop", &ticket);
     hub.run(&["put", "before", "{}", "--confirm", "1", "--timeout", "60s"]).expect(0);
     assert!(hub.run(&["id", "rotate"]).stderr.contains("stop the node"));
-    let (old, directory) = (key(&hub), hub.directory.clone());
+    let old = key(&hub);
+    let directory = hub.directory.clone();
     hub.kill();
     let identity = directory.join("identity.pem");
     std::fs::copy(&identity, home.path().join("old.pem")).unwrap();
@@ -215,7 +217,8 @@ fn a_restarted_shop_finds_the_new_hub_at_the_address_of_the_revoked_one() {
 #[test]
 fn a_restored_node_does_not_call_a_newer_admin_key_unauthorised() {
     let (fleet, hub, till) = crate::retention::Fleet::new();
-    let (backup, key) = (fleet.path("backup"), fleet.path("new/admin.pem"));
+    let backup = fleet.path("backup");
+    let key = fleet.path("new/admin.pem");
     hub.run(&["backup", "--with-identity", &backup]).expect(0);
     crate::support::run(["space", "init", "other", "--out", &fleet.path("new")]).expect(0);
     let revoke = ["revoke", "till", "--yes", "--keep-invite", "--admin-key", &key];

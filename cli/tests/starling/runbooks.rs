@@ -25,7 +25,8 @@ struct Fleet {
 
 impl Fleet {
     fn new() -> Self {
-        let (home, address) = (tempfile::tempdir().unwrap(), "/ip4/127.0.0.1/tcp/0".to_owned());
+        let home = tempfile::tempdir().unwrap();
+        let address = "/ip4/127.0.0.1/tcp/0".to_owned();
         let mut fleet = Self { home, running: BTreeMap::new(), hub: "hub".to_owned(), address };
         fleet.shell("office", "starling space init shops --out .").expect(0);
         fleet.install("hub", "bootstrap");
@@ -44,7 +45,8 @@ impl Fleet {
 
     /// Writes a new host's configuration and secret.
     fn install(&self, host: &str, secret: &str) {
-        let (directory, address) = (self.directory(host), &self.address);
+        let directory = self.directory(host);
+        let address = &self.address;
         fs::create_dir(&directory).unwrap();
         fs::copy(self.home.path().join(secret), directory.join("bootstrap")).unwrap();
         let listen = if host == self.hub { address } else { "/ip4/127.0.0.1/tcp/0" };

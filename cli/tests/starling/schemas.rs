@@ -192,7 +192,8 @@ fn json_output_matches_the_documented_schemas() {
         fits("verify", &serde_json::from_str(after).expect("JSON"));
     };
     expected(&one.run(&in_json(&["verify", "--repair"])).expect(0));
-    let (directory, backup) = (one.directory.clone(), home.path().join("all.backup"));
+    let directory = one.directory.clone();
+    let backup = home.path().join("all.backup");
     one.kill();
     let offline = |words: &[&str]| {
         let mut command = starling(["--data-dir"]);

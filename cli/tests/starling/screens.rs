@@ -35,7 +35,8 @@ fn assert_screens(snapshot: &str, data: &Path, hashes: &mut Hashes) {
 
 #[test]
 fn the_screens_of_a_healthy_a_partitioned_and_a_healed_fleet() {
-    let (home, mut hashes) = (Home::new(), Hashes::default());
+    let home = Home::new();
+    let mut hashes = Hashes::default();
     let lab = home.lab("up --output json", 0).json();
     let data = PathBuf::from(lab["nodes"][0]["data_dir"].as_str().expect("a directory"));
     let count =

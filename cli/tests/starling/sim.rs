@@ -107,7 +107,8 @@ fn real_processes_load_a_scenarios_own_data_and_fail_its_assertion() {
     let mut command = crate::support::starling(["sim", "processes", "own.toml", "--output", "json"]);
     let output = command.current_dir(&directory).output().expect("it starts");
     let runs: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let (run, data) = (&runs["runs"][0], &runs["runs"][0]["data"]);
+    let run = &runs["runs"][0];
+    let data = &runs["runs"][0]["data"];
     assert_eq!(
         (output.status.code(), &run["violations"][0]["name"]),
         (Some(8), &"assertion \"never negative\"".into())

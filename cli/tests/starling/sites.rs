@@ -41,8 +41,10 @@ impl Chain {
     }
 
     fn start(&mut self, host: &str) {
-        let (directory, hub) = (self.directory(host), self.hubs.get(host));
-        let (secrets, seeds) = (directory.join("secrets"), Vec::from_iter(self.hubs.values()));
+        let directory = self.directory(host);
+        let hub = self.hubs.get(host);
+        let secrets = directory.join("secrets");
+        let seeds = Vec::from_iter(self.hubs.values());
         let listen = hub.map_or("/ip4/127.0.0.1/tcp/0", String::as_str);
         let advertise = Vec::from_iter(hub);
         let settings = format!(
@@ -343,7 +345,8 @@ fn a_bad_file_in_a_directory_is_named_and_one_given_directly_stops_the_start() {
 #[test]
 fn rights_lag_and_other_spaces_are_shown_truthfully() {
     let home = tempfile::tempdir().unwrap();
-    let (hub, till) = (hub(home.path()), Node::start(&home.path().join("till"), &["--name", "till"]));
+    let hub = hub(home.path());
+    let till = Node::start(&home.path().join("till"), &["--name", "till"]);
     for (space, right) in [("prices", "reader --prefix a"), ("shop-1", "writer --prefix a")] {
         let invite = hub.run(&words(&format!("--space {space} invite --uses 1 --role {right}"))).expect(0);
         assert_eq!(invite.stderr.contains("does not limit reads"), space == "prices");
@@ -424,7 +427,8 @@ fn paste(node: &Node, code: &str, more: &str) -> Ran {
 #[test]
 fn a_hub_that_was_restored_without_a_space_is_shown_to_lack_it() {
     let home = tempfile::tempdir().unwrap();
-    let (home, path) = (home.path(), |name: &str| home.path().join(name).display().to_string());
+    let path = |name: &str| home.path().join(name).display().to_string();
+    let home = home.path();
     provision(home, &["shop-1", "shop-2"]);
     let [mut one, mut two] = ["hub-1", "hub-2"].map(|name| start_hub(home, name, name));
     connect(&two, &one);

@@ -36,7 +36,8 @@ fn a_query_sees_plain_values_and_cannot_write() {
 fn the_file_follows_changes_an_erasure_and_a_restore_and_keeps_the_users_objects() {
     let (home, node) = node_with_shop("one");
     let work = tempfile::tempdir().expect("a directory");
-    let (file, backup) = (work.path().join("s.db"), work.path().join("backup").display().to_string());
+    let file = work.path().join("s.db");
+    let backup = work.path().join("backup").display().to_string();
     let to = file.display().to_string();
     let sync = ["sync", "sales/", "--to", &to, "--sqlite", "--index", "/sku"];
     let once = [&sync[..], &["--once"]].concat();

@@ -38,7 +38,9 @@ struct SmallDisk {
 
 impl SmallDisk {
     fn start(directory: &Path) -> Option<Self> {
-        let (disk, socket, log) = (directory.join("disk"), directory.join("api.sock"), directory.join("log"));
+        let disk = directory.join("disk");
+        let socket = directory.join("api.sock");
+        let log = directory.join("log");
         fs::create_dir(&disk).expect("a directory");
         if !can_mount() {
             return None;
@@ -173,7 +175,8 @@ fn a_killed_node_can_be_read_and_backed_up_from_a_read_only_disk() {
 #[test]
 fn a_space_past_its_quota_refuses_writes_and_catches_up_with_a_larger_one() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (a_at, b_at) = (directory.path().join("a"), directory.path().join("b"));
+    let a_at = directory.path().join("a");
+    let b_at = directory.path().join("b");
     let a = Node::start(&a_at, &["--name", "a"]);
     a.run(&["space", "create", "shop"]).expect(0);
     let ticket = a.run(&["invite"]).expect(0).line().to_owned();
@@ -208,7 +211,8 @@ fn an_import_stops_at_the_quota_and_reports_its_progress() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = Node::start(directory.path(), &["--space-quota", "64KiB"]);
     node.run(&["space", "create", "shop"]).expect(0);
-    let (text, records) = ("x".repeat(200), 2_000);
+    let text = "x".repeat(200);
+    let records = 2_000;
     let lines: String = (0..records).map(|id| format!("{{\"id\":{id},\"text\":\"{text}\"}}\n")).collect();
     let command = node.command(&["--output", "json", "import", "--key-field", "id", "-"]);
     let ran = run_with_input(command, &lines).expect(9);

@@ -101,8 +101,9 @@ pub fn run_with_input(mut command: Command, input: &str) -> Ran {
         .spawn()
         .expect("the program was built");
     let mut stdin = child.stdin.take().expect("piped");
-    let (input, mut stdout, mut stderr) =
-        (input.to_owned(), child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
+    let input = input.to_owned();
+    let mut stdout = child.stdout.take().expect("piped");
+    let mut stderr = child.stderr.take().expect("piped");
     // A command that does not read its input closes the pipe, which is no failure of the test.
     let writer = thread::spawn(move || stdin.write_all(input.as_bytes()).is_ok());
     let out = thread::spawn(move || read_all(&mut stdout));

@@ -89,7 +89,8 @@ fn a_failed_check_keeps_the_old_files_and_options_set_mode_and_variables() {
         command.env("ZONE", "east");
         run_with_input(command, "")
     };
-    let (file, directory) = (["--template", "t.j2", "--to", "conf", "--env", "ZONE"], ["--to", "out"]);
+    let file = ["--template", "t.j2", "--to", "conf", "--env", "ZONE"];
+    let directory = ["--to", "out"];
     for (value, code) in [(r#"{"port":80}"#, 0), (r#"{"port":"bad"}"#, 1)] {
         node.run(&["put", "svc/a", value]).expect(0);
         once(&file).expect(code);

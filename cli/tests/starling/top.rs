@@ -90,7 +90,8 @@ impl Terminal {
         assert_eq!(self.text("after"), self.text("before"), "the terminal's settings");
         let sent = self.sent();
         for (ours, given_back) in [("\u{1b}[?1049h", "\u{1b}[?1049l"), ("\u{1b}[?25l", "\u{1b}[?25h")] {
-            let (taken, back) = (sent.rfind(ours), sent.rfind(given_back));
+            let taken = sent.rfind(ours);
+            let back = sent.rfind(given_back);
             assert!(taken.is_some() && taken < back, "{given_back:?} must come last: {sent:?}");
         }
         self.script.stdin = None;

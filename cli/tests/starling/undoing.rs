@@ -185,7 +185,8 @@ fn a_stolen_hosts_writes_are_undone_after_its_revocation() {
 fn a_prefix_is_compared_exported_and_reverted_by_time() {
     let (_directory, node) = node_with_shop("hub");
     ["p/1", "p/2", "p/3", "q"].iter().for_each(|name| drop(ok(&node, &format!(r#"put {name} {{"v":1}}"#))));
-    let (then, time) = (run(&node, "export p/").expect(0).json(), boundary());
+    let then = run(&node, "export p/").expect(0).json();
+    let time = boundary();
     for line in ["set p/1 /v 2", "rm p/2", "put p/4 {}", "set q /v 2"] {
         ok(&node, line);
     }

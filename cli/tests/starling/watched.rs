@@ -62,7 +62,8 @@ impl Watched {
     /// Asserts that the node logs one refusal, with this code, and counts it while `ask` runs.
     #[track_caller]
     fn refused<T>(&self, what: &str, code: Code, ask: impl FnOnce() -> T) -> T {
-        let (before, logged) = (self.requests_with(code.status()), self.flushed_log().len());
+        let before = self.requests_with(code.status());
+        let logged = self.flushed_log().len();
         let reported = ask();
         let log = self.flushed_log();
         let lines = log[logged..].lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

@@ -33,7 +33,8 @@ pub fn first_seen(
     store: &dyn StoreRead,
     index: SpaceIndex,
 ) -> Result<BTreeMap<StatementId, FirstSeen>, StoreError> {
-    let (prefix, mut found) = (first_seen_key(&index.all()), BTreeMap::new());
+    let prefix = first_seen_key(&index.all());
+    let mut found = BTreeMap::new();
     walk_prefix(store, Table::Meta, &prefix, |key, row| {
         found.extend(StatementId::from_slice(&key[prefix.len()..]).zip(record(row, "arrival record").ok()));
         Ok(())

@@ -81,7 +81,8 @@ pub(super) fn accepted(
     let keys =
         BTreeSet::from_iter(removed.iter().flat_map(|key| after.lineage(*key).into_iter().chain([*key])));
     let is_reported = |author: &AuthorKey| keys.contains(author) || after.is_member(*author);
-    let (mut frontier, pinned) = (Frontier::default(), after.pinned(prior_len));
+    let mut frontier = Frontier::default();
+    let pinned = after.pinned(prior_len);
     let mut with_quarantine = BTreeSet::new();
     walk_prefix(store, Table::Quarantine, &index.all(), |key, _| {
         with_quarantine.extend(named_key(key).map(|(name, _)| name.to_owned()));

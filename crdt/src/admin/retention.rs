@@ -121,7 +121,9 @@ impl Planner<'_> {
         if !self.charter.is_admin(self.issuer) {
             return Err(PlanError::NotAdmin);
         }
-        let (mut plan, mut entries, mut names) = (Plan::default(), Vec::new(), Vec::new());
+        let mut plan = Plan::default();
+        let mut entries = Vec::new();
+        let mut names = Vec::new();
         let rows = match erased {
             Erased::Document(name) => self.index.document_rows(name),
             Erased::Prefix(prefix) => self.index.document(prefix),
@@ -140,7 +142,8 @@ impl Planner<'_> {
             entries.extend(self.repeated(name)?.into_iter().map(|change| original_entry(name, change)));
         }
         // A document without rows may survive in overdue edits, and in the unused pages of a store file.
-        let (installed, mut absent) = (self.installed()?, BTreeSet::new());
+        let installed = self.installed()?;
+        let mut absent = BTreeSet::new();
         match erased {
             Erased::Document(name) => {
                 absent.extend(self.charter.has_retention_formats().then(|| name.clone()))
@@ -164,8 +167,8 @@ impl Planner<'_> {
     /// The changes that a document's shown changes wrote again, and their undos.
     fn repeated(&self, name: &DocumentName) -> Result<Vec<ChangeHash>, StoreError> {
         let source = Source { store: self.store, space: self.index, name };
-        let (mut stream, mut found) =
-            (Stream::new(source, &source.pruned()?, &source.shown_frontier()?)?, Vec::new());
+        let mut stream = Stream::new(source, &source.pruned()?, &source.shown_frontier()?)?;
+        let mut found = Vec::new();
         while let Some(group) = stream.next_group()? {
             found.extend(group.iter().flat_map(|change| repeated_by(&change.chunk)));
         }
@@ -174,7 +177,8 @@ impl Planner<'_> {
 
     /// The tips that an erasure lists for a document. Checks that `node` can write its value as one change.
     fn erased_tips(&self, source: Source<'_>, node: AuthorKey) -> Result<Frontier, PlanError> {
-        let (name, mut tips) = (source.name, source.frontier()?);
+        let name = source.name;
+        let mut tips = source.frontier()?;
         if source.record()?.is_none_or(|record| record.deleted) {
             return Ok(tips);
         }

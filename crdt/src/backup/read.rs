@@ -74,7 +74,8 @@ impl Order {
                 if <[u8; 32]>::from(Sha256::digest(&identity.pem)) != identity.hash {
                     return Err(BackupError::Altered("checksum mismatch in its identity"));
                 }
-                (self.identity, self.host_files) = (true, host_files(&identity)?);
+                self.host_files = host_files(&identity)?;
+                self.identity = true;
                 Ok(Part::Identity(identity.pem))
             }
             _ => Err(BackupError::Altered("its parts are out of order")),

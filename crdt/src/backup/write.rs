@@ -32,7 +32,8 @@ impl<'s> BackupWriter<'s> {
         let header = Header { version: VERSION, store: store.store_id(), key, created };
         let mut tables = Table::ALL.into_iter();
         let table = tables.next();
-        let (header, after) = (Some(header), Bound::Unbounded);
+        let header = Some(header);
+        let after = Bound::Unbounded;
         Self {
             store,
             header,
@@ -83,7 +84,8 @@ impl<'s> BackupWriter<'s> {
 
     fn next_rows(&mut self) -> Result<Option<Rows>, StoreError> {
         while let Some(table) = self.table {
-            let (mut cells, mut bytes) = (Vec::new(), 0);
+            let mut cells = Vec::new();
+            let mut bytes = 0;
             while bytes < FRAME_BYTES {
                 let start = match &self.after {
                     Bound::Excluded(key) => Bound::Excluded(key.as_slice()),

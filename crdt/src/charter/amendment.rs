@@ -142,7 +142,8 @@ impl Amendment {
             5 => Some(Self::Succession(decode(bytes, "succession")?)),
             6 => Some(Self::Frontier(decode(bytes, "frontier part")?)),
             7 => {
-                let (what, why) = ("retention policy", "it exceeds a limit".to_owned());
+                let what = "retention policy";
+                let why = "it exceeds a limit".to_owned();
                 let policy = Some(decode(bytes, what)?).filter(RetentionPolicy::is_valid);
                 Some(Self::Retention(policy.ok_or(CodecError::Malformed { what, why })?))
             }

@@ -162,7 +162,8 @@ impl Authority {
 
     /// Adds the statement most recently pushed to `graph`.
     pub(super) fn push(&mut self, graph: &Graph, statement: Authorised) {
-        let (at, revision) = (self.statements.len(), self.revision());
+        let at = self.statements.len();
+        let revision = self.revision();
         let act = statement.act.clone();
         self.statements.push(statement);
         if !graph.cites_all(at) {
@@ -220,7 +221,8 @@ impl Authority {
 
     /// Creates the title of a grant or join, or a copy of each supporting title for the new key of a succession.
     fn give_titles(&mut self, at: usize, rank: (u32, StatementId), act: Act) {
-        let (link, rank) = (Some(at), Some(rank));
+        let link = Some(at);
+        let rank = Some(rank);
         match act {
             Act::Grant { member: key, right } | Act::Join { member: key, right, .. } => {
                 let is_admin = right.role == Role::Admin;
@@ -397,7 +399,8 @@ impl Authority {
         if matches!(past, Closure::All) || self.pivots.iter().all(|pivot| past.contains(*pivot)) {
             return Cow::Borrowed(&self.outcome);
         }
-        let (mut open, mut relevant) = (Vec::from_iter(wanted), BTreeSet::new());
+        let mut open = Vec::from_iter(wanted);
+        let mut relevant = BTreeSet::new();
         while let Some(at) = open.pop() {
             if !past.contains(at) || !relevant.insert(at) {
                 continue;

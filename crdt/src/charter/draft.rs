@@ -112,7 +112,8 @@ impl Drafts {
 
     fn append(&mut self, body: StatementBody, amendment: Option<Box<Amendment>>) -> StatementId {
         let Self { space, issuer, time, .. } = *self;
-        let (tips, signature) = (std::mem::take(&mut self.tips), crate::identity::Signature([0; 64]));
+        let tips = std::mem::take(&mut self.tips);
+        let signature = crate::identity::Signature([0; 64]);
         let statement = super::Statement { space, issuer, tips, time, body, signature };
         let draft = Draft(Content { statement, amendment });
         let id = draft.id();

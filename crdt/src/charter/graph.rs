@@ -227,7 +227,8 @@ impl Graph {
 
     /// These positions and everything they cite.
     pub(super) fn closure_bits(&self, positions: &[usize]) -> Bits {
-        let (mut bits, mut open) = (Bits::default(), positions.to_vec());
+        let mut bits = Bits::default();
+        let mut open = positions.to_vec();
         while let Some(position) = open.pop() {
             if bits.contains(position) {
                 continue;

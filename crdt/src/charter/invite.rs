@@ -154,7 +154,8 @@ impl JoinRequest {
     /// Signs a request with the ticket's secret and the node's own key.
     pub fn new(ticket: &Ticket, member: &Identity, name: Label) -> Self {
         let secret = ticket.invite_identity();
-        let (space, invite) = (ticket.genesis.space_id(), ticket.invite);
+        let space = ticket.genesis.space_id();
+        let invite = ticket.invite;
         let signable = Join::signable(space, invite, secret.key(), member.key(), &name);
         Self {
             space,

@@ -127,7 +127,8 @@ impl Charter {
         let mut markers = Vec::from_iter(self.markers().filter(|(at, _)| self.authority.is_by_admin(*at)));
         markers.sort_by_key(|(at, _)| self.graph.rank(*at));
         let read = |(at, entry): (usize, &Accepted)| {
-            let (fields, time) = (u128::from_be_bytes(entry.hash), self.graph.statement(at).time);
+            let fields = u128::from_be_bytes(entry.hash);
+            let time = self.graph.statement(at).time;
             (entry.item.0, WriteOff { counter: fields as u64, time, is_forced: fields >> 64 == 1 })
         };
         WriteOffs(markers.into_iter().map(read).collect())
@@ -175,8 +176,8 @@ mod tests {
     #[test]
     fn the_bytes_of_markers_are_fixed() {
         let member = AuthorKey([7; 32]);
-        let (write_off, all_spaces) =
-            (0xc0ef_d67f_5c64_b0d4_fdbf_5c6a_a48b_d628_u128, 0x2369_622f_f201_625e_0562_8640_d5d1_109e_u128);
+        let write_off = 0xc0ef_d67f_5c64_b0d4_fdbf_5c6a_a48b_d628_u128;
+        let all_spaces = 0x2369_622f_f201_625e_0562_8640_d5d1_109e_u128;
         for (marker, item, hash) in [
             (Accepted::write_off(member, 0x0102, false), write_off, 0x0102_u128),
             (Accepted::write_off(member, 0x0102, true), write_off, 0x0001_0000_0000_0000_0102),

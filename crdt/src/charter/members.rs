@@ -71,7 +71,8 @@ impl Charter {
 
     /// These keys, and all that any chain of successions leads to from them.
     pub(super) fn with_successors(&self, keys: impl IntoIterator<Item = AuthorKey>) -> BTreeSet<AuthorKey> {
-        let (mut open, mut found) = (Vec::from_iter(keys), BTreeSet::new());
+        let mut open = Vec::from_iter(keys);
+        let mut found = BTreeSet::new();
         while let Some(key) = open.pop() {
             if found.insert(key) {
                 open.extend(self.authority.successors(key).map(|(_, successor)| successor));
@@ -195,7 +196,8 @@ pub(super) fn name_in(charter: &Charter, position: usize) -> Option<Label> {
 
 fn admission(charter: &Charter, position: usize) -> (Admitted, WallTime) {
     let statement = charter.graph.statement(position);
-    let (id, by) = (statement.id(), statement.issuer);
+    let id = statement.id();
+    let by = statement.issuer;
     let invite = match statement.kind() {
         StatementKind::Join(join) => charter.invite(join.invite),
         _ => None,

@@ -151,7 +151,8 @@ mod tests {
         ) {
             let mut map = SharedMap::default();
             before.iter().for_each(|(key, value)| map.insert(*key, *value));
-            let (old, old_model) = (map.clone(), BTreeMap::from_iter(before));
+            let old = map.clone();
+            let old_model = BTreeMap::from_iter(before);
             after.iter().for_each(|(key, value)| *map.get_or_default(*key) = *value);
             let mut model = old_model.clone();
             model.extend(after);

@@ -406,7 +406,8 @@ impl Content {
     }
 
     pub(super) fn verify(self) -> Result<VerifiedStatement, BadSignature> {
-        let (statement, signable) = (&self.statement, self.signable());
+        let statement = &self.statement;
+        let signable = self.signable();
         verify(statement.issuer, &signable, &statement.signature)?;
         if let StatementKind::Join(join) = self.kind() {
             join.verify(statement.space)?;

@@ -101,7 +101,8 @@ fn void_reason(charter: &mut Charter, statement: VerifiedStatement) -> VoidReaso
 #[test]
 fn founders_administer_everything_and_strangers_nothing() {
     let charter = charter();
-    let (founder, stranger) = (who(1).key(), who(2).key());
+    let founder = who(1).key();
+    let stranger = who(2).key();
     assert!(charter.is_admin(founder) && charter.is_member(founder));
     assert!(charter.may_write(founder, &name("a")) && charter.may_read(founder, &name("a")));
     assert!(!charter.is_admin(stranger) && !charter.is_member(stranger));
@@ -120,7 +121,8 @@ fn grants_give_rights_from_where_they_are_cited() {
     let first = add(&mut charter, 1, grant(2, Role::Reader, ""));
     let second = add(&mut charter, 1, grant(2, Role::Writer, "team/"));
     let member = who(2).key();
-    let (reader, writer) = (right(Role::Reader, ""), right(Role::Writer, "team/"));
+    let reader = right(Role::Reader, "");
+    let writer = right(Role::Writer, "team/");
     assert_eq!(charter.rights_of(member), [reader.clone(), writer.clone()]);
     assert_eq!(charter.rights_at(member, &[]), Ok(vec![]));
     assert_eq!(charter.rights_at(member, &[first]), Ok(vec![reader.clone()]));

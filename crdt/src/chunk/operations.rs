@@ -153,7 +153,8 @@ impl<'a> Operations<'a> {
     pub(crate) fn next(&mut self) -> Result<Option<Operation<'a, '_>>, NonCanonical> {
         let Some(ops_left) = self.ops_left.checked_sub(1) else { return Ok(None) };
         self.ops_left = ops_left;
-        let (actor, counter) = (self.object.0.next()?, self.object.1.next()?);
+        let actor = self.object.0.next()?;
+        let counter = self.object.1.next()?;
         let object = match (actor, counter) {
             (None, None) => None,
             (Some(actor), Some(counter)) => Some(self.id(actor, counter)?),

@@ -96,19 +96,22 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
                 if self.rows_left == 0 || before == Run::Absent || is_whole_column {
                     return Err(NonCanonical);
                 }
-                (self.run, self.value) = (Run::Absent, None);
+                self.run = Run::Absent;
+                self.value = None;
             }
             1 => return Err(NonCanonical),
             count if count > 0 => {
                 self.rows_left = count.unsigned_abs();
-                (self.run, self.value) = (Run::Same, Some(self.read_distinct()?));
+                self.value = Some(self.read_distinct()?);
+                self.run = Run::Same;
             }
             count => {
                 if before == Run::Literal {
                     return Err(NonCanonical);
                 }
                 self.rows_left = count.unsigned_abs();
-                (self.run, self.value) = (Run::Literal, Some(self.read_distinct()?));
+                self.value = Some(self.read_distinct()?);
+                self.run = Run::Literal;
             }
         }
         Ok(())

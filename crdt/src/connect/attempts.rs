@@ -49,7 +49,8 @@ impl Attempts {
 
     pub(super) fn on_dial(&mut self, now: Moment) {
         if self.pause().is_some() {
-            (self.made, self.last) = (self.made + 1, now);
+            self.made += 1;
+            self.last = now;
         }
     }
 

@@ -250,7 +250,8 @@ impl KnownPeers {
 
     pub(super) fn forget_reached(&mut self, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.reached) {
-            (known.reached, known.answered) = (false, BTreeSet::new());
+            known.reached = false;
+            known.answered = BTreeSet::new();
             self.mark_dirty(peer);
         }
     }

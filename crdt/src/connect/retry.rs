@@ -61,7 +61,8 @@ impl Retry {
         let limit = RETRY_STRANDED_MAX.max(now.since(self.failing_since) / STRANDED_DELAY_DIVISOR);
         self.stranded_due = Some(now + jittered.mul_f64(limit.div_duration_f64(delay).min(1.0)));
         if is_planted("never-retry-seed") {
-            (self.due, self.stranded_due) = (Moment(u64::MAX), None);
+            self.due = Moment(u64::MAX);
+            self.stranded_due = None;
         }
     }
 
@@ -76,7 +77,8 @@ impl Retry {
     /// Postpones the next attempt by `pause` and clears the failure count.
     pub(super) fn pause_for(&mut self, now: Moment, pause: Duration) {
         self.failures = 0;
-        (self.due, self.stranded_due) = (now + pause, None);
+        self.due = now + pause;
+        self.stranded_due = None;
     }
 
     /// Resets the backoff and schedules an attempt within `spread`, unless it was reset recently.
@@ -119,11 +121,12 @@ mod tests {
 
     #[test]
     fn a_stranded_node_redials_more_slowly_as_an_outage_lasts() {
-        let (mut retry, mut rng) = (Retry::default(), ChaCha8Rng::from_seed([1; 32]));
+        let mut retry = Retry::default();
+        let mut rng = ChaCha8Rng::from_seed([1; 32]);
         (0..10).for_each(|_| retry.fail(Moment(0), &mut rng));
         for (minutes, longest) in [(1, 3), (5, 3), (50, 30), (100, 60), (10_000, 60)] {
-            let (now, longest) =
-                (Moment(0) + Duration::from_secs(minutes * 60), Duration::from_secs(longest));
+            let now = Moment(0) + Duration::from_secs(minutes * 60);
+            let longest = Duration::from_secs(longest);
             retry.fail(now, &mut rng);
             assert!((longest / 2..=longest).contains(&retry.due_when_stranded().since(now)), "{minutes}");
         }

@@ -94,7 +94,8 @@ fn a_seed_is_dialled_immediately_and_retried_at_least_once_a_minute() {
     connect(&mut policy, 0.0, 9);
     policy.add_seed(at(0.0), address("seed:1")).unwrap();
     let mut rng = rng();
-    let (mut moment, mut dials) = (at(0.0), Vec::new());
+    let mut moment = at(0.0);
+    let mut dials = Vec::new();
     while moment < at(3_600.0) {
         let actions = tick(&mut policy, moment, &mut rng, &[]);
         if !actions.is_empty() {

@@ -30,7 +30,8 @@ impl<'b, C> Decode<'b, C> for DeltaRecord {
         if d.array()? != Some(FIELDS) {
             return Err(decode::Error::message("it does not have three fields"));
         }
-        let (arrival, admitted) = (d.u64()?, d.u64()?);
+        let arrival = d.u64()?;
+        let admitted = d.u64()?;
         let (signature, changes) = d
             .bytes()?
             .split_first_chunk()

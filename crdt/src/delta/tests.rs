@@ -181,7 +181,8 @@ fn malformed_changes_are_named() {
 
 fn record(count: usize) -> DeltaRecord {
     let delta = signed(count);
-    let (changes, signature) = (delta.changes.clone(), delta.signature.0);
+    let changes = delta.changes.clone();
+    let signature = delta.signature.0;
     DeltaRecord { arrival: 10_000, changes, signature, admitted: count as u64 }
 }
 

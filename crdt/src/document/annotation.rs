@@ -319,7 +319,9 @@ mod tests {
         wanted.undone.push(SeqRange { actor: SeqRange::short(Actor([10; 16])), first: 3, last: 5 });
         let message = wanted.commit_message();
         let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: message.as_deref() };
-        let (mut document, mut plain, mut chunks) = (Document::new(), PlainDocument::new(), Vec::new());
+        let mut document = Document::new();
+        let mut plain = PlainDocument::new();
+        let mut chunks = Vec::new();
         for edit in [Edit::Put { value: Json::parse(r#"{"a":1}"#).expect("JSON"), base: None }, Edit::Remove]
         {
             let edited = document.edit_with(commit, &edit, Deletion::Mark).expect("it fits");

@@ -146,7 +146,9 @@ impl Document {
         changes: &[&[u8]],
         mut accepts: impl FnMut(&mut Automerge, Vec<Change>) -> bool,
     ) -> Vec<Poison> {
-        let (was_empty, mut poison, mut rest) = (self.changes() == 0, Vec::new(), changes.iter());
+        let was_empty = self.changes() == 0;
+        let mut poison = Vec::new();
+        let mut rest = changes.iter();
         if self.damaged {
             return poison;
         }
@@ -168,7 +170,8 @@ impl Document {
 
     /// Applies changes to an empty document, isolating those on which automerge fails.
     fn apply_isolating_failures(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
-        let (mut poison, mut rest) = (Vec::new(), changes.iter());
+        let mut poison = Vec::new();
+        let mut rest = changes.iter();
         let batches = std::iter::from_fn(|| {
             let batch = self.next_batch(&mut rest, APPLY_OPS_MAX, &mut poison);
             (!batch.is_empty()).then_some(batch)
@@ -186,7 +189,8 @@ impl Document {
         cost_max: u64,
         poison: &mut Vec<Poison>,
     ) -> Vec<Change> {
-        let (mut batch, mut sum) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut sum = 0;
         while sum < cost_max
             && let Some(bytes) = changes.next()
         {
@@ -384,7 +388,8 @@ mod tests {
         let sizes = |members: &[&str], cost_max| {
             let changes = history(&mut Document::new(), 1, members);
             let changes: Vec<&[u8]> = changes.iter().map(Vec::as_slice).collect();
-            let (mut document, mut rest) = (Document::new(), changes.iter());
+            let mut document = Document::new();
+            let mut rest = changes.iter();
             let batches = std::iter::from_fn(|| {
                 let batch = document.next_batch(&mut rest, cost_max, &mut Vec::new()).len();
                 (batch > 0).then_some(batch)

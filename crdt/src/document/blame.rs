@@ -70,7 +70,8 @@ impl Document {
     ) -> Result<BlamePage, ReadError> {
         let found = self.with_view(at, |view| {
             let Some(entry) = view.find(pointer.steps())? else { return Ok(None) };
-            let (place, page) = (pointer.clone(), BlamePage::default());
+            let place = pointer.clone();
+            let page = BlamePage::default();
             let mut walk = Walk { view, range, place, entries_passed: 0, weight: 0, page };
             if pointer.is_root() {
                 walk.visit_children(&entry.node)?;

@@ -193,7 +193,8 @@ mod tests {
 
     #[test]
     fn the_limit_follows_the_live_size_only_when_enabled() {
-        let (mut whole, mut compactor) = (Document::new(), crate::document::Compactor::new());
+        let mut whole = Document::new();
+        let mut compactor = crate::document::Compactor::new();
         for number in 0..10 {
             let change = whole
                 .edit(commit(1, 0), &put(&format!(r#"{{"a":{number}}}"#)))

@@ -151,7 +151,8 @@ struct ConflictCollector<'a, R> {
 
 impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
     fn new(view: &'a View<'a, R>) -> Self {
-        let (found, dormant) = (Vec::new(), BTreeSet::new());
+        let found = Vec::new();
+        let dormant = BTreeSet::new();
         Self {
             view,
             path: &[],
@@ -166,7 +167,8 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
 
     /// The changes that wrote a hidden value inside `node`, which the operation `maker` created.
     fn hidden_changes(view: &'a View<'a, R>, node: &Node, maker: OpRef) -> Result<Vec<ChangeRef>, Crashed> {
-        let (index, mut walk) = (view.scope.index, Self::new(view));
+        let index = view.scope.index;
+        let mut walk = Self::new(view);
         let entry = Entry::new(vec![(node.clone(), bridge::object_id(index.id(maker)))], true);
         walk.visit(String::new(), entry.as_ref(), &[], &[])?;
         let hidden = walk.found.iter().flat_map(|conflict| conflict.values.iter().skip(1));
@@ -244,7 +246,8 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
         removals: &[ChangeRef],
         alternatives: &[Alternative],
     ) -> VisitResult {
-        let (view, scope) = (self.view, self.view.scope);
+        let view = self.view;
+        let scope = self.view.scope;
         let mut rivals = entry.map(|entry| hidden(view, entry)).transpose()?.unwrap_or_default();
         rivals.extend(removals.iter().map(|removal| attributed_to_change(scope, None, *removal, 0)));
         if let Some(entry) = entry.filter(|_| self.lists_all) {
@@ -303,7 +306,9 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
 
     /// If a concurrent object is listed under its creator, adds the version of each actor that edited it.
     fn add_editors(&mut self, conflict: &mut Conflict, rival: &Node, id: &ObjId) -> VisitResult {
-        let (view, scope, index) = (self.view, self.view.scope, self.view.scope.index);
+        let view = self.view;
+        let scope = self.view.scope;
+        let index = self.view.scope.index;
         let Some((op, creator)) = scope.op(id).map(|op| index.id(op)) else { return Ok(()) };
         if !conflict.values.iter().skip(1).any(|listed| (listed.op, listed.actor) == (op, creator)) {
             return Ok(());

@@ -80,7 +80,8 @@ impl Document {
         self.with_view(None, |view| {
             let mut locations =
                 Locations { document: self, view, objects: BTreeMap::new(), lists: BTreeMap::new() };
-            let (mut descriptions, mut pointer_bytes) = (Vec::with_capacity(changes.len()), 0);
+            let mut descriptions = Vec::with_capacity(changes.len());
+            let mut pointer_bytes = 0;
             for bytes in changes {
                 if pointer_bytes > POINTER_BYTES_MAX {
                     break;
@@ -126,7 +127,8 @@ impl Locations<'_> {
         if let Some(place) = self.objects.get(&id) {
             return Ok(place.clone());
         }
-        let (index, object) = (&self.document.index, bridge::object_id(id));
+        let index = &self.document.index;
+        let object = bridge::object_id(id);
         let made = self
             .view
             .scope

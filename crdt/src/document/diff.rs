@@ -52,9 +52,11 @@ pub(super) fn slide_down<T: PartialEq>(old: &[T], new: &[T], hunks: &mut [Hunk])
 /// insertions and deletions, everything between the common prefix and suffix becomes one hunk.
 pub(super) fn hunks<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Vec<Hunk> {
     let start = old.iter().zip(new).take_while(|(a, b)| a == b).count();
-    let (old_rest, new_rest) = (&old[start..], &new[start..]);
+    let old_rest = &old[start..];
+    let new_rest = &new[start..];
     let end = old_rest.iter().rev().zip(new_rest.iter().rev()).take_while(|(a, b)| a == b).count();
-    let (old_middle, new_middle) = (&old_rest[..old_rest.len() - end], &new_rest[..new_rest.len() - end]);
+    let old_middle = &old_rest[..old_rest.len() - end];
+    let new_middle = &new_rest[..new_rest.len() - end];
     let middle = match (old_middle.len(), new_middle.len()) {
         (0, 0) => Vec::new(),
         (0, _) | (_, 0) => vec![Hunk { old: 0..old_middle.len(), new: 0..new_middle.len() }],
@@ -134,7 +136,8 @@ fn walk_back(trace: &[Reached], old_len: usize, new_len: usize) -> Vec<Hunk> {
             let y = entered + edits - 2 * lane;
             (entered..entered, y - 1..y)
         };
-        (x, y) = (old.start, new.start);
+        x = old.start;
+        y = new.start;
         match hunks.last_mut() {
             Some(last) if last.old.start == old.end && last.new.start == new.end => {
                 last.old.start = old.start;
@@ -150,7 +153,8 @@ fn walk_back(trace: &[Reached], old_len: usize, new_len: usize) -> Vec<Hunk> {
 /// The positions in `old` and in `new` of the elements that a diff leaves alone.
 pub(super) fn matches<T: PartialEq>(old: &[T], new: &[T]) -> Vec<(usize, usize)> {
     let last = Hunk { old: old.len()..old.len(), new: new.len()..new.len() };
-    let (mut pairs, mut done) = (Vec::new(), (0, 0));
+    let mut pairs = Vec::new();
+    let mut done = (0, 0);
     for hunk in hunks(old, new, crate::limits::SEQUENCE_DIFF_EDITS_MAX).into_iter().chain([last]) {
         pairs.extend((done.0..hunk.old.start).zip(done.1..));
         done = (hunk.old.end, hunk.new.end);

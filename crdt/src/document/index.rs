@@ -541,7 +541,8 @@ impl Index {
     pub(super) fn push_op(&mut self, op: Op, makes: Option<Object>) {
         // Fold the operation into the digest of each enclosing object that the same change created.
         let holder = self.object(op.object);
-        let (mut maker, mut word) = (holder.maker, None);
+        let mut maker = holder.maker;
+        let mut word = None;
         while maker != NONE && self.op(maker).change == op.change {
             let word = *word.get_or_insert_with(|| {
                 let name = if holder.kind == Kind::Map { self.name(op.key) } else { "" };
@@ -631,7 +632,8 @@ mod tests {
         let mut index = Index::new();
         index.mark();
         index.intern("kept");
-        let (mark, bytes) = (index.mark(), index.changes_bytes());
+        let mark = index.mark();
+        let bytes = index.changes_bytes();
         assert_eq!([index.intern("kept"), index.intern("new"), index.intern("newer")], [0, 1, 2]);
         index.reset(mark);
         assert_eq!((index.names(), index.changes_bytes()), (1, bytes));

@@ -138,7 +138,8 @@ mod tests {
             r#"{"a":{"$counter":3},"b":{"$bytes":"AQI="},"c":{"$time":"2026-01-01T00:00:00Z"}}"#,
             r#"{"a":{"$text":"x"}}"#,
         ] {
-            let (mut document, value) = (Document::new(), Json::parse(text).unwrap());
+            let mut document = Document::new();
+            let value = Json::parse(text).unwrap();
             let commit = Commit { actor: Actor([1; 16]), time_seconds: 1, message: None };
             let change = document.edit(commit, &Edit::Put { value, base: None }).unwrap().changes.remove(0);
             let built = document.read(None, None).unwrap().to_text();

@@ -211,7 +211,8 @@ impl<R: ReadDoc> View<'_, R> {
                 None => self.doc.map_range(map, ..),
             };
             for item in items {
-                let (values, id) = (found.entry(item.key.to_string()).or_default(), item.id());
+                let values = found.entry(item.key.to_string()).or_default();
+                let id = item.id();
                 if item.conflict {
                     values.extend(self.values(map, item.key.as_ref())?);
                 } else {
@@ -224,7 +225,8 @@ impl<R: ReadDoc> View<'_, R> {
 
     /// Like `live_members`, plus an empty entry for each field that was concurrently edited and removed.
     pub(super) fn live_and_raced_members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Values>, Crashed> {
-        let (index, mut members) = (self.scope.index, self.live_members(maps)?);
+        let index = self.scope.index;
+        let mut members = self.live_members(maps)?;
         for removed in
             maps.iter().filter_map(|map| self.scope.object(map)).flat_map(|map| index.raced_values_in(map))
         {

@@ -238,7 +238,8 @@ impl Snapshot {
     /// The frontier, heads and totals at the end of the snapshot.
     pub(crate) fn floor(&self) -> Floor {
         let below: BTreeSet<_> = self.changes.iter().flat_map(|change| &change.dependencies).collect();
-        let (mut tips, mut heads) = (self.retired.clone(), Vec::new());
+        let mut tips = self.retired.clone();
+        let mut heads = Vec::new();
         for (position, change) in (0..).zip(&self.changes) {
             tips.insert(change.actor, FrontierRecord { seq: change.seq, hash: change.hash });
             heads.extend((!below.contains(&position)).then_some(change.hash));

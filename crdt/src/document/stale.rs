@@ -116,7 +116,8 @@ fn overlaps(
     read: &BTreeMap<String, Json>,
     wanted: &BTreeMap<String, Json>,
 ) -> Result<bool, Crashed> {
-    let (scope, index) = (base.scope, base.scope.index);
+    let scope = base.scope;
+    let index = base.scope.index;
     let keys: BTreeSet<&String> = read.keys().chain(wanted.keys()).collect();
     for key in keys.into_iter().filter(|key| read.get(*key) != wanted.get(*key)) {
         if base.places(maps, key).into_iter().any(|place| index.unseen_at(place, clock).next().is_some()) {

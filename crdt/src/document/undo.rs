@@ -118,7 +118,8 @@ impl Document {
     /// # Errors
     /// [`ReadError::UnknownHead`] if the document was built from a snapshot that includes one of the changes.
     pub fn undo(&self, changes: &Undoable, annotation: Option<&Annotation>) -> Result<Undo, ReadError> {
-        let (current, plain) = (self.existing_value(None)?, annotation.cloned().unwrap_or_default());
+        let current = self.existing_value(None)?;
+        let plain = annotation.cloned().unwrap_or_default();
         let mut undo = Undo {
             value: current,
             skipped: BTreeSet::new(),
@@ -130,7 +131,9 @@ impl Document {
         let selected =
             changes.changes.iter().map(|hash| self.index.node_of(hash).ok_or(ReadError::UnknownHead(*hash)));
         let runs = planner::runs(&self.index, &selected.collect::<Result<Vec<_>, _>>()?);
-        let (mut planner, mut reversed, mut edits) = (Planner::new(self, changes), Vec::new(), 0);
+        let mut planner = Planner::new(self, changes);
+        let mut reversed = Vec::new();
+        let mut edits = 0;
         for run in runs.iter().rev() {
             let seqs = self.seqs(run)?;
             if annotation.is_some() && (edits >= EDITS_MAX || !undo.annotation.record_undone(seqs)) {
@@ -169,7 +172,8 @@ impl Document {
     }
 
     fn clearing_of(&self, increment: &ChangeHash) -> Option<ChangeHash> {
-        let (index, change) = (&self.index, self.index.node_of(increment)?);
+        let index = &self.index;
+        let change = self.index.node_of(increment)?;
         let &[before] = index.dependencies(change) else { return None };
         let node = index.node(before);
         let only_clears = index.node(change).intent == Intent::Increment
@@ -196,7 +200,8 @@ impl Document {
     /// [`ReadError::UnknownHead`].
     pub fn changes_since(&self, to: &[ChangeHash]) -> Result<Vec<(PastChange, bool)>, ReadError> {
         self.check_heads(to)?;
-        let (index, scope) = (&self.index, Scope::new(&self.index, Some(to)));
+        let index = &self.index;
+        let scope = Scope::new(&self.index, Some(to));
         let heads = Vec::from_iter(to.iter().filter_map(|hash| index.node_of(hash)));
         let mut later = Vec::new();
         for changes in index.changes_by_actor() {

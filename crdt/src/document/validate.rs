@@ -123,7 +123,8 @@ impl Checker<'_> {
             Key::Element(anchor) if op.insert => self.resolve(anchor).unwrap_or(NONE),
             _ => replaced,
         };
-        let (change, content) = (self.index.changes() as ChangeRef, digest::of_action(op.action));
+        let change = self.index.changes() as ChangeRef;
+        let content = digest::of_action(op.action);
         let op = Op { object, key, effect, insert: op.insert, change, link, previous: NONE, content };
         self.index.push_op(op, made);
         Ok(())
@@ -184,7 +185,8 @@ impl Checker<'_> {
             return Err(PoisonReason::Predecessor);
         }
         let mut counters = 0;
-        let (mut last, mut replaced) = (None, NONE);
+        let mut last = None;
+        let mut replaced = NONE;
         for id in op.predecessors {
             // Predecessors are sorted, so duplicates are adjacent.
             if last == Some(id) || id.counter >= u64::from(counter) {

@@ -152,7 +152,8 @@ impl<'d> Writer<'_, 'd> {
         };
         let keys: BTreeSet<&String> = base_members.keys().chain(target.keys()).collect();
         for key in keys {
-            let (base, current) = (base_members.get(key), present_members.get(key));
+            let base = base_members.get(key);
+            let current = present_members.get(key);
             let slot = Slot::Member { maps: present.to_vec(), key: key.clone() };
             match target.get(key) {
                 Some(wanted) => self.change(&slot, base, current, wanted)?,

@@ -118,7 +118,8 @@ impl Table {
         let all = (name.clone(), AuthorKey([0; 32]))..=(name.clone(), AuthorKey([u8::MAX; 32]));
         let live = self.slots.range(all).filter_map(|(_, slot)| Some((&slot.version, slot.deadline?)));
         let (version, deadline) = live.max_by_key(|(version, _)| (version.modified, version.author()))?;
-        let (author, value) = (version.author(), version.value.clone());
+        let author = version.author();
+        let value = version.value.clone();
         Some(Entry { author, value, modified: version.modified, ttl: version.ttl(), deadline })
     }
 

@@ -100,7 +100,8 @@ fn signable<T: Body>(space: SpaceId, author: AuthorKey, body: &[u8]) -> Signable
 
 impl<T: Body> Signed<T> {
     pub(crate) fn sign(identity: &Identity, space: SpaceId, body: T) -> Self {
-        let (author, bytes) = (identity.key(), codec::encode(&body));
+        let author = identity.key();
+        let bytes = codec::encode(&body);
         let signable = signable::<T>(space, author, &bytes);
         let envelope = Envelope { author, body: bytes.into(), signature: identity.sign(&signable) };
         Self { envelope, digest: signable.hash(), body }
@@ -170,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_signature_covers_the_space_the_author_the_kind_and_the_body() {
-        let (space, other) = (SpaceId([1; 32]), Identity::from_seed(&[2; 32]).key());
+        let space = SpaceId([1; 32]);
+        let other = Identity::from_seed(&[2; 32]).key();
         let progress = Progress { fingerprint: 1, documents: 1, changes: 1 };
         let ack = Ack { to: other, request: [3; 32], held: vec![false], progress };
         let sent = Signed::sign(&Identity::from_seed(&[1; 32]), space, ack.clone()).into_envelope();

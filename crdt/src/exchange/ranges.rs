@@ -190,7 +190,8 @@ impl Reconciliation {
 
     /// Returns true if no ranges are left to request, or a limit is reached.
     pub fn is_done(&self) -> bool {
-        let (wants, found) = (self.wants.len(), self.wants.len() + self.offers.len());
+        let wants = self.wants.len();
+        let found = self.wants.len() + self.offers.len();
         let found_enough = wants >= self.per_direction_max || found >= self.limit;
         self.open.is_empty() || found_enough || self.rounds >= ROUNDS_MAX || self.hash_budget == 0
     }

@@ -159,7 +159,8 @@ impl DocumentHistory {
                 Node { actor, seq, max_op, dependencies: Vec::new(), deletes, ops: 0, bytes: 0 },
             );
         }
-        (self.pruned, self.pruned_nodes) = (super::seqs(&base.tips()), base.changes.len());
+        self.pruned = super::seqs(&base.tips());
+        self.pruned_nodes = base.changes.len();
     }
 
     pub(crate) fn is_pruned(&self) -> bool {
@@ -294,7 +295,8 @@ impl DocumentHistory {
                 bytes: node.bytes,
             });
         }
-        (self.view_heads, self.shown) = (heads, held);
+        self.view_heads = heads;
+        self.shown = held;
     }
 
     /// Heads of the view, sorted.

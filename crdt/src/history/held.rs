@@ -69,7 +69,8 @@ pub(crate) struct HistoryTotals {
 
 impl HistoryTotals {
     pub(crate) fn add(&mut self, change: &ChangeCounts<'_>) {
-        let (ops, zero_hashes) = (change.ops.max(1), u64::from(change.hash.begins_with_zero()));
+        let ops = change.ops.max(1);
+        let zero_hashes = u64::from(change.hash.begins_with_zero());
         self.ops += ops;
         self.zero_hashes += zero_hashes;
         self.changes += 1;
@@ -132,7 +133,8 @@ mod tests {
         for place in (15..history.len()).step_by(16) {
             let mut wanted = vec![place];
             while let Some(change) = wanted.pop() {
-                let (mut ahead, mut visited) = (BTreeSet::from([change]), 0);
+                let mut ahead = BTreeSet::from([change]);
+                let mut visited = 0;
                 while let Some(next) = ahead.pop_last() {
                     visited += 1;
                     if !kept.contains(&next) {

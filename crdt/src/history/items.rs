@@ -243,7 +243,8 @@ mod tests {
     fn replaced_items_leave_no_trace_in_the_fingerprint() {
         let name = |name: &str| Arc::new(DocumentName::new(name).expect("a sound name"));
         let tip = |seq| FrontierRecord { seq, hash: ChangeHash([seq as u8; 32]) };
-        let (one, two) = (Actor([1; 16]), Actor([2; 16]));
+        let one = Actor([1; 16]);
+        let two = Actor([2; 16]);
         let mut items = Items::new(SpaceId([7; 32]));
         for (document, actor, seq) in [("a", one, 5), ("a", two, 6), ("b", one, 7)] {
             items.raise(&name(document), actor, tip(seq));

@@ -45,7 +45,8 @@ impl Source<'_> {
             && start != Start::Whole
             && !self.has_rows(Table::Forks)?
         {
-            let (base, summary) = (self.outline()?, Summary::of(self)?.filter(|_| start == Start::Summary));
+            let base = self.outline()?;
+            let summary = Summary::of(self)?.filter(|_| start == Start::Summary);
             let saved = summary.map(|summary| DocumentHistory::saved(summary, base.as_ref()));
             // Try the summary, then a start from scratch. The latter makes a new summary, which must not cover a partly
             // admitted delta.
@@ -74,7 +75,9 @@ impl Source<'_> {
         history: &mut DocumentHistory,
         incarnations: Incarnations<'_>,
     ) -> Result<Option<Vec<Pending>>, StoreError> {
-        let (saved, tips, mut unfinished) = (history.tips(), self.frontier()?, Vec::new());
+        let saved = history.tips();
+        let tips = self.frontier()?;
+        let mut unfinished = Vec::new();
         let has_pending = self.record()?.is_none_or(|record| record.pending.is_some());
         if !history.catch_up(self, &tips, !has_pending)? {
             return Ok(None);

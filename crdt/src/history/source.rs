@@ -103,7 +103,8 @@ impl Source<'_> {
         let pruned = self.pruned()?;
         for (actor, tip) in &mut tips {
             // `tip.seq` is the highest number known to pass; `first_rejected` is the lowest known to fail.
-            let (mut seq, mut first_rejected) = (tip.seq, tip.seq + 1);
+            let mut seq = tip.seq;
+            let mut first_rejected = tip.seq + 1;
             *tip = pruned.get(actor).copied().unwrap_or(FrontierRecord { seq: 0, ..*tip });
             while seq > tip.seq {
                 let chunk = self.chunk(*actor, seq)?.ok_or_else(missing)?;

@@ -30,9 +30,10 @@ impl<'a> Stream<'a> {
 
     /// The next group of changes with the same first counter; `None` at the end.
     pub(crate) fn next_group(&mut self) -> Result<Option<Vec<StoredChange>>, StoreError> {
-        let (Some(&(counter, _)), mut group) = (self.cursors.keys().next(), Vec::new()) else {
+        let Some(&(counter, _)) = self.cursors.keys().next() else {
             return Ok(None);
         };
+        let mut group = Vec::new();
         while let Some(first) = self.cursors.first_entry().filter(|first| first.key().0 == counter) {
             let mut cursor = first.remove();
             if let Some(change) = cursor.0.pop_front() {

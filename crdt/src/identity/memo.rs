@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_cached_signature_is_not_checked_again_and_an_altered_one_is() {
-        let (one, two) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]));
+        let one = Identity::from_seed(&[1; 32]);
+        let two = Identity::from_seed(&[2; 32]);
         let signable = Signable::new("starling/test").number(7);
         let other = Signable::new("starling/test").number(8);
         let signature = one.sign(&signable);

@@ -52,7 +52,8 @@ struct Multiples {
 
 impl Multiples {
     fn of(mut unit: EdwardsPoint, digit_bits: usize) -> Self {
-        let (digits, half) = (SCALAR_BITS.div_ceil(digit_bits), 1 << (digit_bits - 1));
+        let digits = SCALAR_BITS.div_ceil(digit_bits);
+        let half = 1 << (digit_bits - 1);
         let mut points = Vec::with_capacity(digits * half);
         for _ in 0..digits {
             let mut multiple = EdwardsPoint::default();
@@ -67,7 +68,8 @@ impl Multiples {
 
     /// Adds `scalar` times the point to `sum`.
     fn add_product(&self, sum: &mut EdwardsPoint, scalar: &Scalar) {
-        let (radix, mut carry) = (1 << self.digit_bits, 0);
+        let radix = 1 << self.digit_bits;
+        let mut carry = 0;
         let byte = |at: usize| scalar.as_bytes().get(at).copied().map_or(0, usize::from);
         for (position, multiples) in self.points.chunks(radix / 2).enumerate() {
             let bit = position * self.digit_bits;
@@ -128,7 +130,8 @@ impl FrequentKeys {
             self.checks = 0;
         }
         let count = self.counts.entry(key).or_default();
-        (self.checks, *count) = (self.checks + 1, *count + 1);
+        self.checks += 1;
+        *count += 1;
         if *count == FREQUENT_CHECKS && self.tables.len() < TABLES_MAX && !self.tables.contains_key(&key) {
             self.tables.extend(KeyTable::of(key).map(|table| (key, Arc::new(table))));
         }
@@ -188,10 +191,11 @@ mod tests {
 
     #[test]
     fn altered_signatures_get_the_strict_verdict() {
-        let (secret, nonce) = (scalar("secret"), scalar("nonce"));
+        let secret = scalar("secret");
+        let nonce = scalar("nonce");
         let key = AuthorKey(EdwardsPoint::mul_base(&secret).compress().0);
-        let (table, good) =
-            (KeyTable::of(key), sign(key, secret, (nonce, EdwardsPoint::mul_base(&nonce)), b"m"));
+        let table = KeyTable::of(key);
+        let good = sign(key, secret, (nonce, EdwardsPoint::mul_base(&nonce)), b"m");
         assert!(verdict(key, table.as_ref(), b"m", good) && !verdict(key, table.as_ref(), b"n", good));
         for bit in 0..512 {
             let mut altered = good;
@@ -199,7 +203,8 @@ mod tests {
             assert!(!verdict(key, table.as_ref(), b"m", altered), "{bit}");
         }
         // Adding the group's order to `s` keeps the equation true.
-        let (mut unreduced, mut carry) = (good, 1);
+        let mut unreduced = good;
+        let mut carry = 1;
         for (byte, order_less_one) in unreduced[32..].iter_mut().zip((-Scalar::ONE).to_bytes()) {
             [*byte, carry] = (u16::from(*byte) + u16::from(order_less_one) + u16::from(carry)).to_le_bytes();
         }

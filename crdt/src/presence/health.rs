@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn the_suspicion_timeout_grows_to_a_bound_and_recovers() {
-        let (mut health, mut recoveries) = (Health::default(), Recoveries::default());
+        let mut health = Health::default();
+        let mut recoveries = Recoveries::default();
         assert_eq!(health.suspicion_timeout(at(0), &recoveries), SUSPECT_FOR);
         for _ in 0..10 {
             health.penalise(at(0));

@@ -17,7 +17,9 @@ impl Presence {
     /// Records the progress that a member has reported.
     pub(crate) fn on_progress(&mut self, now: Moment, author: AuthorKey, progress: Progress) {
         let Some(sighting) = self.members.get_mut(&author) else { return };
-        (sighting.confirmed, sighting.delivered, sighting.greeted) = (Some((progress, now)), 0, None);
+        sighting.confirmed = Some((progress, now));
+        sighting.delivered = 0;
+        sighting.greeted = None;
         // The member was only slow. Cancel the prompt, which would make it send a heartbeat to the whole fleet.
         if sighting.unanswered_since.take().is_some() && self.schedule.lost.get(&author) == Some(&0) {
             self.schedule.cancel_report(author);

@@ -181,12 +181,14 @@ impl HeartbeatSchedule {
     ) {
         let is_idle = self.fingerprints == Some(fingerprints) && !self.member_returned;
         self.idle_backoff = if is_idle { CALM_DOUBLINGS_MAX.min(self.idle_backoff + 1) } else { 0 };
-        (self.fingerprints, self.member_returned) = (Some(fingerprints), false);
+        self.fingerprints = Some(fingerprints);
+        self.member_returned = false;
         let period = self.period(members);
         let pause = between(rng, period.mul_f64(0.85), period.mul_f64(1.15));
         let floods = is_planted("talk-without-end");
         self.regular = now + if floods { pause / 500 } else { pause };
-        (self.early, self.report) = (None, None);
+        self.early = None;
+        self.report = None;
         self.refuting = false;
         self.last = Some(now);
     }

@@ -240,8 +240,11 @@ impl Sighting {
         self.summary = Some(super::roster::summary(&beacon));
         // A heartbeat that a neighbour passes on may be older than the greeting.
         self.greeted = self.greeted.filter(|_| !heard.before.is_zero());
-        (self.beacon, self.heard) = (Some(beacon), Some(heard));
-        (self.modified, self.second_hand, self.unanswered_since) = (true, false, None);
+        self.beacon = Some(beacon);
+        self.heard = Some(heard);
+        self.modified = true;
+        self.second_hand = false;
+        self.unanswered_since = None;
         self.loss_reports = 0;
     }
 

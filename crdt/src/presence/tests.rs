@@ -94,7 +94,8 @@ fn members_are_away_until_heard_of_and_strangers_are_ignored() {
     assert!(presence.on_beacon(at(1), &mut rng(), heard(9, 1)).is_empty());
     assert_eq!(presence.member(who(9).key()), None);
     let changes = presence.on_beacon(at(1), &mut rng(), heard(2, 1));
-    let (author, reason) = (who(2).key(), Reason::Heard);
+    let author = who(2).key();
+    let reason = Reason::Heard;
     assert_eq!(changes, [StateChange { author, from: State::Away, to: State::Alive, reason }]);
     assert!(presence.member(who(1).key()).is_none(), "the node itself is not listed");
 }
@@ -148,7 +149,8 @@ fn postponed_deadlines_expire_on_time_and_in_order() {
     presence.on_beacon(at(15_000), &mut rng(), heard(2, 3));
     let changes = pass(&mut presence, 15_000, 70_000);
     let seen: Vec<_> = changes.iter().map(|(at, change)| (*at, change.author, change.to)).collect();
-    let (two, three) = (who(2).key(), who(3).key());
+    let two = who(2).key();
+    let three = who(3).key();
     let expected = [
         (20_000, three, State::Suspect),
         (24_000, three, State::Away),
@@ -336,7 +338,8 @@ fn a_duplicate_identity_is_detected_without_a_heartbeat_storm() {
         duplicate.set_members(at(0), [who(1).key(), who(2).key()]);
         duplicate
     });
-    let (mut heartbeats, mut found) = (0, [None, None]);
+    let mut heartbeats = 0;
+    let mut found = [None, None];
     for millis in (0..600_000).step_by(100) {
         for speaker in [0, 1] {
             if twins[speaker].beacon_due(at(millis)) {
@@ -363,7 +366,8 @@ fn a_duplicate_identity_stays_detected_between_the_rare_heartbeats_of_a_large_sp
             duplicate.set_members(at(0), (1..members).map(|key| AuthorKey([key; 32])).chain([who(2).key()]));
             duplicate
         });
-        let (mut rng, mut found) = (rng(), [false; 2]);
+        let mut rng = rng();
+        let mut found = [false; 2];
         for millis in (0..30_000_000).step_by(5_000) {
             for speaker in [0, 1] {
                 if twins[speaker].beacon_due(at(millis)) {
@@ -503,7 +507,8 @@ fn a_dead_node_is_away_everywhere_within_ten_seconds_at_fifty_nodes() {
     }
     let death = 60_000;
     let mut in_flight: Vec<(u64, VerifiedBeacon)> = Vec::new();
-    let (mut extra, mut away_by) = (0, vec![None; NODES]);
+    let mut extra = 0;
+    let mut away_by = vec![None; NODES];
     for millis in (0..death + 20_000).step_by(50) {
         let dead = millis >= death;
         if millis == death {

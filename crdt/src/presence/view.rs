@@ -128,7 +128,8 @@ impl Presence {
         if theirs.get(&self.own.into()).is_some_and(|(counter, _)| *counter < self.schedule.counter) {
             self.schedule.repeat(now);
         }
-        let (mut merged, mut differs) = (Merged::default(), false);
+        let mut merged = Merged::default();
+        let mut differs = false;
         let mut returned = Vec::new();
         for author in Vec::from_iter(
             theirs.keys().flat_map(|key| self.members.range(key.range())).map(|(author, _)| *author),
@@ -172,7 +173,8 @@ impl Presence {
         hearsay: Hearsay,
     ) -> Option<StateChange> {
         let Hearsay { beacon, age, liveness } = hearsay;
-        let (author, leaving) = (beacon.author, beacon.leaving);
+        let author = beacon.author;
+        let leaving = beacon.leaving;
         let sighting = self.members.get_mut(&author)?;
         if beacon.space != self.space || beacon.counter <= sighting.counter() {
             return None;

@@ -14,7 +14,8 @@ fn incarnation() -> VerifiedIncarnation {
 
 /// A run of one change per value, signed.
 fn delta(document: &str, values: &[u8]) -> Vec<u8> {
-    let (mut built, mut changes) = (Document::new(), Vec::new());
+    let mut built = Document::new();
+    let mut changes = Vec::new();
     for value in values {
         let commit = Commit { actor: incarnation().actor(), time_seconds: 5, message: None };
         let value = Json::parse(format!(r#"{{"a": {value}}}"#)).unwrap();

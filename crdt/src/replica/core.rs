@@ -151,10 +151,12 @@ impl Core {
         for (id, space) in &mut spaces {
             if let Some(old) = self.spaces.remove(id) {
                 space.presence.resume(old.presence);
-                (space.views, space.leaves, space.routes) = (old.views, old.leaves, old.routes);
+                space.views = old.views;
+                space.leaves = old.leaves;
+                space.routes = old.routes;
                 space.views.reload();
-                (space.join_refused, space.freshness) =
-                    (old.join_refused, old.freshness.reloaded(meta.commit));
+                space.join_refused = old.join_refused;
+                space.freshness = old.freshness.reloaded(meta.commit);
                 space.all_spaces = old.all_spaces;
                 space.members_changed(now);
             }
@@ -169,7 +171,8 @@ impl Core {
         self.spaces.replace(spaces);
         self.purge.reload(store)?;
         self.spaces.reserve_indexes(self.purge.indexes());
-        (self.commit, self.arrival) = (meta.commit, meta.arrival);
+        self.commit = meta.commit;
+        self.arrival = meta.arrival;
         self.now = now.monotonic;
         self.documents.reload(store, self.spaces.values().map(|space| space.index), &meta, self.now)?;
         for space in self.spaces.values_mut() {
@@ -239,7 +242,8 @@ impl Core {
 
     /// Returns a refusal if the space has used up its quota on this node.
     pub(super) fn quota_refusal(&self, space: SpaceId) -> Option<Refusal> {
-        let (space, most) = (self.spaces.get(&space)?, self.options.space_bytes_max?);
+        let space = self.spaces.get(&space)?;
+        let most = self.options.space_bytes_max?;
         (space.quota_state(Some(most)) == QuotaState::Exhausted)
             .then_some(Refusal::SpaceFull { bytes: space.quota_bytes(), most })
     }
@@ -332,9 +336,11 @@ impl Core {
         let name = crate::charter::Label::new("n").expect("a name");
         let options =
             Options { name: name.clone(), version: name.clone(), seeds: Vec::new(), space_bytes_max: None };
-        let (identity, now) = (Identity::from_seed(&[1; 32]), Now::default());
+        let identity = Identity::from_seed(&[1; 32]);
+        let now = Now::default();
         let core = Self::new(store, identity, options, [1; 32], Box::new(|| [1; 16]), now);
-        let (mut core, mut step) = (core.expect("memory"), Step::new(now, 1, store));
+        let mut core = core.expect("memory");
+        let mut step = Step::new(now, 1, store);
         let key = crate::seal::EpochKey::from_bytes([9; 32]);
         let made = core.create_space(&mut step, name, [1; 16], key);
         let Ok(super::interface::effect::Reply::Space(space)) = made else { panic!("{made:?}") };

@@ -177,9 +177,11 @@ impl Retention {
 
     /// Reads the terms other than the erasures.
     fn read_policy(&mut self, charter: &Charter, has_new_erasures: bool) {
-        let (terms, keepers) = (&mut self.terms, charter.keepers());
+        let terms = &mut self.terms;
+        let keepers = charter.keepers();
         let has_new_context = has_new_erasures || !terms.is_enabled || terms.keepers != keepers;
-        (terms.is_enabled, terms.keepers) = (true, keepers);
+        terms.is_enabled = true;
+        terms.keepers = keepers;
         if terms.policy.as_ref() != charter.retention_policy() {
             self.expiry = expiry::Expiry::default();
         }
@@ -257,7 +259,8 @@ impl Retention {
     /// Installs the baseline again, after a repair removed damaged rows.
     pub(super) fn reinstall(&mut self) {
         if self.installed.is_some() {
-            (self.progress, self.work) = (Progress::Unfinished, Work::default());
+            self.progress = Progress::Unfinished;
+            self.work = Work::default();
             self.schedule.restart();
         }
     }

@@ -125,7 +125,9 @@ impl Baseline {
             id
         };
         let ledger = Vec::from_iter(self.ledger.pages().map(&mut add));
-        let (mut manifest, mut page, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut manifest = Vec::new();
+        let mut page = Vec::new();
+        let mut bytes = 0;
         for (position, entry @ (name, parts)) in (1..).zip(self.manifest.iter()) {
             page.push(entry);
             bytes += name.as_str().len() + 34 * parts.len() + 8;

@@ -33,7 +33,8 @@ pub(crate) struct Checked {
 impl Checked {
     pub(crate) fn merge(&mut self, page: Self) {
         self.held.merge(&page.held);
-        (self.wrong, self.changed) = (self.wrong.take().or(page.wrong), self.changed.take().or(page.changed));
+        self.wrong = self.wrong.take().or(page.wrong);
+        self.changed = self.changed.take().or(page.changed);
     }
 }
 
@@ -56,11 +57,14 @@ impl Check {
     }
 
     fn document(&self, source: Source<'_>, checked: &mut Checked) -> Result<(), StoreError> {
-        let (name, ledger) = (source.name, &self.baseline.ledger);
-        let (listed, outline) = (self.baseline.manifest.get(name), source.outline());
+        let name = source.name;
+        let ledger = &self.baseline.ledger;
+        let listed = self.baseline.manifest.get(name);
+        let outline = source.outline();
         let is_same =
             outline.as_ref().is_ok_and(|outline| outline.as_ref().map(|base| &base.parts) == listed);
-        let (mut contents, mut is_deleted) = (None, false);
+        let mut contents = None;
+        let mut is_deleted = false;
         if let Some(parts) = listed.filter(|_| !is_same) {
             let base = source
                 .read_base(parts)?
@@ -81,7 +85,8 @@ impl Check {
             return Ok(());
         }
         let old = source.base()?;
-        let (mut heads, dormant) = (prefix.heads(), DormantRecord::of(source.store, source.space, name)?);
+        let mut heads = prefix.heads();
+        let dormant = DormantRecord::of(source.store, source.space, name)?;
         let is_dormant = |head: &ChangeHash| {
             dormant.iter().flat_map(|record| record.tips.values()).any(|tip| tip.hash == *head)
         };

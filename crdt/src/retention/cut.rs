@@ -62,7 +62,8 @@ impl Cut {
         space: SpaceIndex,
         page: &Page,
     ) -> Result<(CutPage, Page), StoreError> {
-        let (mut out, rival) = (CutPage::default(), self.rival.clone().unwrap_or_default());
+        let mut out = CutPage::default();
+        let rival = self.rival.clone().unwrap_or_default();
         let next = page.next((store, space), Names::All(&rival.manifest), |source| {
             let outline = source.outline()?;
             let outcome = match self.document(source, outline.as_ref(), &mut out.overdue) {
@@ -94,7 +95,8 @@ impl Cut {
         outline: Option<&Outline>,
         overdue: &mut Vec<(DocumentName, OverdueRecord)>,
     ) -> Result<Outcome, StoreError> {
-        let (frontier, own_parts) = (source.frontier()?, outline.map(|base| base.parts.clone()));
+        let frontier = source.frontier()?;
+        let own_parts = outline.map(|base| base.parts.clone());
         let theirs = self.rival.as_ref().and_then(|rival| rival.manifest.get(source.name));
         overdue.extend(
             self.lost_deletion(source, own_parts.as_ref())?.map(|record| (source.name.clone(), record)),
@@ -152,10 +154,12 @@ impl Cut {
     ) -> Result<(Prefix, bool), StoreError> {
         // A fork can still exclude any change, so only an erasure shortens such a history.
         let arrival = if source.has_rows(Table::Forks)? { 0 } else { self.arrival };
-        let (mut is_required, mut is_closed) = (false, true);
+        let mut is_required = false;
+        let mut is_closed = true;
         let prefix = Prefix::select(source, outline, frontier, |change, follows| {
             let is_listed = self.required.contains(source.name, (&change.chunk).into());
-            (is_required, is_closed) = (is_required || is_listed, is_closed && (follows || !is_listed));
+            is_required = is_required || is_listed;
+            is_closed = is_closed && (follows || !is_listed);
             is_listed || (follows && change.arrival() <= arrival)
         })?;
         if is_closed {

@@ -111,7 +111,8 @@ impl Erasures {
         let start = ItemKey::range_of(name).0;
         let entries =
             self.items.range((start, 0)..).take_while(|((item, _), _)| item.document() == start.document());
-        let (mut related, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+        let mut related = BTreeSet::new();
+        let mut incomplete = BTreeSet::new();
         for (&(item, at), &seq) in entries.filter(|(_, seq)| **seq != BY_HASH) {
             related.extend(held.contains_key(&item).then_some(at));
             // A later baseline than the issuer's may have forgotten the actor.

@@ -98,7 +98,8 @@ impl Ledger {
                     && end.saturating_add(1) >= first
                 {
                     self.serials.remove(&key);
-                    (first, last) = (first.min(key.1), last.max(end));
+                    first = first.min(key.1);
+                    last = last.max(end);
                 }
                 self.serials.insert((actor, first), last);
             }
@@ -156,7 +157,8 @@ mod tests {
             one in proptest::collection::vec((0_u8..2, 0_u64..30, 0_u64..6), 0..12),
             other in proptest::collection::vec((0_u8..2, 0_u64..30, 0_u64..3), 0..3),
         ) {
-            let ((one, set), (other, other_set)) = (ledger(&one), ledger(&other));
+            let (one, set) = ledger(&one);
+            let (other, other_set) = ledger(&other);
             for (actor, serial) in (0..2).flat_map(|actor| (0..40).map(move |serial| (actor, serial))) {
                 assert_eq!(one.covers(Actor([actor; 16]), serial, serial), set.contains(&(actor, serial)));
             }

@@ -34,7 +34,8 @@ pub fn replaced_base_hash(head: ChangeHash) -> ChangeHash {
 
 /// Saves the value of a base that another replaces.
 pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Option<OverdueRecord> {
-    let (id, tips) = (*base.heads.iter().max_by_key(|id| id.actor)?, base.snapshot.floor().tips);
+    let id = *base.heads.iter().max_by_key(|id| id.actor)?;
+    let tips = base.snapshot.floor().tips;
     Some(OverdueRecord {
         change: replaced_base_hash(tips.get(&id.actor)?.hash),
         id,

@@ -87,12 +87,14 @@ enum Rest {
 impl Rules {
     /// Plans the installation of the baseline in one document. `None` if it changes nothing.
     pub(crate) fn install(&self, source: Source<'_>) -> Result<Option<Plan>, StoreError> {
-        let (name, listed) = (source.name, self.baseline.manifest.get(source.name));
+        let name = source.name;
+        let listed = self.baseline.manifest.get(source.name);
         if listed.is_none() && self.erasures.last(name).is_some_and(|id| self.pending.contains(&id)) {
             // The erasure drops the document once its present value has arrived.
             return Ok(None);
         }
-        let (outline, mut frontier) = (source.outline()?, source.frontier()?);
+        let outline = source.outline()?;
+        let mut frontier = source.frontier()?;
         let damaged = outline.as_ref().filter(|base| !base.is_in(&frontier));
         for (actor, tip) in damaged.iter().flat_map(|base| base.tips()) {
             frontier.entry(actor).or_insert(tip);
@@ -128,7 +130,8 @@ impl Rules {
 
     /// Plans the removal of a document's whole history.
     pub(crate) fn erase(&self, source: Source<'_>) -> Result<Prune, StoreError> {
-        let (old, frontier) = (source.base()?, source.frontier()?);
+        let old = source.base()?;
+        let frontier = source.frontier()?;
         let prefix = self.select(source, source.outline()?.as_ref(), &frontier)?;
         let mut prune = self.prune(source, (old.as_ref(), frontier), &prefix, Rest::Nothing)?;
         let unseen = old.filter(|old| self.escapes_erasure(old));
@@ -157,8 +160,8 @@ impl Rules {
     }
 
     fn dormant(&self, source: Source<'_>, prefix: &Prefix) -> Result<Option<Plan>, StoreError> {
-        let (since, is_revived) =
-            (DormantRecord::of(source.store, source.space, source.name)?, prefix.is_built_on());
+        let since = DormantRecord::of(source.store, source.space, source.name)?;
+        let is_revived = prefix.is_built_on();
         let generation = match self.deleted {
             // A document that was created afresh would show the values from before its deletion.
             Deleted::Keep { generation } if is_revived || prefix.later.is_empty() => {
@@ -195,8 +198,10 @@ impl Rules {
         let parts = self.baseline.manifest.get(source.name).cloned().unwrap_or_default();
         let base =
             base.map(|base| Outline { erasure: self.erasures.last(source.name), ..base.outline(parts) });
-        let (mut kept, mut rejected, mut later, mut recent) =
-            (prefix.tips.clone(), BTreeMap::new(), Vec::new(), VecDeque::new());
+        let mut kept = prefix.tips.clone();
+        let mut rejected = BTreeMap::new();
+        let mut later = Vec::new();
+        let mut recent = VecDeque::new();
         let mut stream = Stream::new(source, &prefix.tips, &frontier)?;
         while let Some(group) = stream.next_group()? {
             for chunk in group.into_iter().map(|change| change.chunk) {
@@ -263,7 +268,8 @@ impl Rules {
         };
         let document = document.ok_or_else(|| source.damaged_base())?;
         let mut recorder = Recorder::new(document, self, source.name, old);
-        let (mut stream, mut saved) = (Stream::new(source, kept, frontier)?, Vec::new());
+        let mut stream = Stream::new(source, kept, frontier)?;
+        let mut saved = Vec::new();
         let corrupt = |error| StoreError::Corrupt(format!("document {:?}: {error}", source.name));
         while let Some(group) = stream.next_group()? {
             recorder.apply(&group).map_err(corrupt)?;
@@ -312,7 +318,8 @@ fn removed_from_quarantine(
 ) -> Result<Vec<ChangeHash>, StoreError> {
     let seq = |tips: &Frontier, actor| tips.get(&actor).map_or(0, |tip| tip.seq);
     let mut stream = Stream::new(source, &source.shown(frontier)?, frontier)?;
-    let (mut removed, mut remaining) = (Vec::new(), BTreeSet::new());
+    let mut removed = Vec::new();
+    let mut remaining = BTreeSet::new();
     while let Some(group) = stream.next_group()? {
         for chunk in group.into_iter().map(|change| change.chunk) {
             let is_kept = chunk.seq > seq(dropped, chunk.actor) && chunk.seq <= seq(kept, chunk.actor);

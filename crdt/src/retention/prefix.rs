@@ -39,11 +39,13 @@ impl Prefix {
         let mut prefix = Self::default();
         if let Some(base) = base {
             let heads = base.changes.iter().filter(|change| base.heads.contains(&change.hash));
-            (prefix.tips, prefix.heads) =
-                (base.tips(), heads.map(|head| (head.hash, head.deletes)).collect());
+            prefix.tips = base.tips();
+            prefix.heads = heads.map(|head| (head.hash, head.deletes)).collect();
         }
-        let (shown, mut stream) = (source.shown(frontier)?, Stream::new(source, &prefix.tips, frontier)?);
-        let (mut ended, mut left) = (BTreeSet::new(), BTreeSet::new());
+        let shown = source.shown(frontier)?;
+        let mut stream = Stream::new(source, &prefix.tips, frontier)?;
+        let mut ended = BTreeSet::new();
+        let mut left = BTreeSet::new();
         while stream.upcoming().any(|chunk| !ended.contains(&chunk.actor)) {
             for change in stream.next_group()?.into_iter().flatten() {
                 let chunk = &change.chunk;
@@ -71,7 +73,8 @@ impl Prefix {
         self.first.get_or_insert(chunk.into());
         self.last.insert(chunk.actor, chunk.into());
         self.ledger.insert(source.name, chunk);
-        (self.changes, self.bytes) = (self.changes + 1, self.bytes + u64::from(chunk.bytes));
+        self.changes += 1;
+        self.bytes += u64::from(chunk.bytes);
     }
 
     /// The heads, sorted.

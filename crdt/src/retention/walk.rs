@@ -56,7 +56,8 @@ impl Page {
             .flat_map(|manifest| manifest.range::<DocumentName, _>((from, Bound::Unbounded)));
         found.extend(listed.take(PAGE_DOCUMENTS).map(|(name, _)| name.clone()));
 
-        let (mut next, mut writes) = (Self { after: None, is_last: true, ..*self }, 0);
+        let mut next = Self { after: None, is_last: true, ..*self };
+        let mut writes = 0;
         for name in found.into_iter().take(PAGE_DOCUMENTS) {
             writes += visit(Source { store, space, name: &name })?;
             next = Self { after: Some(name), is_last: false, ..*self };

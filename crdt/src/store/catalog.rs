@@ -68,7 +68,8 @@ impl Catalog {
     /// The totals, or `None` if the catalog is missing or outdated.
     pub(crate) fn totals(self, store: &dyn StoreRead) -> Result<Option<Totals>, StoreError> {
         // Read the feed first, so that a concurrent commit does not make the totals look outdated.
-        let (changed, key) = (self.last_change(store)?, self.totals_key());
+        let changed = self.last_change(store)?;
+        let key = self.totals_key();
         let stored = store.value(Table::Meta, &key)?.and_then(|value| open::<(u64, Totals)>(&key, &value));
         Ok(stored.filter(|(commit, _)| *commit >= changed).map(|(_, totals)| totals))
     }
@@ -122,12 +123,14 @@ impl Catalog {
         name: &DocumentName,
         new: Option<&DocumentRecord>,
     ) -> Result<(), StoreError> {
-        let (own, key) = (name.as_str().as_bytes(), self.0.document(name.as_str()));
+        let own = name.as_str().as_bytes();
+        let key = self.0.document(name.as_str());
         let covering = self.run_at(transaction, own)?;
         if new.is_some_and(|new| new.deleted == covering.is_some()) {
             return Ok(());
         }
-        let (all, end) = (self.0.all(), after_prefix(&self.0.all()));
+        let all = self.0.all();
+        let end = after_prefix(&self.0.all());
         let previous = transaction.last_row(Table::Documents, KeyRange::between(&all, &key))?;
         let next = transaction.rows(Table::Documents, range(Bound::Excluded(&key), end.as_deref()), 1)?.pop();
         let with_run = |row: Option<super::Row>| -> Result<_, StoreError> {
@@ -188,7 +191,9 @@ impl Catalog {
 
     /// Replaces the catalog, in several commits. It stays outdated until the last one.
     pub(crate) fn rebuild(self, store: &mut dyn Store, totals: Totals) -> Result<(), StoreError> {
-        let (reader, mut batch, mut rows) = (store.reader(), WriteBatch::default(), 0);
+        let reader = store.reader();
+        let mut batch = WriteBatch::default();
+        let mut rows = 0;
         let mut write = |key, value, is_last: bool| {
             match value {
                 Some(value) => batch.put(Table::Meta, key, value),
@@ -206,7 +211,8 @@ impl Catalog {
                 write(key.to_vec(), None, false)
             })?;
         }
-        let (all, mut run) = (self.0.all(), None::<Run>);
+        let all = self.0.all();
+        let mut run = None::<Run>;
         walk_prefix(&*reader, Table::Documents, &all, |key, value| {
             let name = key.get(all.len()..).unwrap_or_default();
             // A damaged record ends a run, so that listings still report it.

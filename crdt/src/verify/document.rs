@@ -94,15 +94,19 @@ impl<'c> DocumentCheck<'c> {
     }
 
     fn add_finding(&mut self, code: &'static str, what: impl Into<String>) {
-        let (space, document) = (Some(self.space.space), Some(self.name.clone()));
+        let space = Some(self.space.space);
+        let document = Some(self.name.clone());
         self.result.wrong.findings.push(Finding { code, space, document, what: what.into(), mendable: true });
     }
 
     /// Verifies every stored delta and sets invalid ones aside.
     fn deltas(&mut self, store: &dyn StoreRead, meta: MetaRecord) -> Result<(), StoreError> {
         let prefix = self.space.index.document_rows(&self.name);
-        let (space, name) = (self.space, self.name.clone());
-        let (mut valid, mut bad, mut row_count) = (Vec::new(), Vec::new(), 0);
+        let space = self.space;
+        let name = self.name.clone();
+        let mut valid = Vec::new();
+        let mut bad = Vec::new();
+        let mut row_count = 0;
         walk_prefix(store, Table::Deltas, &prefix, |key, value| {
             row_count += 1;
             match verify_delta_row(space, &name, key, value) {
@@ -223,7 +227,8 @@ impl<'c> DocumentCheck<'c> {
         {
             let author = self.space.incarnation(actor).map(|incarnation| incarnation.author());
             let (first, last) = (reached + 1, stored_tip.seq);
-            let (space, document) = (self.space.space, self.name.clone());
+            let space = self.space.space;
+            let document = self.name.clone();
             self.result.wrong.losses.push(Loss { space, document, actor, author, first, last });
         }
         let key = self.space.index.actor_rows(&self.name, actor);
@@ -236,7 +241,8 @@ impl<'c> DocumentCheck<'c> {
     /// Checks that each quarantine row is readable and names a change in history, and that its descendants have rows.
     fn quarantine(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
         let prefix = self.space.index.document_rows(&self.name);
-        let (mut hashes, mut damaged) = (BTreeSet::new(), Vec::new());
+        let mut hashes = BTreeSet::new();
+        let mut damaged = Vec::new();
         walk_prefix(store, Table::Quarantine, &prefix, |key, value| {
             let hash = key.get(prefix.len()..).and_then(ChangeHash::from_slice);
             let known = hash.filter(|hash| self.history.contains(hash));
@@ -356,7 +362,8 @@ impl<'c> DocumentCheck<'c> {
 
 /// Returns true if `old` is correct apart from missing byte counts.
 fn matches_except_byte_counts(old: &DocumentRecord, expected: &DocumentRecord) -> bool {
-    let (bytes, pending) = (old.bytes.or(expected.bytes), old.pending.or(expected.pending));
+    let bytes = old.bytes.or(expected.bytes);
+    let pending = old.pending.or(expected.pending);
     DocumentRecord { bytes, pending, ..old.clone() } == *expected
 }
 

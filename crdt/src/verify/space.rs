@@ -46,7 +46,8 @@ impl SpaceCheck {
     }
 
     fn add_finding(&mut self, code: &'static str, what: impl Into<String>) {
-        let (space, what) = (Some(self.authors.space), what.into());
+        let space = Some(self.authors.space);
+        let what = what.into();
         self.wrong.findings.push(Finding { code, space, document: None, what, mendable: true });
     }
 
@@ -56,7 +57,8 @@ impl SpaceCheck {
             rows.push((key.to_vec(), value.to_vec()));
             Ok(())
         })?;
-        let (mut statements, mut valid_rows) = (BTreeMap::new(), Vec::new());
+        let mut statements = BTreeMap::new();
+        let mut valid_rows = Vec::new();
         for (key, value) in rows {
             match VerifiedStatement::from_bytes(&value) {
                 Ok(statement)
@@ -168,12 +170,15 @@ mod tests {
         let founder = Identity::from_seed(&[1; 32]);
         let name = Label::new("fleet").unwrap();
         let genesis = Genesis::new(name, WallTime(0), [9; 16], vec![founder.key()]).unwrap();
-        let (id, index, mut rows) = (genesis.space_id(), SpaceIndex(0), WriteBatch::default());
+        let id = genesis.space_id();
+        let index = SpaceIndex(0);
+        let mut rows = WriteBatch::default();
         let stored = SpaceRecord { index, genesis: encode(&genesis), epoch_key: [7; 32], ticket: None };
         let mut charter = Charter::new(genesis);
         // Each cites the previous one, but the store returns them in hash order.
         for _ in 0..STATEMENTS_WAITING_MAX + 512 {
-            let (invite_key, role) = (founder.key(), Role::Reader);
+            let invite_key = founder.key();
+            let role = Role::Reader;
             let invite = Invite { invite_key, role, prefix: None, uses: None, expires: None };
             let invite = charter.issue(&founder, WallTime(0), StatementBody::Invite(invite)).unwrap();
             rows.put(Table::Statements, index.statement(invite.id()), invite.to_bytes());

@@ -114,7 +114,9 @@ impl BuiltView {
         }
         let has_dependency =
             |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
-        let (mut parts, mut tips, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
+        let mut parts = Vec::new();
+        let mut tips = BTreeMap::new();
+        let mut bytes = 0;
         for chunk in chunks_up_to(store, space, name, &frontier, &self.known, &has_dependency)? {
             tips.insert(chunk.actor, FrontierRecord { seq: chunk.seq, hash: chunk.hash });
             bytes += u64::from(chunk.bytes);
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn a_document_is_rebuilt_only_when_an_applied_change_is_quarantined() {
-        let (space, name) = (SpaceIndex(0), DocumentName::new("d").expect("a sound name"));
+        let space = SpaceIndex(0);
+        let name = DocumentName::new("d").expect("a sound name");
         let commit = Commit { actor: Actor([7; 16]), time_seconds: 0, message: None };
         let edit = Edit::Put { value: Json::parse(r#"{"a": 1}"#).expect("JSON"), base: None };
         let mut view = BuiltView::empty();
@@ -246,7 +249,8 @@ mod tests {
         let changes: Vec<LocalChange> = (0..6).map(write).collect();
         let mut rows = WriteBatch::default();
         for (arrival, last) in [(1, &changes[4]), (2, &changes[5])] {
-            let (actor, tip) = (last.chunk.actor, FrontierRecord { seq: 3, hash: last.chunk.hash });
+            let actor = last.chunk.actor;
+            let tip = FrontierRecord { seq: 3, hash: last.chunk.hash };
             let own = changes.iter().filter(|change| change.chunk.actor == actor);
             let changes = own.map(|change| ByteVec::from(change.bytes.clone())).collect();
             let delta = DeltaRecord { arrival, changes, signature: [0; 64], admitted: 3 };
@@ -272,7 +276,8 @@ mod tests {
 
     #[test]
     fn a_long_history_is_read_in_parts_and_gives_the_same_document() {
-        let (space, name) = (SpaceIndex(0), DocumentName::new("d").expect("a sound name"));
+        let space = SpaceIndex(0);
+        let name = DocumentName::new("d").expect("a sound name");
         let (store, changes) = stored(space, &name);
         for (bytes_max, parts) in [(u64::MAX, 1), (1, 7)] {
             let mut view = BuiltView::empty();

@@ -134,7 +134,8 @@ impl<T> ViewCache<T> {
             if let Some(owned) = self.by_use.remove(&entry.used) {
                 self.by_use.insert(self.uses, owned);
             }
-            (entry.used, entry.idle) = (self.uses, 0);
+            entry.used = self.uses;
+            entry.idle = 0;
         }
         Some(&mut entry.value)
     }
@@ -220,7 +221,8 @@ impl<T> ViewCache<T> {
     /// entries survive extra calls and meanwhile do not count towards `spared`. Periodic calls bound how long idle
     /// entries hold memory.
     pub fn drop_idle(&mut self, spared: usize) {
-        let (mut next, mut retained_bytes) = (0, 0);
+        let mut next = 0;
+        let mut retained_bytes = 0;
         while self.bytes - retained_bytes > spared
             && let Some((used, key)) = self.by_use.range(next..self.uses_at_last_sweep + 1).next()
         {

@@ -64,8 +64,11 @@ impl Reader {
         name: &DocumentName,
         is_selected: impl Fn(&HiddenChange) -> bool,
     ) -> Result<Vec<HiddenChange>, ReadFault> {
-        let (index, snapshot) = (self.space(space)?.index, self.store().snapshot()?);
-        let (store, mut overdue, mut rows) = (&*snapshot, Vec::new(), BTreeMap::new());
+        let index = self.space(space)?.index;
+        let snapshot = self.store().snapshot()?;
+        let store = &*snapshot;
+        let mut overdue = Vec::new();
+        let mut rows = BTreeMap::new();
         for Hidden { change, cause, author, .. } in Hidden::all(Source { store, space: index, name })? {
             match (cause, author) {
                 (Cause::Overdue, Some(writer)) => overdue.push(HiddenChange {
@@ -82,7 +85,8 @@ impl Reader {
         if rows.is_empty() {
             return Ok(overdue);
         }
-        let (tips, mut authors) = (frontier(store, index, name)?, BTreeMap::new());
+        let tips = frontier(store, index, name)?;
+        let mut authors = BTreeMap::new();
         for actor in tips.keys() {
             // An actor that only the base names has no incarnation, and no hidden change.
             if let Some(row) = store.value(Table::Incarnations, &index.incarnation(*actor))? {
@@ -91,7 +95,8 @@ impl Reader {
         }
         let shown = Source { store, space: index, name }.shown(&tips)?;
         let shown = shown.into_iter().map(|(actor, tip)| (actor, tip.seq)).collect();
-        let (mut hidden, mut needed) = (Vec::new(), BTreeSet::new());
+        let mut hidden = Vec::new();
+        let mut needed = BTreeSet::new();
         for chunk in chunks_up_to(store, index, name, &tips, &shown, &|_| true)?.into_iter().rev() {
             let (Some(&is_cut), Some(&author)) = (rows.get(&chunk.hash), authors.get(&chunk.actor)) else {
                 continue;

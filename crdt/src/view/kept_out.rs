@@ -122,7 +122,8 @@ impl Reader {
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = KeyRange { start: Bound::Included(&all), end };
         let forks = self.store().rows(Table::Forks, range, FORK_ROWS_MAX)?.len() as u64;
-        let (mut invalid, mut diverged) = (0, 0);
+        let mut invalid = 0;
+        let mut diverged = 0;
         Hidden::each_invalid(self.store(), index, |row| {
             invalid += 1;
             diverged += u64::from(row.code.as_deref().is_some_and(PoisonReason::code_diverges));
@@ -317,7 +318,8 @@ fn dependents(chunks: &[ChangeChunk], kept: &BTreeSet<ChangeHash>) -> BTreeMap<C
 
 /// Number of descendants of `from`.
 fn descendant_count(dependents: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: ChangeHash) -> u64 {
-    let (mut seen, mut walk) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut walk = vec![from];
     while let Some(hash) = walk.pop() {
         let next = dependents.get(&hash).into_iter().flatten();
         walk.extend(next.filter(|hash| seen.insert(**hash)).copied());
@@ -334,7 +336,8 @@ mod tests {
 
     #[test]
     fn changes_that_other_nodes_may_show_are_counted_apart_and_few_proofs_are_read() {
-        let (space, index) = (SpaceId([1; 32]), SpaceIndex(0));
+        let space = SpaceId([1; 32]);
+        let index = SpaceIndex(0);
         let name = DocumentName::new("d").expect("a sound name");
         let mut rows = WriteBatch::default();
         let known = SpaceRecord { index, genesis: Vec::new(), epoch_key: [0; 32], ticket: None };

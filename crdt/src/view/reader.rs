@@ -183,11 +183,14 @@ impl Reader {
         let past = after_prefix(&first);
         let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut after = after.map(|name| index.document(name)).filter(|key| *key >= first);
-        let (mut page, mut scanned, mut batch) = (DocumentPage::default(), 0, FIRST_BATCH_ROWS);
+        let mut page = DocumentPage::default();
+        let mut scanned = 0;
+        let mut batch = FIRST_BATCH_ROWS;
         while scanned < LISTED_ROWS_MAX {
             let start = after.as_deref().map_or(Bound::Included(first.as_slice()), Bound::Excluded);
             let rows = self.store.rows(Table::Documents, KeyRange { start, end }, batch)?;
-            let (is_last, mut ends_in_run) = (rows.len() < batch, false);
+            let is_last = rows.len() < batch;
+            let mut ends_in_run = false;
             for (key, value) in rows {
                 let (name, record) = parse_document_row(index, &key, &value)?;
                 if page.documents.len() == limit {
@@ -203,7 +206,8 @@ impl Reader {
             scanned += batch;
             batch = (2 * batch).min(LISTED_ROWS_MAX - scanned);
             if ends_in_run && let Some(end_of_run) = Catalog(index).end_of_run(self.store(), &last)? {
-                (last, batch) = (end_of_run, batch.min(FIRST_BATCH_ROWS));
+                last = end_of_run;
+                batch = batch.min(FIRST_BATCH_ROWS);
             }
             after = Some(index.document(&last));
             page.next = Some(last);
@@ -216,7 +220,8 @@ impl Reader {
     /// # Errors
     /// [`ReadFault`].
     pub fn totals(&self, space: SpaceId) -> Result<Totals, ReadFault> {
-        let (index, mut totals) = (self.space(space)?.index, Totals::default());
+        let index = self.space(space)?.index;
+        let mut totals = Totals::default();
         if let Some(stored) = Catalog(index).totals(self.store())? {
             return Ok(stored);
         }
@@ -253,7 +258,8 @@ impl Reader {
         let mut rows = self.store.rows(Table::Changed, range, limit)?;
         let mut page = ChangedPage { documents: Vec::new(), reached: since, more: rows.len() >= limit };
         if let Some((last, _)) = rows.last().filter(|_| page.more) {
-            let (start, (commit, _)) = (last.clone(), parse_changed_key(last)?);
+            let start = last.clone();
+            let (commit, _) = parse_changed_key(last)?;
             let end = index.changed_from(commit.saturating_add(1));
             let rest = KeyRange { start: Bound::Excluded(&start), end: Bound::Excluded(&end) };
             // Bounded by the writes of one step.
@@ -329,7 +335,8 @@ mod tests {
 
     #[test]
     fn a_document_that_was_dropped_while_it_was_built_stays() {
-        let (space, index) = (SpaceId([1; 32]), SpaceIndex(0));
+        let space = SpaceId([1; 32]);
+        let index = SpaceIndex(0);
         let [slow, other] = ["slow", "other"].map(|name| DocumentName::new(name).expect("a sound name"));
         let mut rows = WriteBatch::default();
         let record = SpaceRecord { index, genesis: Vec::new(), epoch_key: [0; 32], ticket: None };

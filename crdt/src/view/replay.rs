@@ -91,16 +91,18 @@ impl Replay<'_> {
         trim_from: Option<u64>,
         recent: usize,
     ) -> Result<Replayed, Stop> {
-        let (mut is_untrimmed, trim_from) = (trim_from.is_some(), trim_from.unwrap_or(0));
-        let (mut stream, later) =
-            (Stream::new(self.source, after, self.until)?, self.later.iter().map(Vec::as_slice));
-        let (mut poison, mut refused, mut after_last_trim) =
-            (Vec::new(), BTreeSet::<ChangeHash>::new(), *compactor.working());
+        let mut is_untrimmed = trim_from.is_some();
+        let trim_from = trim_from.unwrap_or(0);
+        let mut stream = Stream::new(self.source, after, self.until)?;
+        let later = self.later.iter().map(Vec::as_slice);
+        let mut poison = Vec::new();
+        let mut refused = BTreeSet::<ChangeHash>::new();
+        let mut after_last_trim = *compactor.working();
         while let Some(group) = stream.next_group()? {
             let counter = group.first().map_or(0, |change| change.chunk.start_op);
             for change in group {
-                let (hash, culprit) =
-                    (change.chunk.hash, change.chunk.dependencies.iter().find(|hash| refused.contains(hash)));
+                let culprit = change.chunk.dependencies.iter().find(|hash| refused.contains(hash));
+                let hash = change.chunk.hash;
                 let reason = match culprit.copied() {
                     Some(culprit) => Some(PoisonReason::Dependency(culprit)),
                     None => match compactor.add(change.chunk, change.bytes) {
@@ -131,7 +133,8 @@ impl Replay<'_> {
                     )
                     .ok_or(Stop::Defect)?;
                 compactor = Compactor::resume(&snapshot).ok_or(Stop::Defect)?;
-                (after_last_trim, is_untrimmed) = (*compactor.working(), false);
+                after_last_trim = *compactor.working();
+                is_untrimmed = false;
                 self.offer.iter_mut().for_each(|offer| offer.add(self.source, &snapshot));
             }
         }
@@ -168,7 +171,9 @@ impl Source<'_> {
 
     /// The keys of the usable snapshots whose value, conflicts or heads differ from the history's.
     pub(crate) fn wrong_snapshots(self) -> Result<Vec<Vec<u8>>, StoreError> {
-        let (shown, mut wrong, mut last) = (self.shown_frontier()?, Vec::new(), None::<Snapshot>);
+        let shown = self.shown_frontier()?;
+        let mut wrong = Vec::new();
+        let mut last = None::<Snapshot>;
         for stored in self.snapshots_before(u64::MAX).collect::<Result<Vec<_>, _>>()?.into_iter().rev() {
             let Some(snapshot) = stored.open(self, &shown)? else { continue };
             let until = &snapshot.floor().tips;

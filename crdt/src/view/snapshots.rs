@@ -54,7 +54,8 @@ impl SnapshotOffer {
     /// Adds a snapshot in place of any later ones. Skips it if it keeps more than half of both the history's bytes and
     /// its operations, because it then saves too little to be worth its space.
     pub(super) fn add(&mut self, source: Source<'_>, snapshot: &Snapshot) {
-        let (newest, working) = (snapshot.held.changes, snapshot.working());
+        let newest = snapshot.held.changes;
+        let working = snapshot.working();
         if working.bytes > snapshot.held.bytes / 2 && working.ops > snapshot.held.ops / 2 {
             return;
         }
@@ -163,7 +164,8 @@ impl Source<'_> {
 /// A snapshot is dropped if the gap that it leaves is no longer than the age of the next one kept, so gaps grow with
 /// age. For example, of 1 to 7, adding 8 keeps 4, 6 and 7.
 fn thinned(stored: &[u64], newest: u64) -> Vec<u64> {
-    let (mut kept, mut newer) = (Vec::new(), newest);
+    let mut kept = Vec::new();
+    let mut newer = newest;
     for (rank, changes) in stored.iter().enumerate().rev() {
         let older = rank.checked_sub(1).map_or(0, |older| stored[older]);
         if newer.saturating_sub(older) > newest.saturating_sub(newer) {

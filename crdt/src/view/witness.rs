@@ -122,7 +122,8 @@ impl<'a> Witness<'a> {
         document: &DocumentName,
         changes: impl IntoIterator<Item = PastChange>,
     ) -> Result<BTreeMap<ChangeHash, AuthorKey>, StoreError> {
-        let (changes, mut found) = (Vec::from_iter(changes), BTreeMap::new());
+        let changes = Vec::from_iter(changes);
+        let mut found = BTreeMap::new();
         let attested =
             self.each(document, changes, &mut |signed| found.extend([(signed.chunk.hash, signed.author)]))?;
         found.extend(attested);
@@ -136,7 +137,8 @@ impl<'a> Witness<'a> {
         changes: impl IntoIterator<Item = PastChange>,
         take: &mut dyn FnMut(SignedChange),
     ) -> Result<Vec<(ChangeHash, AuthorKey)>, StoreError> {
-        let (mut wanted, mut attested) = (Vec::from_iter(changes), Vec::new());
+        let mut wanted = Vec::from_iter(changes);
+        let mut attested = Vec::new();
         if let Some(base) = (Source { store: self.store, space: self.index, name: document }).outline()? {
             let tips = base.tips();
             wanted.retain(|change| {
@@ -187,7 +189,8 @@ impl<'a> Witness<'a> {
                 CurrentDelta { actor: change.actor, first_seq, delta, verified: false }
             }
         };
-        let (space, author) = (self.space, self.author(change.actor)?);
+        let space = self.space;
+        let author = self.author(change.actor)?;
         if proof == Proof::Wanted && !current.verified {
             let delta = current.delta.clone();
             let delta = delta.into_delta(space, document.clone(), change.actor, current.first_seq);
@@ -204,7 +207,8 @@ impl<'a> Witness<'a> {
             return Err(corrupt("a stored change does not match its expected hash"));
         }
         let delta_last = current.first_seq + current.delta.changes.len() as u64 - 1;
-        let (delta_first, signature) = (current.first_seq, Signature(current.delta.signature));
+        let delta_first = current.first_seq;
+        let signature = Signature(current.delta.signature);
         *open = Some(current);
         Ok(SignedChange { bytes, chunk, author, delta_first, delta_last, signature })
     }

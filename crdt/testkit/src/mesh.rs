@@ -119,7 +119,8 @@ impl Mesh {
         if a == b || self.cut.contains(&(a.min(b), a.max(b))) || !self.links.insert((a.min(b), a.max(b))) {
             return;
         }
-        let (key_a, key_b) = (self.nodes[a].key, self.nodes[b].key);
+        let key_a = self.nodes[a].key;
+        let key_b = self.nodes[b].key;
         let up = |peer, inbound| Input::PeerUp { peer, address: Address::new("mem").unwrap(), inbound };
         self.send(a, up(key_b, false));
         self.send(b, up(key_a, true));
@@ -127,7 +128,8 @@ impl Mesh {
 
     pub fn disconnect(&mut self, a: usize, b: usize) {
         if self.links.remove(&(a.min(b), a.max(b))) {
-            let (key_a, key_b) = (self.nodes[a].key, self.nodes[b].key);
+            let key_a = self.nodes[a].key;
+            let key_b = self.nodes[b].key;
             self.send(a, Input::PeerDown { peer: key_b });
             self.send(b, Input::PeerDown { peer: key_a });
         }
@@ -214,7 +216,8 @@ impl Mesh {
         let inputs = std::mem::take(&mut self.nodes[index].inbox);
         let at = self.clock();
         let actions = self.nodes[index].replica.advance(at, inputs).expect("memory stores do not fail");
-        let (mut heartbeats, mut withheld) = (Vec::new(), BTreeMap::new());
+        let mut heartbeats = Vec::new();
+        let mut withheld = BTreeMap::new();
         for action in &actions {
             match action {
                 Action::Publish { topic, payload, except, .. } => {
@@ -287,13 +290,14 @@ impl Mesh {
             }
             Effect::Ask { peer, id, body } => {
                 let traffic = &mut self.nodes[index].exchanged;
-                (traffic.requests_sent, traffic.bytes) =
-                    (traffic.requests_sent + 1, traffic.bytes + body.len());
+                traffic.requests_sent += 1;
+                traffic.bytes += body.len();
                 self.ask(index, peer, id, &body);
             }
             Effect::Answer { peer, id, body } => {
                 let traffic = &mut self.nodes[index].exchanged;
-                (traffic.answers, traffic.bytes) = (traffic.answers + 1, traffic.bytes + body.len());
+                traffic.answers += 1;
+                traffic.bytes += body.len();
                 if let Some(to) = self.index_of(peer).filter(|to| self.linked(index, *to)) {
                     self.nodes[to].exchanged.bytes_received += body.len();
                     let time = self.line.map_or(0, |line| body.len() as u64 * 1_000_000 / line);

@@ -61,7 +61,8 @@ pub fn entry() -> [Vec<u8>; 3] {
     }
     let signable = Signable::new("starling/entry").bytes(&SPACE.0).bytes(&author(1).key().0).bytes(&body);
     let envelope = (author(1).key(), ByteVec::from(body), author(1).sign(&signable));
-    let (mut digest, hash) = ([0_u64; 32], signable.hash());
+    let mut digest = [0_u64; 32];
+    let hash = signable.hash();
     digest[usize::from(Sha256::digest("svc")[0]) % 32] =
         u64::from_be_bytes(std::array::from_fn(|at| hash[at]));
     [
@@ -92,8 +93,8 @@ fn tiles() -> Tiles {
 pub fn requests() -> Vec<(&'static str, Request)> {
     let tag = greeting_tag(SPACE, author(1).key(), author(2).key());
     let greeting = Greeting { tag, statements: [4; 8], items: 5 };
-    let (wanted, offered) =
-        (Want { key: item_key(), after: 1 }, OfferedItem { key: item_key(), seq: 2, hash: [7; 8] });
+    let wanted = Want { key: item_key(), after: 1 };
+    let offered = OfferedItem { key: item_key(), seq: 2, hash: [7; 8] };
     let heads = DocumentHeads { document: name("config/web"), heads: vec![ChangeHash([8; 32])] };
     vec![
         ("hello", Request::Hello(vec![greeting])),
@@ -158,7 +159,8 @@ pub fn responses() -> Vec<(&'static str, Response)> {
 /// One of each gossip frame.
 pub fn frames() -> Vec<(&'static str, Frame)> {
     let announcement = delta().announcement();
-    let (incarnation, delta) = (Some(incarnation().certificate().clone()), delta().delta().clone());
+    let incarnation = Some(incarnation().certificate().clone());
+    let delta = delta().delta().clone();
     vec![
         ("delta", Frame::Delta { incarnation, delta }),
         ("announcement", Frame::Announcement { incarnation: None, announcement }),

@@ -49,7 +49,8 @@ impl StoreRead for Overtaken {
 
 /// Follows the changes of a space from its beginning, as a watcher does.
 fn followed(reader: &Reader, space: SpaceId, limit: usize) -> Vec<(String, u64)> {
-    let (mut entries, mut since) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut since = 0;
     loop {
         let page = reader.changed_since(space, since, limit).expect("the store is sound");
         entries.extend(page.documents.into_iter().map(|(name, known)| (name.to_string(), known.commit)));
@@ -87,7 +88,8 @@ fn a_page_ends_with_a_commit_however_much_it_changed() {
     let space = mesh.create_space(0);
     let write = |name: &str| {
         let edit = Edit::Put { value: Json::parse("{}").unwrap(), base: None };
-        let (document, condition) = (name.parse().unwrap(), Condition::default());
+        let document = name.parse().unwrap();
+        let condition = Condition::default();
         LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None }))
     };
     for names in [["a", "b", "c"], ["d", "e", "f"]] {

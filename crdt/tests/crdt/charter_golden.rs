@@ -152,7 +152,8 @@ fn found() -> BTreeMap<String, String> {
 
 #[test]
 fn every_structure_has_its_known_bytes() {
-    let (expected, found) = (vectors(), found());
+    let expected = vectors();
+    let found = found();
     for (name, value) in &found {
         assert_eq!(expected.get(name.as_str()), Some(&value.as_str()), "{name} = {value}");
     }

@@ -18,7 +18,8 @@ fn seconds(count: u64) -> Duration {
 /// Statements a node holds, and their bytes.
 fn charter(mesh: &Mesh, node: usize) -> (usize, usize) {
     let store: &dyn StoreRead = mesh.nodes[node].store();
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     walk_prefix(store, Table::Statements, &SpaceIndex(0).all(), |_, value| {
         count += 1;
         bytes += value.len();

@@ -20,7 +20,8 @@ fn back<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + std::fmt::Debug>(va
 fn every_message_comes_back_as_it_was() {
     let mut draws = Draws(1);
     for _ in 0..3_000 {
-        let (request, response) = (draws.request(), draws.response());
+        let request = draws.request();
+        let response = draws.response();
         assert_eq!(decode_message::<Request>(&encode_message(&request)).unwrap(), request);
         assert_eq!(decode_message::<Response>(&encode_message(&response)).unwrap(), response);
         back(&draws.frame());
@@ -61,7 +62,8 @@ fn fields_of_newer_versions_are_skipped() {
         longer.extend_from_slice(&encode(&"new"));
         longer
     };
-    let (delta, incarnation) = (delta(), incarnation());
+    let delta = delta();
+    let incarnation = incarnation();
     assert_eq!(&decode::<Delta>(&more(encode(delta.delta())), "delta").unwrap(), delta.delta());
     let certificate = incarnation.certificate();
     assert_eq!(&decode::<Incarnation>(&more(encode(certificate)), "incarnation").unwrap(), certificate);
@@ -183,8 +185,10 @@ fn random_and_mutated_bytes_never_panic_and_forge_nothing() {
 #[test]
 fn a_mutated_delta_or_incarnation_is_not_what_was_signed() {
     let mut draws = Draws(3);
-    let (honest, certificate) = (delta(), incarnation());
-    let (bytes, signed) = (encode(honest.delta()), encode(certificate.certificate()));
+    let honest = delta();
+    let certificate = incarnation();
+    let bytes = encode(honest.delta());
+    let signed = encode(certificate.certificate());
     for _ in 0..3_000 {
         if let Ok(found) = decode::<Delta>(&draws.mutate(&bytes), "delta")
             && found != *honest.delta()

@@ -76,7 +76,8 @@ fn any_history_compacted_builds_serves_and_verifies_the_same() {
             mesh.put(0, space, "d/0", &format!("{{\"late\": {round}}}"));
         }
         mesh.run(seconds(60));
-        let (before, contents) = (deltas(&mesh, 0).len(), mesh.contents(0, space));
+        let before = deltas(&mesh, 0).len();
+        let contents = mesh.contents(0, space);
         let compacted = compact(&mut mesh, 0);
         let after = deltas(&mesh, 0);
         assert_eq!(

@@ -139,7 +139,8 @@ fn the_two_sides_of_a_fork_differ_though_their_numbers_do_not() {
 fn a_failed_comparison_reports_its_reason() {
     let mut mesh = Mesh::new(2, 5);
     let space = mesh.shared_space();
-    let (own, other) = (mesh.nodes[0].key, mesh.nodes[1].key);
+    let own = mesh.nodes[0].key;
+    let other = mesh.nodes[1].key;
     let refused = mesh.request(0, wish(space, None, own));
     assert!(matches!(refused, Err(Refusal::ThisNode)), "{refused:?}");
     mesh.partition(&[0], &[1]);

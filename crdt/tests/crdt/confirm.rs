@@ -19,7 +19,8 @@ const FIRST_TICKET: u64 = 1_000_000;
 
 fn write(space: SpaceId, name: &str) -> LocalRequest {
     let edit = Edit::Put { value: Json::parse("{}").unwrap(), base: None };
-    let (document, condition) = (name.parse().unwrap(), Condition::default());
+    let document = name.parse().unwrap();
+    let condition = Condition::default();
     LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None }))
 }
 
@@ -61,7 +62,8 @@ fn concurrent_waits_are_confirmed_quickly_with_few_requests() {
     const ROUNDS: usize = 20;
     let mut mesh = Mesh::new(2, 1);
     let space = mesh.shared_space();
-    let (begun, asked) = (mesh.now, mesh.nodes[0].exchanged.requests_sent);
+    let begun = mesh.now;
+    let asked = mesh.nodes[0].exchanged.requests_sent;
     for round in 0..ROUNDS {
         let names: Vec<String> = (0..CLIENTS).map(|client| format!("{client}/{round}")).collect();
         mesh.batch(0, names.iter().map(|name| write(space, name)).collect());
@@ -70,7 +72,8 @@ fn concurrent_waits_are_confirmed_quickly_with_few_requests() {
         let replies = finish(&mut mesh, 0, &tickets);
         assert!(replies.into_iter().all(|reply| waited(reply).satisfied));
     }
-    let (took, asked) = (mesh.now - begun, mesh.nodes[0].exchanged.requests_sent - asked);
+    let took = mesh.now - begun;
+    let asked = mesh.nodes[0].exchanged.requests_sent - asked;
     println!("{} writes, {asked} questions, {} ms", CLIENTS * ROUNDS, took / 1_000);
     // All waits fit in one request. It may overtake the writes, and is then repeated.
     assert!(asked <= CLIENTS * ROUNDS / 16, "{asked} questions");

@@ -72,7 +72,8 @@ fn deltas_in_any_order_batching_and_duplication_give_one_space() {
             }
         }
         mesh.run(Duration::from_secs(30));
-        let (heard, from) = (mesh.published.clone(), mesh.nodes[0].key);
+        let heard = mesh.published.clone();
+        let from = mesh.nodes[0].key;
         for node in 3..6 {
             let mut payloads = heard.clone();
             payloads.extend(heard.iter().filter(|_| draws.below(3) == 0).cloned());

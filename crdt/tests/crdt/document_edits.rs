@@ -62,7 +62,8 @@ impl Replica {
 
 /// Two replicas that start from the same document.
 fn pair(start: &str) -> (Replica, Replica) {
-    let (mut a, mut b) = (Replica::new(1), Replica::new(2));
+    let mut a = Replica::new(1);
+    let mut b = Replica::new(2);
     let changes = a.put(start);
     b.receive(&changes);
     (a, b)

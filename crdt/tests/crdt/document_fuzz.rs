@@ -38,7 +38,8 @@ fn mutated_bytes_never_panic_and_the_document_lives_on() {
     let choices = draws.bytes(CHOICES);
     let history = honest_history(&mut Choices::new(&choices), 40);
     let all: Vec<&[u8]> = history.iter().map(|known| known.bytes.as_slice()).collect();
-    let (mut passed, mut applied) = (0, 0);
+    let mut passed = 0;
+    let mut applied = 0;
     for round in 0..6_000 {
         let victim = draws.below(history.len());
         let mut bytes = history[victim].bytes.clone();

@@ -51,7 +51,8 @@ impl Replica {
 
 /// Returns two replicas that applied `edits` concurrently to `start` and then synced.
 fn met(start: &str, edits: [&Edit; 2]) -> [Replica; 2] {
-    let (mut one, mut two) = (Replica::new(1), Replica::new(2));
+    let mut one = Replica::new(1);
+    let mut two = Replica::new(2);
     let changes = one.put(start);
     two.receive(&changes);
     let (first, second) = (one.edit(edits[0]), two.edit(edits[1]));

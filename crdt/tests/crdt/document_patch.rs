@@ -208,7 +208,8 @@ proptest! {
     ) {
         let mut expected = serde_json::Value::Object(members.into_iter().collect());
         let mut document = document(&expected.to_string());
-        let (start, mut written) = (document.clone(), Vec::new());
+        let start = document.clone();
+        let mut written = Vec::new();
         for steps in patches {
             let text = serde_json::Value::from(steps).to_string();
             let theirs: json_patch::Patch = serde_json::from_str(&text).expect("a patch");

@@ -179,7 +179,8 @@ fn leaves_that_return_to_a_restarted_hub_one_by_one_see_each_other() {
 #[test]
 fn a_connection_that_ends_unused_makes_nobody_suspect() {
     let (mut mesh, space) = star(3);
-    let (peer, address) = (mesh.nodes[2].key, Address::new("mem").unwrap());
+    let peer = mesh.nodes[2].key;
+    let address = Address::new("mem").unwrap();
     mesh.give(1, Input::PeerUp { peer, address, inbound: false });
     mesh.give(1, Input::PeerDown { peer });
     assert_all_alive(&mut mesh, space);

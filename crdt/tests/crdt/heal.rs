@@ -89,7 +89,8 @@ fn a_slow_line_brings_all_it_has_time_for_whatever_it_has_not() {
     let spaces = [mesh.shared_space(), mesh.shared_space()];
     mesh.partition(&[0], &[1]);
     mesh.run(Duration::from_secs(1));
-    let (short, long) = ("z".repeat(5_000), "z".repeat(60_000));
+    let short = "z".repeat(5_000);
+    let long = "z".repeat(60_000);
     for space in spaces {
         // This document sorts first, and its transfer exceeds the request timeout.
         mesh.put(0, space, "a", &format!("{{\"text\": \"{long}\"}}"));
@@ -121,7 +122,8 @@ fn a_heal_that_is_interrupted_goes_on_where_it_was() {
     let space = mesh.shared_space();
     mesh.partition(&[0], &[1]);
     mesh.run(Duration::from_secs(1));
-    let (before, text) = (held(&mesh, 0), "z".repeat(30_000));
+    let before = held(&mesh, 0);
+    let text = "z".repeat(30_000);
     for number in 0..DOCUMENTS {
         mesh.put(0, space, &format!("d/{number}"), &format!("{{\"text\": \"{text}{number}\"}}"));
     }
@@ -203,7 +205,8 @@ fn what_one_node_lacks_of_another_comes_once_whoever_compares() {
         let space = mesh.shared_space();
         mesh.partition(&[0], &[1]);
         mesh.run(Duration::from_secs(1));
-        let (writer, before) = (1 - absent, held(&mesh, absent));
+        let writer = 1 - absent;
+        let before = held(&mesh, absent);
         let text = "z".repeat(200_000);
         for number in 0..40 {
             mesh.put(writer, space, &format!("d/{number}"), &format!("{{\"text\": \"{text}{number}\"}}"));
@@ -213,7 +216,8 @@ fn what_one_node_lacks_of_another_comes_once_whoever_compares() {
         mesh.heal();
         mesh.run(Duration::from_secs(60));
         mesh.assert_converged(space);
-        let (cost, missing) = (exchanged(&mesh) - traffic, held(&mesh, absent) - before);
+        let cost = exchanged(&mesh) - traffic;
+        let missing = held(&mesh, absent) - before;
         assert!(cost * 10 <= missing * 11, "{cost} bytes for {missing} that node {absent} lacked");
     }
 }
@@ -223,7 +227,8 @@ fn a_document_with_more_runs_than_one_request_takes_reaches_a_node_that_has_none
     let mut mesh = Mesh::new(3, 1);
     let space = mesh.shared_space();
     mesh.partition(&[0, 1], &[2]);
-    let (mut rogue, mut heads) = (Rogue::of(&mesh.nodes[0], space, 0), Vec::new());
+    let mut rogue = Rogue::of(&mesh.nodes[0], space, 0);
+    let mut heads = Vec::new();
     let tips = rogue.incarnation.tips().to_vec();
     let payloads = (1..=FETCH_WANTS_MAX as u64 + 200).map(|run| {
         rogue.incarnation =
@@ -232,7 +237,8 @@ fn a_document_with_more_runs_than_one_request_takes_reaches_a_node_that_has_none
         heads = vec![change.hash];
         (rogue.topic(), rogue.payload("doc", &[&change]))
     });
-    let (payloads, author) = (Vec::from_iter(payloads), mesh.nodes[0].key);
+    let payloads = Vec::from_iter(payloads);
+    let author = mesh.nodes[0].key;
     mesh.gossip_batch(1, author, &payloads);
     mesh.heal();
     mesh.run(Duration::from_secs(10));

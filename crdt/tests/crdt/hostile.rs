@@ -209,7 +209,8 @@ fn an_unknown_topic_is_nobodys_offence() {
 #[test]
 fn a_flood_of_what_does_not_open_is_its_senders_fault_and_a_newer_version_is_nobodys() {
     let (mut mesh, _, rogue) = scene(1);
-    let (mut newer, mut damaged) = (vec![9; 100], seal::seal(&epoch(), &[7; 100]));
+    let mut newer = vec![9; 100];
+    let mut damaged = seal::seal(&epoch(), &[7; 100]);
     damaged[40] ^= 1;
     let mut floods = |payload: &mut Vec<u8>| {
         let mut floods = 0;
@@ -250,8 +251,8 @@ fn a_stranger_and_a_reader_store_nothing() {
 #[test]
 fn a_second_change_with_a_known_number_is_proven_and_both_are_cut() {
     let (mut mesh, space, rogue) = scene(5);
-    let (one, two) =
-        (rogue.change(1, 1, &[], vec![put("x", "first")]), rogue.change(1, 1, &[], vec![put("x", "second")]));
+    let one = rogue.change(1, 1, &[], vec![put("x", "first")]);
+    let two = rogue.change(1, 1, &[], vec![put("x", "second")]);
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&one]));
     let relay = mesh.nodes[1].key;
     let effects = mesh.gossip(0, relay, rogue.topic(), &rogue.payload("doc", &[&two]));

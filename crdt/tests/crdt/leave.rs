@@ -300,7 +300,8 @@ fn rows_awaiting_removal_are_not_backed_up_and_can_be_removed_offline() {
     }
     mesh.run(Duration::from_secs(60));
     mesh.request(0, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
-    let (original, mut batch) = (mesh.nodes[0].store(), WriteBatch::default());
+    let original = mesh.nodes[0].store();
+    let mut batch = WriteBatch::default();
     for table in Table::ALL {
         for (key, value) in original.rows(table, KeyRange::ALL, usize::MAX).unwrap() {
             batch.put(table, key, value);

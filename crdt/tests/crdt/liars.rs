@@ -54,7 +54,8 @@ fn greeting(asker: AuthorKey, asked: AuthorKey, space: SpaceId) -> Greeting {
 /// nodes converge.
 fn lies(seed: u64, requests_max: usize, mut lie: impl FnMut(&Request, &Rogue) -> Option<Response> + 'static) {
     let (mut mesh, space, rogue) = scene(seed);
-    let (key, honest) = (rogue.key(), mesh.nodes[0].key);
+    let key = rogue.key();
+    let honest = mesh.nodes[0].key;
     mesh.rogue_up(
         0,
         key,
@@ -350,7 +351,8 @@ fn a_greeting_in_many_unknown_spaces_costs_one_hash_for_each_that_is_held() {
         mesh.now += 1_000;
         mesh.create_space(0);
     }
-    let (own, stranger) = (mesh.nodes[0].key, AuthorKey([7; 32]));
+    let own = mesh.nodes[0].key;
+    let stranger = AuthorKey([7; 32]);
     let mut asked = |request: Request| fastest(|| drop(mesh.ask_node(0, stranger, 1, request.clone())));
     let greeting = |number: usize| Greeting { tag: [number as u8; 16], statements: [0; 8], items: 0 };
     let hello = asked(Request::Hello((0..SPACES).map(greeting).collect()));
@@ -407,7 +409,8 @@ fn offers_without_end_are_planned_within_bounds_and_fetched_once() {
 #[test]
 fn foreign_and_malformed_deltas_in_an_answer_do_not_spoil_the_rest() {
     let (mut mesh, space, rogue) = scene(13);
-    let (key, honest) = (rogue.key(), mesh.nodes[0].key);
+    let key = rogue.key();
+    let honest = mesh.nodes[0].key;
     let change = rogue.change(1, 1, &[], vec![put("x", 1)]);
     let good = ByteVec::from(encode(&rogue.delta("brought", &[&change])));
     let certificate = rogue.incarnation.certificate().clone();
@@ -444,7 +447,8 @@ fn foreign_and_malformed_deltas_in_an_answer_do_not_spoil_the_rest() {
 #[test]
 fn a_busy_peer_is_asked_about_the_same_ranges_again() {
     let (mut mesh, space, rogue) = scene(18);
-    let (key, honest) = (rogue.key(), mesh.nodes[0].key);
+    let key = rogue.key();
+    let honest = mesh.nodes[0].key;
     let asked = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
     let seen = asked.clone();
     mesh.rogue_up(
@@ -518,7 +522,8 @@ fn slow_peers_do_not_keep_others_from_being_repaired() {
     let honest = mesh.nodes[0].key;
     let rows = mesh.nodes[0].store().rows(Table::Statements, KeyRange::ALL, 1).unwrap();
     for index in 2..6 {
-        let (key, statement) = (mesh.nodes[index].key, ByteVec::from(rows[0].1.clone()));
+        let key = mesh.nodes[index].key;
+        let statement = ByteVec::from(rows[0].1.clone());
         // Always respond with the same statement and `more: true`.
         let answers = move |request| match request {
             Ok(Request::Hello(_)) => Response::Hello(vec![greeting(key, honest, space)]),

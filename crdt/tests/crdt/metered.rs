@@ -58,7 +58,8 @@ fn a_leaf_pays_nothing_for_other_members_or_their_failures() {
             }
         })
     };
-    let (few, many) = (ten_minutes(3), ten_minutes(16));
+    let few = ten_minutes(3);
+    let many = ten_minutes(16);
     assert!(many <= few && few < 20 * 600, "{few} and {many} bytes");
 }
 
@@ -157,7 +158,8 @@ fn a_peer_that_connects_but_cannot_deliver_is_counted_and_never_in_sync() {
     mesh.run(400 * SECOND);
     assert!(in_sync(&mut mesh));
     // Only responses of a few hundred bytes arrive in time.
-    (mesh.line, mesh.gossip_loss) = (Some(50), 100);
+    mesh.line = Some(50);
+    mesh.gossip_loss = 100;
     mesh.put(HUB, space, "prices", &format!(r#"{{"v": "{}"}}"#, "x".repeat(4_000)));
     for _ in 0..3 {
         mesh.disconnect(HUB, LEAF);

@@ -20,7 +20,9 @@ struct Repair {
 /// Repairs node 1 while it runs. `meanwhile` is called before each repair request.
 fn repair(mesh: &mut Mesh, space: SpaceId, meanwhile: &dyn Fn(&mut Mesh, usize)) -> Repair {
     let store = mesh.nodes[1].replica.store_reader();
-    let (asked, aside, mesh) = (RefCell::new(0), RefCell::new(Vec::new()), RefCell::new(mesh));
+    let asked = RefCell::new(0);
+    let aside = RefCell::new(Vec::new());
+    let mesh = RefCell::new(mesh);
     let report = repair_running(
         &[space],
         Running {

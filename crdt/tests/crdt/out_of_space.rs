@@ -89,7 +89,8 @@ fn a_full_node_stores_and_reports_a_gossiped_fork() {
     mesh.gossip(1, rogue.key(), rogue.topic(), &rogue.payload("forked", &[&first(&rogue, "one")]));
     mesh.restart_with_quota(1, Some(QUOTA));
     (0..2).for_each(|number| drop(mesh.put(1, space, &format!("d/{number}"), &long(number))));
-    let (kept, relay) = (bytes(&mut mesh, 1, space), mesh.nodes[0].key);
+    let kept = bytes(&mut mesh, 1, space);
+    let relay = mesh.nodes[0].key;
     let other = rogue.payload("forked", &[&first(&rogue, "two")]);
     let effects = mesh.gossip(1, relay, rogue.topic(), &other);
     let has_effect = |what: &str| effects.iter().any(|effect| effect.contains(what));
@@ -410,9 +411,11 @@ fn a_node_with_a_full_disk_still_answers_peers() {
     let edit = || Edit::Put { value: Json::parse("{}").unwrap(), base: None };
     mesh.write(1, space, "own", edit()).expect_err("the first failure");
     for round in 0..3 {
-        let (document, condition) = ("own".parse().unwrap(), Condition::default());
+        let document = "own".parse().unwrap();
+        let condition = Condition::default();
         let write = Write { space, document, edit: edit(), condition, request_id: None };
-        let (ticket, request) = (RequestTicket(1_000_000 + round), LocalRequest::Write(Box::new(write)));
+        let ticket = RequestTicket(1_000_000 + round);
+        let request = LocalRequest::Write(Box::new(write));
         mesh.send_now(1, Input::Local { ticket, request });
         // One of these is answered immediately, and the rest in later steps.
         for id in [10, 20] {

@@ -186,7 +186,8 @@ fn found() -> BTreeMap<String, String> {
 
 #[test]
 fn the_document_gives_the_bytes_the_code_gives() {
-    let (documented, found) = (documented(), found());
+    let documented = documented();
+    let found = found();
     let mut differing = String::new();
     for (name, value) in &found {
         if documented.get(name.as_str()) != Some(&value.as_str()) {

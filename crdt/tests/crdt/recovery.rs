@@ -46,8 +46,8 @@ fn secret(mesh: &mut Mesh, space: SpaceId) -> (Ticket, Charter) {
 }
 
 fn self_approved_join((ticket, charter): &(Ticket, Charter), host: &Identity) -> VerifiedStatement {
-    let (witness, request) =
-        (ticket.invite_identity(), JoinRequest::new(ticket, host, Label::new("shop").unwrap()));
+    let witness = ticket.invite_identity();
+    let request = JoinRequest::new(ticket, host, Label::new("shop").unwrap());
     let body = charter.witness(&request, witness.key(), WallTime(0)).unwrap().unwrap();
     charter.issue(&witness, WallTime(0), body).unwrap()
 }
@@ -79,7 +79,8 @@ fn rejecting_a_join_also_rejects_those_that_arrived_later() {
         mesh.command(0, space, Command::Submit(arrivals.to_vec())).unwrap();
     }
     let mut removal = Removal::default();
-    (removal.members, removal.reject_from) = ([host(0).key()].into(), Some(joins[2].id()));
+    removal.members = [host(0).key()].into();
+    removal.reject_from = Some(joins[2].id());
     let plan = mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap();
     let charter = mesh.charter(0, space);
     assert_eq!(
@@ -130,7 +131,8 @@ fn rotation(charter: &Charter, old: &Identity, new: &Identity) -> Vec<VerifiedSt
 #[test]
 fn the_nodes_that_a_rival_rotation_removes_learn_of_it() {
     let (mut mesh, space, _) = fleet(2, 4);
-    let (before, founder) = (mesh.charter(0, space), mesh.nodes[0].identity());
+    let before = mesh.charter(0, space);
+    let founder = mesh.nodes[0].identity();
     let second_ticket = mesh.invite(0, space, Role::Writer);
     mesh.command(
         0,
@@ -155,7 +157,8 @@ fn the_nodes_that_a_rival_rotation_removes_learn_of_it() {
 #[test]
 fn a_replaced_offline_key_cannot_void_its_replacement() {
     let (mut mesh, space, _) = fleet(1, 1);
-    let (leaked, name) = (host(0), Label::new(OFFLINE_KEY_NAME).ok());
+    let leaked = host(0);
+    let name = Label::new(OFFLINE_KEY_NAME).ok();
     let body = StatementBody::Grant(Grant { member: leaked.key(), role: Role::Admin, prefix: None, name });
     let grant = mesh.charter(0, space).issue(&mesh.nodes[0].identity(), WallTime(0), body).unwrap();
     mesh.command(0, space, Command::Submit(vec![grant])).unwrap();
@@ -241,7 +244,8 @@ fn the_charter_grows_by_the_same_amount_for_each_replaced_host() {
             .unwrap();
         mesh.run(Duration::from_secs(2));
         let mut removal = Removal::default();
-        (removal.members, removal.keep_invites) = ([mesh.nodes[index].key].into(), true);
+        removal.members = [mesh.nodes[index].key].into();
+        removal.keep_invites = true;
         let plan = mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap();
         sizes.push(plan.drafts.iter().map(Draft::to_bytes).map(|bytes| bytes.len()).sum::<usize>());
     }
@@ -277,7 +281,8 @@ fn a_revocation_from_all_spaces_stops_the_sync_in_the_admins_other_spaces_until_
         mesh.connect_all();
         mesh.put(1, site, "sale", "{}");
         mesh.run(SETTLE);
-        let (mut removal, member) = (Removal::default(), mesh.nodes[1].key);
+        let mut removal = Removal::default();
+        let member = mesh.nodes[1].key;
         removal.members.insert(member);
         removal.is_from_all_spaces = is_from_all_spaces;
         mesh.administer(0, shared, |planner| planner.remove(&removal)).unwrap();
@@ -343,8 +348,10 @@ fn a_host_with_a_secret_issued_offline_withholds_until_it_learns_of_the_revocati
     mesh.revoke(0, space, 2).unwrap();
     mesh.run(SETTLE);
     // The new secret knows only the old file.
-    let (admin, mut new) = (mesh.nodes[0].identity(), old.clone());
-    let (key, role) = (host(0), Role::Writer);
+    let admin = mesh.nodes[0].identity();
+    let mut new = old.clone();
+    let key = host(0);
+    let role = Role::Writer;
     let invite = starling_crdt::charter::Invite {
         invite_key: key.key(),
         role,

@@ -72,7 +72,8 @@ fn runs_that_fill_an_answer_and_wait_for_another_one_do_not_hide_it() {
         let node = &mesh.nodes[3];
         Rogue::new(node.identity(), space, EpochKey::from_bytes(mesh::EPOCH), nonce, statements(node))
     };
-    let (late, runs) = (author(100), (0..RUNS).map(author).collect::<Vec<_>>());
+    let late = author(100);
+    let runs = (0..RUNS).map(author).collect::<Vec<_>>();
     let awaited = late.change(1, 1, &[], vec![put("awaited", 1)]);
     // Each delta starts with an admissible change, followed by one that depends on another actor's change.
     let text = "x".repeat(40_000);

@@ -111,7 +111,9 @@ fn pruning_drops_history_and_deleted_documents_and_changes_nothing_visible() {
             .unwrap()
             .0
     };
-    let (before, open, events) = (mesh.contents(0, space), conflicts(&mesh, 0), watch_events(&mesh, 1));
+    let before = mesh.contents(0, space);
+    let open = conflicts(&mesh, 0);
+    let events = watch_events(&mesh, 1);
     assert_eq!(open.len(), 1);
 
     wait(&mut mesh, 3 * PERIOD);
@@ -425,7 +427,8 @@ fn a_store_with_a_baseline_an_erasure_and_an_overdue_edit_opens_and_serves_a_new
         remove(&mut mesh, 0, space, "deleted");
         wait(&mut mesh, 3 * PERIOD);
         increment(&mut mesh, 2, space, "erased", 5);
-        let (erased, key) = (starling_crdt::admin::Erased::Document(name("erased")), mesh.nodes[0].key);
+        let erased = starling_crdt::admin::Erased::Document(name("erased"));
+        let key = mesh.nodes[0].key;
         let record = mesh.nodes[0].reader.space(space).unwrap();
         let planner =
             starling_crdt::admin::Planner::new(mesh.nodes[0].store(), &record, key, mesh.clock().wall)

@@ -110,7 +110,8 @@ fn a_late_change_that_a_member_built_on_stays_and_is_reported() {
     mesh.set(2, space, "price", "/eur", "-1");
     heal(&mut mesh);
     mesh.assert_shown(&[0, 1], space, "price", Some(r#"{"eur":0,"vat":1}"#));
-    let (mut runs, price) = (Vec::new(), DocumentName::new("price").unwrap());
+    let mut runs = Vec::new();
+    let price = DocumentName::new("price").unwrap();
     let each = |run: starling_crdt::admin::LateRun| runs.push((run.first_seq, run.kept, run.quarantined));
     late_runs(mesh.nodes[0].store(), SpaceIndex(0), &mesh.charter(0, space), Some(&price), each).unwrap();
     assert_eq!(runs, [(2, 1, 1)]);
@@ -338,7 +339,8 @@ fn a_revoked_host_cannot_discard_accepted_work_with_its_earlier_key() {
     let (mut mesh, space, _) = fleet(2, 3);
     mesh.put(1, space, "old", "{}");
     mesh.run(SETTLE);
-    let (tips, successor) = (mesh.charter(0, space).tips(), mesh.nodes[2].key);
+    let tips = mesh.charter(0, space).tips();
+    let successor = mesh.nodes[2].key;
     mesh.administer(1, space, |planner| planner.rotate(successor)).unwrap();
     mesh.run(SETTLE);
     let plan = mesh.revoke(0, space, 2).unwrap();
@@ -355,7 +357,8 @@ fn closing_an_invite_that_names_a_members_key_does_not_revoke_it() {
     mesh.grant(0, space, 1, Role::Admin);
     let invite =
         Invite { invite_key: mesh.nodes[0].key, role: Role::Writer, prefix: None, uses: None, expires: None };
-    let (junior, body) = (mesh.nodes[1].identity(), StatementBody::Invite(invite));
+    let junior = mesh.nodes[1].identity();
+    let body = StatementBody::Invite(invite);
     let statement = mesh.charter(0, space).issue(&junior, mesh.clock().wall, body).unwrap();
     let mut removal = Removal::default();
     removal.invites.insert(statement.id());
@@ -367,7 +370,8 @@ fn closing_an_invite_that_names_a_members_key_does_not_revoke_it() {
 #[test]
 fn revoking_within_a_prefix_leaves_a_wider_invite_open() {
     let (mut mesh, space, _) = fleet(2, 2);
-    let (member, prefix) = (mesh.nodes[1].key, Some(Prefix::new("team/").unwrap()));
+    let member = mesh.nodes[1].key;
+    let prefix = Some(Prefix::new("team/").unwrap());
     let grant = Grant { member, role: Role::Admin, prefix: prefix.clone(), name: None };
     mesh.administer(0, space, |planner| planner.grant(grant)).unwrap();
     let mut removal = Removal::default();

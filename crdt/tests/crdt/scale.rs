@@ -18,7 +18,8 @@ fn write_all(mesh: &mut Mesh, space: SpaceId, names: impl Iterator<Item = String
     let write = |name: String| {
         let edit =
             json.map_or(Edit::Remove, |json| Edit::Put { value: Json::parse(json).unwrap(), base: None });
-        let (document, condition) = (name.parse().unwrap(), Condition::default());
+        let document = name.parse().unwrap();
+        let condition = Condition::default();
         LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None }))
     };
     mesh.batch(0, names.map(write).collect());
@@ -50,7 +51,8 @@ fn a_node_that_is_far_behind_catches_up_in_name_order_and_continues_after_a_cut(
         mesh.document(0, space, "own").is_some(),
         "a write of the node that is behind waits for its sync"
     );
-    (mesh.gossip_loss, mesh.line) = (100, Some(50_000));
+    mesh.gossip_loss = 100;
+    mesh.line = Some(50_000);
     mesh.put(1, space, "missed", "{}");
     run_until(&mut mesh, 3_000);
     assert!(mesh.document(0, space, "missed").is_some(), "so does one that gossip missed");
@@ -151,7 +153,8 @@ fn what_an_earlier_release_wrote_is_listed_and_its_deletions_are_skipped_after_a
     write_all(&mut mesh, space, [name(150), "a/../b".to_owned()].into_iter(), Some("{}"));
     write_all(&mut mesh, space, [name(0)].into_iter(), None);
     // An earlier release leaves the cache rows as they were.
-    let (after, mut undo) = (mesh.nodes[0].backup(), WriteBatch::default());
+    let after = mesh.nodes[0].backup();
+    let mut undo = WriteBatch::default();
     for (table, key, _) in before.iter().chain(after.iter()).filter(|(_, key, _)| key.starts_with(b"cache/"))
     {
         match before.written(table, key).flatten() {

@@ -13,7 +13,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Creates spaces on node 0, and lets `member` join each.
 fn add_sites(mesh: &mut Mesh, numbers: std::ops::Range<u8>, member: Option<usize>) -> Vec<SpaceId> {
     let add = |number| {
-        let (name, epoch_key) = (Label::new("site").unwrap(), EpochKey::from_bytes([number; 32]));
+        let name = Label::new("site").unwrap();
+        let epoch_key = EpochKey::from_bytes([number; 32]);
         let created = mesh.request(0, LocalRequest::CreateSpace { name, nonce: [number; 16], epoch_key });
         let Ok(Reply::Space(space)) = created else { panic!("{created:?}") };
         if let Some(member) = member {
@@ -43,7 +44,8 @@ fn a_shop_pays_no_sync_traffic_for_the_other_sites() {
         let after = cost(&mesh);
         (after.0 - before.0) / (after.1 - before.1)
     };
-    let (few, many) = (bytes_with(10), bytes_with(200));
+    let few = bytes_with(10);
+    let many = bytes_with(200);
     assert!(many <= few + few / 10, "{many} bytes for each request, against {few}");
 }
 

@@ -83,7 +83,8 @@ fn what_waits_is_counted_once_whatever_becomes_of_it() {
     batch.put(Table::Documents, documents[0].0.clone(), encode(&DocumentRecord { pending: None, ..known }));
     mesh.nodes[0].commit(&batch);
     assert_sound(&mesh);
-    let (snapshot, mut repairs) = (mesh.nodes[0].store().snapshot().unwrap(), Vec::new());
+    let snapshot = mesh.nodes[0].store().snapshot().unwrap();
+    let mut repairs = Vec::new();
     let report = verify(
         snapshot.as_ref(),
         Some(&mut |wrong| {

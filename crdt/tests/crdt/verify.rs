@@ -11,7 +11,8 @@ use starling_testkit::mesh::Mesh;
 
 /// Repairs a stopped node's store. Returns the report and the rows that were set aside.
 fn repair_store(mesh: &mut Mesh, index: usize) -> (Report, Vec<Aside>) {
-    let (mut aside, mut batches) = (Vec::new(), Vec::new());
+    let mut aside = Vec::new();
+    let mut batches = Vec::new();
     let snapshot = mesh.nodes[index].store().snapshot().unwrap();
     let report = verify(
         snapshot.as_ref(),

@@ -87,7 +87,8 @@ fn each_change_has_the_author_who_signed_it_and_runs_take_one_check() {
     let authors = witness.authors(&name, [timeline[1], timeline[3]]).expect("both are signed");
     assert_eq!(witness.checked(), 2);
     assert!(authors.len() == 2 && authors.values().all(|author| *author == mesh.nodes[0].key));
-    let (delta, change) = (&signed[&timeline[2].hash], &timeline[2]);
+    let delta = &signed[&timeline[2].hash];
+    let change = &timeline[2];
     assert!((delta.delta_first..=delta.delta_last).contains(&change.seq));
 }
 

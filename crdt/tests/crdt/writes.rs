@@ -371,7 +371,8 @@ fn peers(mesh: &mut Mesh, index: usize) -> Vec<(AuthorKey, bool)> {
 fn blocks_and_addresses_outlive_a_restart() {
     let mut mesh = Mesh::new(3, 6);
     mesh.shared_space();
-    let (one, two) = (mesh.nodes[1].key, mesh.nodes[2].key);
+    let one = mesh.nodes[1].key;
+    let two = mesh.nodes[2].key;
     let known = vec![Address::new("/ip4/10.0.0.9/tcp/1").unwrap()];
     mesh.give(0, Input::Discovered { peer: one, addresses: known, source: AddressSource::Connection });
     mesh.request(0, LocalRequest::Block { peer: two, duration: None }).unwrap();

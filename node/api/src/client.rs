@@ -307,7 +307,8 @@ impl Client {
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<Result<(), E>, ClientError> {
         let (response, _connection) = self.accepted(self.request(Method::GET, route::BACKUP)?).await?;
-        let (mut body, limit) = (response.into_body(), self.idle_timeout());
+        let mut body = response.into_body();
+        let limit = self.idle_timeout();
         while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| self.timed_out(limit))? {
             let frame = frame.map_err(|error| self.connections.lost(error))?;
             if let Some(bytes) = frame.data_ref()
@@ -407,16 +408,20 @@ impl Client {
         /// Largest request of several lines. nginx refuses 1 MB by default.
         const PIECE_BYTES_MAX: usize = 256 * 1024;
 
-        let (mut lines, mut count) = (lines.into_iter(), 0);
+        let mut lines = lines.into_iter();
+        let mut count = 0;
         let mut next = lines.next().map(|line| exchange::to_json(&line)).transpose()?;
         loop {
-            let (mut body, before, mut sent) = (Vec::new(), count, 0);
+            let mut body = Vec::new();
+            let before = count;
+            let mut sent = 0;
             while let Some(line) =
                 next.take_if(|line| body.is_empty() || body.len() + line.len() < PIECE_BYTES_MAX)
             {
                 body.extend_from_slice(&line);
                 body.push(b'\n');
-                (next, sent) = (lines.next().map(|line| exchange::to_json(&line)).transpose()?, sent + 1);
+                next = lines.next().map(|line| exchange::to_json(&line)).transpose()?;
+                sent += 1;
             }
             let mut results = self.send_whole_batch(space, None, body).await?;
             while let Some(result) = results.next().await? {
@@ -471,8 +476,8 @@ impl Client {
         &self,
         mut request: Request<RequestBody>,
     ) -> Result<(BatchLines, BatchResults), ClientError> {
-        let ((sender, receiver), (reader, read_by)) =
-            (mpsc::channel(batch::LINES_WAITING_MAX), mpsc::channel(1));
+        let (sender, receiver) = mpsc::channel(batch::LINES_WAITING_MAX);
+        let (reader, read_by) = mpsc::channel(1);
         *request.body_mut() = RequestBody::Lines(receiver);
         Ok((BatchLines { sender, reader }, self.batch_results(request, read_by).await?))
     }

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn heads_read_from_text_are_sorted_and_distinct() {
-        let (a, b) = ("a".repeat(64), "B".repeat(64));
+        let a = "a".repeat(64);
+        let b = "B".repeat(64);
         let heads: Heads = format!("{b}, {a},{a}").parse().expect("heads");
         assert_eq!(heads.to_string(), format!("{a},{}", "b".repeat(64)));
         assert_eq!(heads.to_string().parse(), Ok(heads));

@@ -94,7 +94,8 @@ impl ConfigFile {
         let mut table = DeTable::parse(text).map_err(malformed)?;
         let mut lines = BTreeMap::new();
         for key in table.get_ref().keys() {
-            let (line, name) = (line_of(text.as_bytes(), key.span().start), key.get_ref());
+            let line = line_of(text.as_bytes(), key.span().start);
+            let name = key.get_ref();
             let known = keys().find(|known| *known == name.as_ref());
             lines.insert(known.ok_or_else(|| wrong(line, &unknown_key_message(name)))?, line);
         }

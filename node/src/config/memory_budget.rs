@@ -138,7 +138,8 @@ mod tests {
         assert_eq!(small.shortage(20 * MIB, Some(128 * MIB)), None);
         assert_eq!(budget("64MiB", "256MiB").shortage(2 * MIB, Some(55 * MIB)), None);
         for (index, resident, needed) in [(21, 90, 130), (1_000, 90, 1_480), (0, 129, 129)] {
-            let (index, resident) = (index * MIB, Some(resident * MIB));
+            let index = index * MIB;
+            let resident = Some(resident * MIB);
             assert_eq!(small.shortage(index, resident).map(|short| short.needed / MIB), Some(needed));
             assert_eq!(budget(&format!("{needed}MiB"), "256MiB").shortage(index, resident), None);
         }

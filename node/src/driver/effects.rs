@@ -74,7 +74,8 @@ pub(crate) struct Outlet {
 impl Outlet {
     /// Performs the actions of a step.
     pub(crate) fn perform(&self, actions: Vec<Action>) {
-        let (mut effects, mut heartbeats) = (Vec::with_capacity(actions.len()), Vec::new());
+        let mut effects = Vec::with_capacity(actions.len());
+        let mut heartbeats = Vec::new();
         let mut flooded = BTreeSet::new();
         for action in actions {
             match action {
@@ -149,7 +150,9 @@ impl Outlet {
     /// If the store may hold unreported changes, watchers first get an empty batch, which makes them read the store.
     /// Otherwise they would see the later changes and skip the unreported ones.
     pub(crate) fn release(&self, effects: Vec<Effect>, flooded: &BTreeSet<Vec<u8>>) {
-        let (mut replies, mut others, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut replies = Vec::new();
+        let mut others = Vec::new();
+        let mut changes = Vec::new();
         let must_reread = effects.iter().any(may_hide_changes);
         if must_reread {
             self.shared.state().spaces_revision += 1;
@@ -246,7 +249,8 @@ impl Outlet {
 
     /// Loads a document for the replica on a new thread, or inline if spawning fails.
     pub(super) fn load(&self, load: Load) {
-        let (reader, inbox) = (self.handle.reader().clone(), self.inbox.clone());
+        let reader = self.handle.reader().clone();
+        let inbox = self.inbox.clone();
         let run = move || inbox.push_unchecked(load.run(reader.store()));
         if thread::Builder::new()
             .name("load".into())
@@ -261,7 +265,9 @@ impl Outlet {
     /// Builds a document from its history on a new thread. The replica always receives `Input::Built`, even if the
     /// build fails.
     fn build(&self, space: SpaceId, document: DocumentName) {
-        let (reader, inbox, name) = (self.handle.reader().clone(), self.inbox.clone(), document.clone());
+        let reader = self.handle.reader().clone();
+        let inbox = self.inbox.clone();
+        let name = document.clone();
         let thread = thread::Builder::new().name("check".into()).stack_size(BUILDING_STACK_BYTES);
         let building = thread.spawn(move || {
             // Ignore read errors here. A client that reads the document will get them.
@@ -458,7 +464,8 @@ impl Intake {
         tracing::debug!(event = "dial_failed", peer = peer.map(tracing::field::display), ?addresses, %reason, "dial failed");
         if let DialFailure::WrongPeer { found: Some(peer) } = *reason {
             // The host was replaced or rotated its key, and may be unable to dial this node.
-            let (addresses, source) = (core_addresses(addresses), AddressSource::Dialled);
+            let addresses = core_addresses(addresses);
+            let source = AddressSource::Dialled;
             self.inbox.push_unchecked(Input::Discovered { peer, addresses, source });
         }
         let found = match (reason, &target) {
@@ -475,8 +482,9 @@ impl Intake {
         match reason {
             _ if found.is_some() => self.link.diagnostics.forget_dials(addresses),
             DialFailure::Unreachable(_) | DialFailure::WrongPeer { .. } => {
-                let (addresses, reason, is_allowed) =
-                    (addresses.to_vec(), reason.to_string(), addresses.iter().any(is_allowed));
+                let reason = reason.to_string();
+                let is_allowed = addresses.iter().any(is_allowed);
+                let addresses = addresses.to_vec();
                 self.link.diagnostics.dial_failed(FailedDial {
                     addresses,
                     is_seed,
@@ -558,7 +566,8 @@ mod tests {
 
     #[test]
     fn a_failed_dial_reports_the_peer_behind_a_seed() {
-        let (own, peer) = (AuthorKey([1; 32]), AuthorKey([2; 32]));
+        let own = AuthorKey([1; 32]);
+        let peer = AuthorKey([2; 32]);
         let mut intake = intake(own, &Metrics::new());
         let seed = DialTarget::Seed(Address::new("fleet:1").expect("an address"));
         let rows = [
@@ -581,7 +590,8 @@ mod tests {
 
     #[test]
     fn dials_to_members_with_the_same_private_address_are_distinguished() {
-        let (mut state, addresses) = (SharedState::default(), vec!["192.168.1.10".to_owned()]);
+        let mut state = SharedState::default();
+        let addresses = vec!["192.168.1.10".to_owned()];
         let peers = [2, 1].map(|n| AuthorKey([n; 32]));
         state.dials.extend(peers.map(|peer| (DialTarget::Peer(peer), addresses.clone())));
         for peer in peers {
@@ -591,7 +601,8 @@ mod tests {
 
     #[test]
     fn a_peer_that_reads_too_slowly_is_remembered_for_a_warning() {
-        let (metrics, peer) = (Metrics::new(), AuthorKey([2; 32]));
+        let metrics = Metrics::new();
+        let peer = AuthorKey([2; 32]);
         let mut intake = intake(AuthorKey([1; 32]), &metrics);
         assert_eq!(intake.take(Event::SlowPeer { peer, messages: 3 }), Ok(()));
         assert_eq!(metrics.last_slow_peer().map(|(_, slow)| slow), Some(peer));

@@ -111,7 +111,8 @@ impl NodeHandle {
     /// # Errors
     /// [`AskError`].
     pub async fn request(&self, request: LocalRequest) -> Result<Reply, AskError> {
-        let (space, (reply, replied)) = (request.space(), oneshot::channel());
+        let space = request.space();
+        let (reply, replied) = oneshot::channel();
         let ticket = self.inbox.push_request(request, reply)?;
         let _notify_on_drop = NotifyOnDrop { inbox: &self.inbox, ticket, space };
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
@@ -127,7 +128,8 @@ impl NodeHandle {
 
     /// The replica's charter of a space. Drop it before adding a statement, or the replica must copy it.
     pub(crate) async fn charter(&self, space: SpaceId, selection: Selection) -> Result<Selected, AskError> {
-        let ((reply, replied), (sender, charter)) = (oneshot::channel(), oneshot::channel());
+        let (reply, replied) = oneshot::channel();
+        let (sender, charter) = oneshot::channel();
         self.inbox.command(
             space,
             Command::Charter(selection),

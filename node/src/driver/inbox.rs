@@ -87,7 +87,8 @@ impl State {
         now: Instant,
     ) -> RequestTicket {
         let ticket = self.register(reply);
-        let (space, writes) = (request.space(), matches!(request, LocalRequest::Write(_)));
+        let space = request.space();
+        let writes = matches!(request, LocalRequest::Write(_));
         let event = match request {
             LocalRequest::Write(write) => Event::Write { ticket, write, annotation },
             request => Input::Local { ticket, request }.into(),
@@ -121,7 +122,9 @@ impl State {
     fn take_due(&mut self, inputs_max: usize, now: Instant) -> Vec<Event> {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
-        let (mut inputs, mut taken, mut taken_bytes) = (Vec::new(), 0, 0);
+        let mut inputs = Vec::new();
+        let mut taken = 0;
+        let mut taken_bytes = 0;
         let mut local_round = local.round(now, Throttle::Pauses);
         let mut remote_round = remote.round(now, Throttle::ShortSteps);
         while taken < inputs_max && taken_bytes < STEP_BYTES_MAX {
@@ -271,7 +274,8 @@ impl Inbox {
             state = unpoisoned(self.not_empty.wait_timeout(state, left)).0;
             state.replica_waiting = false;
         };
-        let (blocked_producers, closed) = (state.blocked_producers, state.closed);
+        let blocked_producers = state.blocked_producers;
+        let closed = state.closed;
         drop(state);
         if blocked_producers > 0 {
             self.not_full.notify_all();
@@ -321,7 +325,8 @@ impl Inbox {
     pub(crate) fn close(&self) {
         let mut state = self.state();
         // No more clients can arrive, so the remaining inputs need no throttling.
-        (state.closed, state.precedence) = (true, Precedence::default());
+        state.closed = true;
+        state.precedence = Precedence::default();
         drop(state);
         self.not_empty.notify_all();
         self.not_full.notify_all();
@@ -364,7 +369,8 @@ mod tests {
     }
 
     fn submit(state: &mut State, space: SpaceId, now: Instant) -> RequestTicket {
-        let (document, condition) = ("d".parse().unwrap(), Condition::default());
+        let document = "d".parse().unwrap();
+        let condition = Condition::default();
         let write = Write { space, document, edit: Edit::Remove, condition, request_id: None };
         state.push(
             (LocalRequest::Write(Box::new(write)), Annotation::default()),
@@ -375,7 +381,8 @@ mod tests {
     }
 
     fn gossip(state: &mut State, space: SpaceId, now: Instant) {
-        let (from, frame) = (AuthorKey([1; 32]), ScreenedFrame::Refused(Refused::ForeignSpace));
+        let from = AuthorKey([1; 32]);
+        let frame = ScreenedFrame::Refused(Refused::ForeignSpace);
         let input = Input::Gossip { from, token: MessageToken(0), space: Some(space), frame };
         state.remote.push(Some(space), input, 0, now);
     }
@@ -388,7 +395,8 @@ mod tests {
 
     #[test]
     fn a_client_flood_pauses_while_a_client_writes_to_another_space() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         (0..FLOOD).for_each(|_| write(&mut state, FLOODED, now));
         write(&mut state, OTHER, now);
         assert_eq!(step(&mut state, now), [LANE_SHARE, 1]);
@@ -408,7 +416,8 @@ mod tests {
 
     #[test]
     fn a_gossip_flood_gets_short_steps_without_pauses_while_another_space_is_written() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         (0..FLOOD).for_each(|_| gossip(&mut state, FLOODED, now));
         write(&mut state, OTHER, now);
         assert_eq!(
@@ -419,7 +428,8 @@ mod tests {
 
     #[test]
     fn a_closed_inbox_does_not_pause_floods() {
-        let (inbox, now) = (Inbox::default(), Instant::now());
+        let inbox = Inbox::default();
+        let now = Instant::now();
         (0..FLOOD).for_each(|_| write(&mut inbox.state(), FLOODED, now));
         write(&mut inbox.state(), OTHER, now);
         step(&mut inbox.state(), now);
@@ -429,7 +439,8 @@ mod tests {
 
     #[test]
     fn a_flood_pauses_neither_for_another_flood_nor_for_its_own_space() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         (0..FLOOD).for_each(|_| gossip(&mut state, FLOODED, now));
         write(&mut state, FLOODED, now);
         assert_eq!(step(&mut state, now), [FLOOD + 1, 0]);
@@ -477,7 +488,8 @@ mod tests {
             let request = LocalRequest::Members { space: SpaceId([1; 32]) };
             inbox.push_request(request, oneshot::channel().0).unwrap()
         };
-        let (given_up, answered) = (push_request(), push_request());
+        let given_up = push_request();
+        let answered = push_request();
         inbox.give_up(given_up, space);
         inbox.reply(vec![(answered, Ok(Reply::Done))]);
         inbox.give_up(answered, space);
@@ -504,7 +516,8 @@ mod tests {
 
     #[test]
     fn a_refused_write_does_not_throttle_another_space() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         (0..FLOOD).for_each(|_| write(&mut state, FLOODED, now));
         let ticket = submit(&mut state, OTHER, now);
         assert_eq!(step(&mut state, now), [LANE_SHARE, 1]);

@@ -93,7 +93,8 @@ impl Lanes {
         bytes: usize,
         now: Instant,
     ) {
-        let (lane, input) = (self.lanes.entry(space).or_default(), input.into());
+        let lane = self.lanes.entry(space).or_default();
+        let input = input.into();
         lane.inputs += weight(&input);
         self.inputs += weight(&input);
         lane.waiting.push_back((input, bytes));
@@ -211,7 +212,8 @@ mod tests {
 
     #[test]
     fn a_flood_in_one_space_neither_shuts_out_another_nor_makes_its_step_long() {
-        let (mut lanes, now) = (Lanes::default(), Instant::now());
+        let mut lanes = Lanes::default();
+        let now = Instant::now();
         let flood = (0..INBOX_INPUTS_MAX as u64).take_while(|n| push(&mut lanes, FLOODED, *n, now)).count();
         assert_eq!(flood, INBOX_INPUTS_MAX - RESERVED_INPUTS);
         let quiet = 1_000_000;
@@ -228,7 +230,8 @@ mod tests {
 
     #[test]
     fn many_spaces_share_a_step_and_none_waits_for_long() {
-        let (mut lanes, now) = (Lanes::default(), Instant::now());
+        let mut lanes = Lanes::default();
+        let now = Instant::now();
         for space in 0..90 {
             for number in 0..40 {
                 assert!(push(&mut lanes, Some(SpaceId([space; 32])), u64::from(space) * 100 + number, now));
@@ -251,7 +254,8 @@ mod tests {
 
     #[test]
     fn combined_floods_stay_within_capacity() {
-        let (mut lanes, now) = (Lanes::default(), Instant::now());
+        let mut lanes = Lanes::default();
+        let now = Instant::now();
         for number in 0..20 * INBOX_INPUTS_MAX as u64 {
             push(&mut lanes, Some(SpaceId([(number % 90) as u8; 32])), number, now);
         }
@@ -261,7 +265,8 @@ mod tests {
 
     #[test]
     fn inputs_without_a_space_come_first() {
-        let (mut lanes, now) = (Lanes::default(), Instant::now());
+        let mut lanes = Lanes::default();
+        let now = Instant::now();
         push(&mut lanes, FLOODED, 1, now);
         push(&mut lanes, None, 2, now);
         push(&mut lanes, None, 3, now);
@@ -270,7 +275,8 @@ mod tests {
 
     #[test]
     fn of_several_large_answers_a_step_takes_one() {
-        let (mut lanes, now) = (Lanes::default(), Instant::now());
+        let mut lanes = Lanes::default();
+        let now = Instant::now();
         for (number, bytes) in [(1, 0), (2, 500_000), (3, 500_000), (4, 0), (5, 500_000)] {
             let input = Input::Local { ticket: RequestTicket(number), request: LocalRequest::Status };
             lanes.push(None, input, bytes, now);
@@ -284,10 +290,13 @@ mod tests {
 
     #[test]
     fn each_delta_of_a_message_counts_as_an_input() {
-        let (space, now, mut lanes) = (Some(SpaceId([1; 32])), Instant::now(), Lanes::default());
+        let space = Some(SpaceId([1; 32]));
+        let now = Instant::now();
+        let mut lanes = Lanes::default();
         for _ in 0..2 {
             let message = ScreenedMessage::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE]);
-            let (from, token) = (AuthorKey([1; 32]), MessageToken(1));
+            let from = AuthorKey([1; 32]);
+            let token = MessageToken(1);
             lanes.push(space, Event::gossip(from, token, (space, message)), 0, now);
         }
         assert_eq!((lanes.len(), lanes.is_flooded(SpaceId([1; 32]))), (2 * LANE_SHARE, true));

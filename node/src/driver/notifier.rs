@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_subscriber_is_woken_for_its_names_and_before_it_lags() {
-        let (own, other) = (SpaceId([1; 32]), SpaceId([2; 32]));
+        let own = SpaceId([1; 32]);
+        let other = SpaceId([2; 32]);
         let notifier = Notifier::new(24);
         let mut subscription = notifier.subscribe(Some(own), "b/");
         let rows = [

@@ -15,7 +15,9 @@ pub(super) fn report(metrics: &Metrics, effect: &Effect) {
             tracing::warn!(target: TARGET, event = "offence", %peer, offence = offence.code(), code, "peer violated the protocol");
         }
         Effect::MemberChanged { space, change } => {
-            let (member, state, reason) = (change.author, change.to.name(), change.reason.code());
+            let member = change.author;
+            let state = change.to.name();
+            let reason = change.reason.code();
             if change.is_doubt() {
                 tracing::debug!(target: TARGET, event = "member_doubt", %space, %member, state, reason, "member is {state}");
             } else {
@@ -105,7 +107,8 @@ mod tests {
 
     /// Reports an effect to fresh metrics, and returns the log output and the rendered metrics.
     fn reported(effect: &Effect) -> (String, String) {
-        let (lines, metrics) = (Lines::default(), Metrics::new());
+        let lines = Lines::default();
+        let metrics = Metrics::new();
         let writer = lines.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_max_level(tracing::Level::DEBUG)

@@ -77,7 +77,8 @@ impl Screening {
         check: impl Fn(Unvalidated) -> Option<replica::Event> + Clone + Send + 'static,
     ) -> std::io::Result<(Self, Vec<JoinHandle<()>>)> {
         let queued_bytes = Arc::new(AtomicUsize::new(0));
-        let (mut queues, mut threads) = (Vec::new(), Vec::new());
+        let mut queues = Vec::new();
+        let mut threads = Vec::new();
         for number in 0..count {
             let (queue, queued) = sync_channel(QUEUED_MAX);
             let screen = Worker {
@@ -217,7 +218,8 @@ mod tests {
             held.lock().expect("nobody panics").recv().ok();
             None
         };
-        let (inbox, metrics) = (Arc::new(Inbox::default()), Metrics::new());
+        let inbox = Arc::new(Inbox::default());
+        let metrics = Metrics::new();
         let (screening, threads) = Screening::start_threads(1, &inbox, &metrics, check).expect("a thread");
         let fits =
             (0..INBOX_INPUTS_MAX as u64 / 16 * 9).all(|number| screening.queue(gossip(number, b"")).is_ok());
@@ -228,7 +230,8 @@ mod tests {
 
     #[test]
     fn a_thread_that_panics_on_a_message_goes_on_with_the_next() {
-        let (inbox, metrics) = (Arc::new(Inbox::default()), Metrics::new());
+        let inbox = Arc::new(Inbox::default());
+        let metrics = Metrics::new();
         let screener = Screener::default();
         let check = move |raw: Unvalidated| match &raw.event {
             Event::Gossip { payload: body, .. } | Event::Response { result: Ok(body), .. }

@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn more_heads_than_a_header_holds_are_left_out_and_the_tag_stays() {
         let headers = |count: u8| heads_headers(&(0..count).map(|n| ChangeHash([n; 32])).collect::<Vec<_>>());
-        let (few, many) = (headers(2), headers(200));
+        let few = headers(2);
+        let many = headers(200);
         assert!(few.contains_key(header::ETAG) && few.contains_key(HEADS_HEADER), "{few:?}");
         assert!(many.contains_key(header::ETAG) && !many.contains_key(HEADS_HEADER), "{many:?}");
     }

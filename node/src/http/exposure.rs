@@ -167,7 +167,8 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn unusable(chain: &Path, key: &Path, error: &rustls::Error) -> Fault {
-    let (chain, key) = (chain.display(), key.display());
+    let chain = chain.display();
+    let key = key.display();
     match error {
         rustls::Error::InconsistentKeys(_) => (
             "tls_key",

@@ -63,8 +63,8 @@ impl Listener for TcpListener {
 /// Serves until shutdown is requested, then gives requests in progress a grace period. A connection above the limit
 /// gets one request, which the guard rejects unless it is for health or metrics.
 pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdown: Shutdown) {
-    let (connection_slots, excess) =
-        (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Arc::new(Semaphore::new(EXCESS_CONNECTIONS_MAX)));
+    let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let excess = Arc::new(Semaphore::new(EXCESS_CONNECTIONS_MAX));
     let refusing = router.clone().layer(Extension(ExcessConnection));
     let mut protocol = http1::Builder::new();
     protocol.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME_MAX);

@@ -44,13 +44,16 @@ pub(super) async fn list(
     QueryParams(TargetsQuery { prefix }): QueryParams<TargetsQuery>,
 ) -> JsonResult<Vec<TargetGroup>> {
     let mut query = FeedQuery::default();
-    (query.prefix, query.initial, query.entries) = (prefix, true, true);
+    query.prefix = prefix;
+    query.initial = true;
+    query.entries = true;
     let groups = tokio::time::timeout(COMPLETE_TIME_MAX, collect(service.follow(&space, &query)?));
     groups.await.map_err(|_| incomplete())?.map(ok)
 }
 
 async fn collect(mut feed: Feed) -> Result<Vec<TargetGroup>, ServiceError> {
-    let (mut groups, mut bytes) = (BTreeMap::new(), 0);
+    let mut groups = BTreeMap::new();
+    let mut bytes = 0;
     while let Some((update, _)) = feed.updates.next().await {
         if let Update::Change(change) = &update {
             let key = (change.event.space.clone(), change.event.name.clone());

@@ -219,7 +219,8 @@ async fn a_client_that_sends_a_whole_oversized_body_receives_the_error() {
 async fn excess_requests_get_busy_and_health_still_responds() {
     let arrived = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
     let go = std::sync::Arc::new(Notify::new());
-    let (count, gate) = (arrived.clone(), go.clone());
+    let count = arrived.clone();
+    let gate = go.clone();
     let slow = move || async move {
         count.add_permits(1);
         gate.notified().await;
@@ -250,7 +251,8 @@ async fn excess_requests_get_busy_and_health_still_responds() {
 async fn a_request_in_progress_is_answered_when_the_node_stops() {
     let started = std::sync::Arc::new(Notify::new());
     let go = std::sync::Arc::new(Notify::new());
-    let (begun, gate) = (started.clone(), go.clone());
+    let begun = started.clone();
+    let gate = go.clone();
     let slow = move || async move {
         begun.notify_one();
         gate.notified().await;

@@ -39,7 +39,8 @@ pub(super) async fn watch(
 ) -> Result<Response, ServiceError> {
     query.since = header_text(&parts, &LAST_EVENT_ID)?.or(query.since);
     let feed = service.follow_text(&space, &query)?;
-    let (positions, markers) = (feed.positions, query.markers || query.initial || query.entries);
+    let positions = feed.positions;
+    let markers = query.markers || query.initial || query.entries;
     let began = positions.text(feed.began);
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),

@@ -55,7 +55,8 @@ impl Inspector<'_> {
                 None if more => {
                     let page = self.reader.changed_since(self.space, census.reached, PAGE_DOCUMENTS_MAX);
                     let page = page.map_err(|fault| load_problem(&fault))?;
-                    (census.reached, more) = (page.reached, page.more);
+                    census.reached = page.reached;
+                    more = page.more;
                     census.waiting.extend(page.documents.into_iter().map(|(name, _)| name));
                 }
                 None => break,
@@ -67,7 +68,8 @@ impl Inspector<'_> {
 
     /// Returns true if the document has open conflicts, or `None` if it is large, is not cached and has no snapshot.
     fn has_conflicts(&mut self, name: &DocumentName) -> Result<Option<bool>, ReadFault> {
-        let (reader, space) = (self.reader, self.space);
+        let reader = self.reader;
+        let space = self.space;
         let record = reader.document(space, name)?;
         if record.deleted || reader.actors(space, name)? < 2 {
             return Ok(Some(false));

@@ -51,7 +51,9 @@ impl Inspector<'_> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
         let listed = self.reader.list(self.space, prefix, query.after.as_deref(), PAGE_DOCUMENTS_MAX, false);
         let listed = listed.map_err(|fault| load_problem(&fault))?;
-        let (mut items, mut page_bytes, began) = (Vec::new(), 0, Instant::now());
+        let mut items = Vec::new();
+        let mut page_bytes = 0;
+        let began = Instant::now();
         for (name, _) in listed.documents {
             // A document with a single actor has no concurrent changes.
             if self.reader.actors(self.space, &name).map_err(|fault| load_problem(&fault))? < 2 {
@@ -77,7 +79,8 @@ impl Inspector<'_> {
         authors: &BTreeMap<ChangeHash, AuthorKey>,
         witness: &mut Witness<'_>,
     ) -> Inspected<Conflict> {
-        let (mut values, mut hidden) = (Vec::with_capacity(conflict.values.len()), BTreeSet::new());
+        let mut values = Vec::with_capacity(conflict.values.len());
+        let mut hidden = BTreeSet::new();
         for (rank, value) in conflict.values.iter().enumerate() {
             let author = match authors.get(&value.change) {
                 Some(author) => *author,

@@ -32,7 +32,8 @@ pub(super) fn document_diff(
     before: Option<&Json>,
     after: Option<&Json>,
 ) -> Inspected<DocumentDiff> {
-    let (mut diff, empty) = (summary(name, before, after), Json::Map(Default::default()));
+    let mut diff = summary(name, before, after);
+    let empty = Json::Map(Default::default());
     let differences = compare(before.unwrap_or(&empty), after.unwrap_or(&empty));
     diff.patch = differences.iter().map(difference).collect::<Inspected<_>>()?;
     Ok(diff)

@@ -36,7 +36,8 @@ impl Inspector<'_> {
     pub fn quarantine(&mut self, query: &QuarantineQuery) -> Inspected<QuarantinePage> {
         let doc = query.doc.as_deref().map(parse_name).transpose()?;
         let mut after = query.after.as_deref().map(parse_name).transpose()?;
-        let (mut page, began) = (QuarantinePage::default(), Instant::now());
+        let mut page = QuarantinePage::default();
+        let began = Instant::now();
         for _ in 0..PAGE_DOCUMENTS_MAX {
             let found = self.reader.kept_out(self.space, doc.as_ref(), after.as_ref());
             let Some(found) = found.map_err(|fault| load_problem(&fault))? else {
@@ -108,7 +109,8 @@ impl Inspector<'_> {
     pub fn forks(&mut self, query: &ForksQuery) -> Inspected<ForksPage> {
         let doc = query.doc.as_deref().map(parse_name).transpose()?;
         let mut after = query.after.as_deref().map(parse_cursor).transpose()?;
-        let (mut items, mut page_bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut page_bytes = 0;
         loop {
             let found = self.reader.forks(self.space, doc.as_ref(), after.as_ref());
             let (forks, next) = found.map_err(|fault| load_problem(&fault))?;

@@ -84,9 +84,10 @@ impl Inspector<'_> {
             return Err(problem(Code::BadRequest, "per_document applies only to the history of a space"));
         }
         let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
-        let (part, mut page) =
-            (self.part(name, &history_filter, after, PAGE_BYTES_MAX)?, ChangesPage::default());
-        (page.items, page.next) = (part.items, part.resume_after.map(|hash| hash.to_string()));
+        let part = self.part(name, &history_filter, after, PAGE_BYTES_MAX)?;
+        let mut page = ChangesPage::default();
+        page.items = part.items;
+        page.next = part.resume_after.map(|hash| hash.to_string());
         if page.next.is_none() {
             let since = history_filter.changes.since;
             let oldest =
@@ -102,7 +103,9 @@ impl Inspector<'_> {
         query: &ChangesQuery,
     ) -> Inspected<ChangesPage> {
         let mut cursor = query.after.as_deref().map(parse_space_cursor).transpose()?.unwrap_or_default();
-        let (mut page, mut bytes, began) = (ChangesPage::default(), 0, Instant::now());
+        let mut page = ChangesPage::default();
+        let mut bytes = 0;
+        let began = Instant::now();
         let mut room = history_filter.limit;
         // A cursor does not count a document's changes, so with this limit a page ends only between documents.
         let per_document = query.per_document.map(|count| page_items(Some(count)).min(room));
@@ -155,7 +158,8 @@ impl Inspector<'_> {
         }
         let mut filter = ChangeFilter::default();
         filter.authors = author.map(|text| self.author(text)).transpose()?;
-        (filter.since, filter.unit) = (since.map(moment::time).transpose()?, unit.map(str::to_owned));
+        filter.since = since.map(moment::time).transpose()?;
+        filter.unit = unit.map(str::to_owned);
         Ok(filter)
     }
 

@@ -42,7 +42,9 @@ impl super::Inspector<'_> {
         text: &str,
     ) -> Inspected<Option<(Document, Vec<ChangeHash>)>> {
         check(text)?;
-        let (reader, space, failed) = (self.reader, self.space, |fault| super::load_problem(&fault));
+        let reader = self.reader;
+        let space = self.space;
+        let failed = |fault| super::load_problem(&fault);
         if text.trim() == NOW {
             return Ok(None);
         }

@@ -38,7 +38,8 @@ impl Oldest {
 
     pub(super) fn describe(&self) -> OldestVersion {
         let mut version = OldestVersion::default();
-        (version.heads, version.claimed_time) = (heads_of(&self.heads), moment::rfc3339(self.time_seconds));
+        version.heads = heads_of(&self.heads);
+        version.claimed_time = moment::rfc3339(self.time_seconds);
         version
     }
 
@@ -53,7 +54,8 @@ impl Oldest {
     }
 
     pub(super) fn problem(&self, name: &DocumentName) -> Box<Problem> {
-        let (heads, time) = (heads_of(&self.heads), moment::rfc3339(self.time_seconds).unwrap_or_default());
+        let heads = heads_of(&self.heads);
+        let time = moment::rfc3339(self.time_seconds).unwrap_or_default();
         let detail = format!(
             "this node does not have that version of {name:?}: earlier changes were {}, and the oldest available \
              version is {heads}, dated {time}",

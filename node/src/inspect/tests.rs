@@ -51,7 +51,8 @@ fn written<'a>(texts: impl IntoIterator<Item = (&'a str, String)>) -> (Arc<Count
     let name = Label::new("n").expect("a name");
     let options =
         Options { name: name.clone(), version: name.clone(), seeds: Vec::new(), space_bytes_max: None };
-    let (store, identity) = (MemoryStore::new(StoreId([1; 16])), Identity::from_seed(&[1; 32]));
+    let store = MemoryStore::new(StoreId([1; 16]));
+    let identity = Identity::from_seed(&[1; 32]);
     let nonces = Box::new(|| [1_u8; 16]);
     let mut replica =
         Replica::open(store, identity, options, [1; 32], nonces, Now::default()).expect("memory");
@@ -70,7 +71,8 @@ fn written<'a>(texts: impl IntoIterator<Item = (&'a str, String)>) -> (Arc<Count
     };
     for (document, text) in texts {
         let edit = Edit::Set { pointer: "/text".parse().expect("a pointer"), value: Json::String(text) };
-        let (document, condition) = (document.parse().expect("a name"), Condition::default());
+        let document = document.parse().expect("a name");
+        let condition = Condition::default();
         ask(LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None })));
     }
     (Arc::new(Counted { store: replica.store_reader(), deltas: AtomicUsize::new(0) }), space)
@@ -86,7 +88,8 @@ fn a_page_of_large_changes_reads_few_beyond_its_size_limit() {
     inspector.heads(&name, "now").expect("it is built");
     reader.view(space, &name, |_, _| ()).expect("its past is built too");
     store.deltas.store(0, Ordering::Relaxed);
-    let (mut query, mut seqs) = (HistoryQuery::default(), Vec::new());
+    let mut query = HistoryQuery::default();
+    let mut seqs = Vec::new();
     loop {
         let page = inspector.history(&name, &query).expect("sound");
         seqs.extend(page.items.into_iter().map(|item| item.seq));
@@ -130,7 +133,8 @@ fn history_blame_and_old_versions_reach_across_snapshots() {
     assert!(store.deltas.load(Ordering::Relaxed) < 20, "only the changes after the snapshot are read");
     let mut items = page.items;
     while page.next.is_some() {
-        (query.after, query.limit) = (page.next, Some(400));
+        query.after = page.next;
+        query.limit = Some(400);
         page = inspector.history(&name, &query).expect("sound");
         items.extend(page.items);
     }

@@ -122,7 +122,9 @@ impl Inspector<'_> {
                 ));
             }
             target.remarks.skipped = undo.skipped.iter().map(ToString::to_string).collect();
-            let (wanted, annotation, is_partial) = (undo.value, undo.annotation, undo.is_partial);
+            let wanted = undo.value;
+            let annotation = undo.annotation;
+            let is_partial = undo.is_partial;
             Ok(Some(Target { heads, current, wanted, annotation, is_partial, ..target }))
         })
     }
@@ -161,7 +163,8 @@ impl Inspector<'_> {
             let (mut target, later, version) = inspector.with_document(name, |document, _| {
                 let (version, keeps_same_second) = version_to_restore(document, to)?;
                 let read = |at| document.existing_value(at).map_err(|error| read_problem(&error));
-                let (current, wanted) = (read(None)?, read(Some(&version))?);
+                let current = read(None)?;
+                let wanted = read(Some(&version))?;
                 let mut target = Target { heads: document.heads(), current, wanted, ..Target::default() };
                 target.remarks.keeps_same_second = keeps_same_second;
                 Ok((target, document.changes_since(&version).map_err(|error| read_problem(&error))?, version))
@@ -191,7 +194,8 @@ impl Inspector<'_> {
             dry_run: true,
         };
         let plan = self.plan(&documents, |inspector, name| {
-            let (current, wanted) = (inspector.value_at(name, from)?.0, inspector.value_at(name, to)?.0);
+            let current = inspector.value_at(name, from)?.0;
+            let wanted = inspector.value_at(name, to)?.0;
             Ok((current != wanted).then(|| Target { current, wanted, ..Target::default() }))
         })?;
         Ok(plan.page)
@@ -212,7 +216,9 @@ impl Inspector<'_> {
         documents: &Documents<'_>,
         mut target: impl FnMut(&mut Self, &DocumentName) -> Inspected<Option<Target>>,
     ) -> Inspected<Plan> {
-        let (mut plan, mut bytes, began) = (Plan::default(), 0, Instant::now());
+        let mut plan = Plan::default();
+        let mut bytes = 0;
+        let began = Instant::now();
         let names = match documents.doc {
             Some(doc) => {
                 let name = document_name(doc)?;
@@ -264,9 +270,12 @@ impl Inspector<'_> {
         previous: &str,
     ) -> Inspected<()> {
         let Target { heads, current, wanted, remarks: mut item, annotation, is_partial } = target;
-        let (doc, before, after) = (name.as_str(), current.as_ref(), wanted.as_ref());
+        let doc = name.as_str();
+        let before = current.as_ref();
+        let after = wanted.as_ref();
         let diff = if dry_run { document_diff(doc, before, after)? } else { summary(doc, before, after) };
-        (item.doc, item.patch) = (diff.doc, diff.patch);
+        item.doc = diff.doc;
+        item.patch = diff.patch;
         if current != wanted {
             item.effect = diff.effect;
         }

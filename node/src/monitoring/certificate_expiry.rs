@@ -78,7 +78,8 @@ impl ChainStatus {
         let (kind, finding) = if now > not_after {
             (CERTIFICATE_INVALID, format!("expired at {}, {} ago", date(not_after), until(not_after)))
         } else if now < not_before {
-            let (start, now) = (date(not_before), date(now));
+            let start = date(not_before);
+            let now = date(now);
             (CERTIFICATE_INVALID, format!("is not valid before {start}, and this host's clock shows {now}"))
         } else if now >= not_after - notice {
             (CERTIFICATE_EXPIRING, format!("expires at {}, in {}", date(not_after), until(not_after)))
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn each_certificate_of_the_chain_is_checked_against_the_clock() {
-        let (invalid, expiring) = (CERTIFICATE_INVALID.code, CERTIFICATE_EXPIRING.code);
+        let invalid = CERTIFICATE_INVALID.code;
+        let expiring = CERTIFICATE_EXPIRING.code;
         for (periods, now, expected) in [
             (&[(0, 365)][..], 335 * DAY - 1, None),
             (&[(0, 365)], 335 * DAY, Some((expiring, "expires at 1971-01-01T00:00:00Z, in 30 d"))),

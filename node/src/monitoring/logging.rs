@@ -268,7 +268,8 @@ mod tests {
         assert_eq!([&json["member_name"], &json["peer_name"]], [r#"b" x="#; 2]);
         assert_eq!(json.get("author_name"), None);
 
-        let (name, short) = (r#""b\" x=""#, &member.to_string()[..12]);
+        let name = r#""b\" x=""#;
+        let short = &member.to_string()[..12];
         let text =
             format!("member={member} peer={peer} author={stranger} member_name={name} peer_name={name}\n");
         let terminal = format!("member={name} ({short}) peer={name} ({short}) author={stranger}\n");

@@ -89,7 +89,8 @@ impl Liveness {
     pub(crate) fn count_received(&mut self, connection: ConnectionId, received: u64, now: Instant) {
         if let Some(answer) = self.answered.get_mut(&connection).filter(|answer| answer.received != received)
         {
-            (answer.at, answer.received) = (now, received);
+            answer.at = now;
+            answer.received = received;
         }
     }
 
@@ -153,7 +154,9 @@ mod tests {
     async fn only_timed_out_connections_are_reported_dead_and_only_once() {
         let start = Instant::now();
         let mut liveness = Liveness::new(Patience::SHORT, start);
-        let (silent, answering, gone) = (1, 2, 3);
+        let silent = 1;
+        let answering = 2;
+        let gone = 3;
         let id = ConnectionId::new_unchecked;
         for connection in [silent, answering, gone] {
             liveness.connected(id(connection), start);
@@ -169,7 +172,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_suspect_connection_must_answer_its_next_ping() {
-        let (start, id) = (Instant::now(), ConnectionId::new_unchecked);
+        let start = Instant::now();
+        let id = ConnectionId::new_unchecked;
         let mut liveness = Liveness::new(Patience::LONG, start);
         for connection in [id(1), id(2)] {
             liveness.connected(connection, start);
@@ -182,7 +186,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_metered_connection_lives_for_as_long_as_bytes_arrive() {
-        let (start, id) = (Instant::now(), ConnectionId::new_unchecked(1));
+        let start = Instant::now();
+        let id = ConnectionId::new_unchecked(1);
         let mut liveness = Liveness::new(Patience::SHORT, start);
         liveness.connected(id, start);
         liveness.set_timeouts(id, Patience::TOWARDS_METERED);

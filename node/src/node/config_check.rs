@@ -56,7 +56,8 @@ impl Explained {
     /// since others may dial it.
     #[must_use]
     pub fn unusable_seeds(&self) -> Option<ConfigFault> {
-        let ((tickets, seeds), egress) = (seeds(&self.config.join).ok()?, self.extras().egress());
+        let (tickets, seeds) = seeds(&self.config.join).ok()?;
+        let egress = self.extras().egress();
         let texts = tickets.iter().flat_map(|ticket| &ticket.addresses).chain(&seeds);
         let found = texts.filter_map(|text| address::parse(text.as_str()).ok()).flatten();
         let reasons: Vec<_> = found.map(|found| egress.refusal(&found.address)).collect::<Option<_>>()?;

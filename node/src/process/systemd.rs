@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn the_watchdog_needs_a_timeout_and_no_other_process_id() {
-        let (own, on) = (process::id().to_string(), || Some(Watchdog { timeout: Duration::from_secs(3) }));
+        let own = process::id().to_string();
+        let on = || Some(Watchdog { timeout: Duration::from_secs(3) });
         for (micros, pid, expected) in [
             ("3000000", Some(own.as_str()), on()),
             ("3000000", None, on()),

@@ -320,7 +320,8 @@ mod tests {
 
     #[test]
     fn a_scope_limits_role_space_and_prefix() {
-        let (own, other) = (SpaceId([1; 32]), SpaceId([2; 32]));
+        let own = SpaceId([1; 32]);
+        let other = SpaceId([2; 32]);
         let scope = Scope::new(Role::Writer).in_space(own).under("tmp/");
         let cases = [
             (Role::Writer, Target::Space(own, Part::Named("tmp/a")), true),

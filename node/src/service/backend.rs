@@ -127,7 +127,8 @@ impl PendingWrite {
         if permits.is_empty() {
             return self;
         }
-        let (Self { reply: original, given_id }, (forward, reply)) = (self, oneshot::channel());
+        let Self { reply: original, given_id } = self;
+        let (forward, reply) = oneshot::channel();
         tokio::spawn(async move {
             let Ok(outcome) = original.await else { return };
             drop(permits);
@@ -291,7 +292,8 @@ impl Backend {
         mut write: Write,
         annotation: Annotation,
     ) -> Result<(Written, Option<Vec<ChangeHash>>), ServiceError> {
-        let (space, name) = (write.space, write.document.clone());
+        let space = write.space;
+        let name = write.document.clone();
         let (given_id, permits) = self.admit(&mut write, SUBMIT_TIME_MAX).await?;
         let annotation = annotation.with_next_base(&write.edit);
         let (sender, mut next_base) = oneshot::channel();
@@ -341,7 +343,8 @@ impl Backend {
 
     /// Joins a space. The flag is true if this node is already a member.
     pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), ServiceError> {
-        let (node, space) = (self.clone(), ticket.genesis.space_id());
+        let node = self.clone();
+        let space = ticket.genesis.space_id();
         let awaited = self.run_blocking(move |_| node.freshness().expect_ticket(space)).await??;
         match self.command(space, Command::Join(Box::new(ticket), awaited)).await? {
             Reply::Joining { space, joined } => Ok((space, joined)),
@@ -520,8 +523,8 @@ impl super::Service {
         };
         let inbox = Arc::new(crate::driver::Inbox::default());
         let reader = Reader::new(MemoryStore::new(StoreId([1; 16])).reader(), 1 << 20);
-        let (metrics, clock) =
-            (crate::monitoring::metrics::Metrics::new(), crate::process::clock::Clock::start());
+        let metrics = crate::monitoring::metrics::Metrics::new();
+        let clock = crate::process::clock::Clock::start();
         let key = AuthorKey([1; 32]);
         let handle =
             NodeHandle::new(key, inbox.clone(), crate::driver::Shared::default(), reader, metrics, clock);

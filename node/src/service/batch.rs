@@ -213,7 +213,8 @@ impl Batch {
         self.read += 1;
         match line {
             BatchItem::Edit { document, edit, bytes } => {
-                let (condition, request_id) = (Condition::default(), self.options.line_id(number));
+                let condition = Condition::default();
+                let request_id = self.options.line_id(number);
                 self.waiting.push(
                     number,
                     bytes,
@@ -227,7 +228,8 @@ impl Batch {
     /// Submits lines up to the in-flight limit. Returns false if that took longer than the timeout, so that ready
     /// results are sent before the client times out.
     async fn submit(&mut self) -> bool {
-        let (began, mut lines_since_yield) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut lines_since_yield = 0;
         while self.in_flight.len() < LINES_IN_FLIGHT_MAX
             && let Some((number, write)) = self.waiting.pop()
         {
@@ -296,7 +298,8 @@ pub(super) async fn submit(
     annotation: &Annotation,
     timeout: Duration,
 ) -> Result<impl Future<Output = Result<Written, ServiceError>> + use<>, ServiceError> {
-    let (space, name) = (write.space, write.document.clone());
+    let space = write.space;
+    let name = write.document.clone();
     let node =
         service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
     let pending = node.submit(write, annotation, timeout).await?;

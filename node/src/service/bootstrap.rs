@@ -44,7 +44,8 @@ impl Service {
         node.run_blocking(move |reader| {
             let record = reader.space(space)?;
             let charter = Charter::load(&*reader.store().snapshot()?, &record)?;
-            let (key, nobody) = (EpochKey::from_bytes(record.epoch_key), Identity::from_seed(&[0; 32]));
+            let key = EpochKey::from_bytes(record.epoch_key);
+            let nobody = Identity::from_seed(&[0; 32]);
             let template =
                 Ticket::new(charter.genesis().clone(), key, StatementId([0; 32]), &nobody, addresses);
             let mut export = CharterExport::default();
@@ -66,7 +67,8 @@ impl Service {
     ) -> Result<Vec<(PathBuf, ServiceError)>, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
         let Secrets { found, mut faults } = secrets;
-        let (backend, count) = (node.clone(), found.len());
+        let backend = node.clone();
+        let count = found.len();
         let joins = node.run_blocking(move |_| backend.prepare_joins(found, &host)).await??;
         let joins = stream::iter(joins).map(|(path, join)| async move {
             let joined = async {
@@ -163,7 +165,8 @@ impl Backend {
         secret: &Bootstrap,
         (identity, name): &(Identity, Label),
     ) -> Result<Option<Join>, ServiceError> {
-        let (ticket, own) = (secret.ticket().clone(), self.key());
+        let ticket = secret.ticket().clone();
+        let own = self.key();
         let space = ticket.genesis.space_id();
         let charter = match self.reader().space(space) {
             Err(ReadFault::UnknownSpace(_)) => Charter::new(ticket.genesis.clone()),

@@ -29,7 +29,9 @@ impl ConflictCounts {
 
 /// Recounts the conflicts of every space periodically. Never returns.
 pub(super) async fn run(node: &Backend) {
-    let (mut censuses, mut pause, mut counted_at) = (BTreeMap::<SpaceId, Census>::new(), PERIOD, None);
+    let mut censuses = BTreeMap::<SpaceId, Census>::new();
+    let mut pause = PERIOD;
+    let mut counted_at = None;
     loop {
         tokio::time::sleep(pause).await;
         let Ok(spaces) = node.space_names() else { continue };
@@ -40,7 +42,8 @@ pub(super) async fn run(node: &Backend) {
                 && since
                     .is_some_and(|since: Instant| node.handle.unchanged_for(space) > since.elapsed() + PERIOD)
         };
-        let (mut before, mut worked) = (std::mem::take(&mut censuses), Duration::ZERO);
+        let mut before = std::mem::take(&mut censuses);
+        let mut worked = Duration::ZERO;
         for &space in spaces.keys() {
             let mut census = before.remove(&space).unwrap_or_default();
             if census.is_complete() && is_unchanged(space) {

@@ -180,7 +180,8 @@ impl Signing {
         let lists = [members, revoked, granted, equals, unordered, senior, keepers, admitted];
         complete_names(node, space, Vec::from_iter(lists.into_iter().flatten())).await?;
         let Signed { applied, drafts } = self.sign(node, space, drafts).await?;
-        (change.applied, change.drafts) = (applied, drafts);
+        change.applied = applied;
+        change.drafts = drafts;
         Ok(change)
     }
 
@@ -211,8 +212,10 @@ impl Signing {
         roster: Roster,
         plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned<T> + Send + 'static,
     ) -> Planned<T> {
-        let (issuer, now) = (self.issuer.unwrap_or(node.key()), node.handle.clock().now().wall);
-        let (own, charter) = (node.key(), node.charter(space).await?);
+        let issuer = self.issuer.unwrap_or(node.key());
+        let now = node.handle.clock().now().wall;
+        let own = node.key();
+        let charter = node.charter(space).await?;
         let planned = node.run_blocking(move |reader| {
             let store = reader.store().snapshot()?;
             let planner = Planner::with_charter(&*store, reader.space(space)?.index, charter, issuer, now);
@@ -394,7 +397,8 @@ fn describe(
     change.open_invites = plan.left_open.iter().map(ToString::to_string).collect();
     change.equals = roster.holders(plan.equals.iter().copied());
     change.unordered = roster.holders(plan.unordered.iter().copied());
-    (change.accepted_changes, change.accepted_documents) = (plan.changes, plan.documents);
+    change.accepted_changes = plan.changes;
+    change.accepted_documents = plan.documents;
     change
 }
 
@@ -484,7 +488,9 @@ mod tests {
         };
         let member = reports.into_iter().find(|report| report.member.key == mesh.nodes[1].key).unwrap();
         let outdated = |mesh: &Mesh, version: &str, adjust: fn(&mut Grant)| {
-            let (node, mut report, mut request) = (&mesh.nodes[0], member.clone(), Grant::default());
+            let node = &mesh.nodes[0];
+            let mut report = member.clone();
+            let mut request = Grant::default();
             version.clone_into(&mut report.last_word.as_mut().unwrap().version);
             request.member = AuthorKey([9; 32]).to_string();
             adjust(&mut request);

@@ -20,7 +20,8 @@ impl Service {
     pub async fn list(&self, space: &str, mut query: ListingQuery) -> Result<Listing, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
         query.prefix = Some(prefix);
-        let (builds, backend) = (query.values || query.filter.is_some() || query.at.is_some(), node.clone());
+        let builds = query.values || query.filter.is_some() || query.at.is_some();
+        let backend = node.clone();
         let page = move |inspector: &mut Inspector<'_>| {
             let entries =
                 query.entries.then(|| (backend.handle.entries(), backend.handle.clock().now().monotonic));

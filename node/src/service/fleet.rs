@@ -52,10 +52,11 @@ impl Lags {
             let period = own_beacon_period(space.members.len());
             for member in space.members.iter().filter(|member| member.connected) {
                 let Some(word) = member.last_word.as_ref().filter(|word| !word.in_sync) else { continue };
-                let (key, current) =
-                    (member.member.key, Checkpoint { at: now, own: word.own_changes, theirs: word.changes });
+                let key = member.member.key;
+                let current = Checkpoint { at: now, own: word.own_changes, theirs: word.changes };
                 let old = previous.get(&(space.report.id, key)).copied().unwrap_or(current);
-                let (is_ahead, is_behind) = (current.own < old.theirs, current.theirs < old.own);
+                let is_ahead = current.own < old.theirs;
+                let is_behind = current.theirs < old.own;
                 let was_pruned = current.own < old.own || current.theirs < old.theirs;
                 let checkpoint = if (is_ahead || is_behind) && !was_pruned { old } else { current };
                 checkpoints.insert((space.report.id, key), checkpoint);
@@ -81,7 +82,8 @@ pub(super) fn hosts<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone)
         // A restored hub is still a member of the spaces that it has lost.
         let lost = absences.get(&report.member.key).filter(|_| member.state == MemberState::Alive);
         let mut host = Host::new(member.name, member.key, member.state);
-        (host.since_ms, host.spaces) = (member.since_ms, (memberships - lost.unwrap_or(&0)) as u64);
+        host.since_ms = member.since_ms;
+        host.spaces = (memberships - lost.unwrap_or(&0)) as u64;
         host.hub = memberships > 2 && memberships * 2 > count;
         host
     };
@@ -116,15 +118,18 @@ fn site(space: &SpaceSnapshot, mut members: Vec<Member>, hubs: &BTreeSet<&str>) 
         member.in_sync.and(member.changes).map(|theirs| theirs.abs_diff(space.report.changes))
     };
     let mut site = Site::default();
-    (site.space, site.name) = (space.report.id.to_string(), space.report.name.clone());
+    site.space = space.report.id.to_string();
+    site.name = space.report.name.clone();
     site.state =
         SITE_STATES[conditions.iter().position(|holds| *holds).unwrap_or(conditions.len())].to_owned();
     site.hosts = members.len() as u64;
     site.hosts_alive = members.iter().filter(|member| member.state == MemberState::Alive).count() as u64;
     site.last_contact_ms = members.iter().filter_map(last_contact).max();
-    (site.lag_changes, site.lag_ms) = (members.iter().filter_map(difference).max(), report::millis(lag));
-    (site.conflicts, site.documents, site.bytes) =
-        (space.conflicted as u64, space.report.documents, space.report.bytes);
+    site.lag_changes = members.iter().filter_map(difference).max();
+    site.lag_ms = report::millis(lag);
+    site.conflicts = space.conflicted as u64;
+    site.documents = space.report.documents;
+    site.bytes = space.report.bytes;
     site
 }
 
@@ -171,8 +176,9 @@ mod tests {
             let measure = |minute: u64| {
                 let mut shop = member(2, "shop");
                 let word = shop.last_word.as_mut().expect("a heartbeat");
-                ((word.own_changes, word.changes), word.in_sync, shop.connected) =
-                    (counts(minute), false, true);
+                (word.own_changes, word.changes) = counts(minute);
+                word.in_sync = false;
+                shop.connected = true;
                 let mut spaces = [space(vec![shop])];
                 lags.measure(Duration::from_secs(60 * minute), &mut spaces);
                 spaces[0].lags[&AuthorKey([2; 32])].as_secs() / 60

@@ -27,8 +27,10 @@ fn growing(spaces: &[SpaceSnapshot]) -> Vec<GrowingDocument> {
     all.sort_by_key(|(_, long)| std::cmp::Reverse(long.bytes_per_day));
     let fastest = all.into_iter().take(GROWING_MAX).map(|(space, long)| {
         let mut growing = GrowingDocument::default();
-        (growing.space, growing.doc) = (space.to_string(), long.name.as_str().to_owned());
-        (growing.bytes, growing.bytes_per_day) = (long.bytes, long.bytes_per_day);
+        growing.space = space.to_string();
+        growing.doc = long.name.as_str().to_owned();
+        growing.bytes = long.bytes;
+        growing.bytes_per_day = long.bytes_per_day;
         growing
     });
     fastest.collect()
@@ -39,7 +41,8 @@ impl Service {
     pub async fn status(&self) -> Result<FullStatus, ServiceError> {
         let node = self.authorize(Role::Reader, Target::Node)?;
         let node_snapshot = monitor::within(STATUS_TIME_MAX, monitor::node_snapshot(node)).await?;
-        let (core, bytes) = (&node_snapshot.status, node.host.store_bytes());
+        let core = &node_snapshot.status;
+        let bytes = node.host.store_bytes();
         let warnings = node_snapshot.all_warnings();
         lock(&node.warning_log).raise_incidents(&warnings);
         let answer = Status {

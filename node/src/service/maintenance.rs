@@ -55,7 +55,8 @@ impl Service {
         let slot = node.take(Resource::Inspections)?;
         let snapshot = node.snapshot()?;
         let (pieces, written) = mpsc::channel(BACKUP_PIECES_MAX);
-        let (key, now) = (node.key(), node.host.clock.now().wall);
+        let key = node.key();
+        let now = node.host.clock.now().wall;
         spawn_blocking(move || write(snapshot.as_ref(), key, now, &pieces, BACKUP_PIECE_TIME_MAX, slot));
         let caller = self.clone();
         Ok(chunks(written).map(move |chunk| caller.check_token().map_err(io::Error::other).and(chunk)))

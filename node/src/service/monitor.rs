@@ -134,8 +134,8 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
 }
 
 async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
-    let ((report, retention), mut names) =
-        (tokio::join!(node.recovery(space), node.retention(space)), BTreeMap::new());
+    let (report, retention) = tokio::join!(node.recovery(space), node.retention(space));
+    let mut names = BTreeMap::new();
     if !report.incidents.is_empty() || retention.as_ref().is_ok_and(|status| status.invalid_prune.is_some()) {
         names = Roster::load(node, space).await.map(|roster| roster.names()).unwrap_or_default();
     }

@@ -48,8 +48,8 @@ impl Service {
         let (node, space) =
             self.authorize_space(Role::Reader, space, Part::of(name.or(query.prefix.as_deref())))?;
         let name = name.map(document_name).transpose()?;
-        let (target, roster) =
-            (ReadTarget::Historical(space, name.clone()), Roster::load(node, space).await?);
+        let target = ReadTarget::Historical(space, name.clone());
+        let roster = Roster::load(node, space).await?;
         query.author = query.author.map(|text| roster.prefer_live(text));
         node.inspect(target, roster.names(), move |inspector| inspector.changes(name.as_ref(), &query)).await
     }

@@ -84,7 +84,8 @@ impl Backend {
         let sources =
             members.iter().filter(|member| member.connected).filter_map(|member| member.last_word.as_ref());
         let mut progress = SyncProgress::default();
-        (progress.space, progress.changes) = (space.id.to_string(), space.changes);
+        progress.space = space.id.to_string();
+        progress.changes = space.changes;
         progress.total = sources.map(|heartbeat| heartbeat.changes.max(space.changes)).max();
         let seconds_left =
             progress.total.zip(rate).map(|(total, rate)| (total - space.changes) as f64 / rate);

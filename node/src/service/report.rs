@@ -214,12 +214,15 @@ pub(super) fn peer(report: &PeerReport, bytes: Option<PeerBytes>) -> Peer {
 }
 
 pub(super) fn network(link: &Link, peers: usize) -> Network {
-    let (mut network, (window, bytes)) = (Network::default(), link.recent_traffic());
-    (network.window_ms, network.sent_bytes, network.received_bytes) =
-        (millis(window), bytes.sent, bytes.received);
+    let mut network = Network::default();
+    let (window, bytes) = link.recent_traffic();
+    network.window_ms = millis(window);
+    network.sent_bytes = bytes.sent;
+    network.received_bytes = bytes.received;
     let per_day = u128::from(bytes.sent + bytes.received) * 86_400_000 / window.as_millis().max(1);
     network.bytes_per_day = u64::try_from(per_day).unwrap_or(u64::MAX);
-    (network.leaf, network.metered) = (link.is_leaf, link.is_metered);
+    network.leaf = link.is_leaf;
+    network.metered = link.is_metered;
     network.proxy = link.egress.proxy().map(ToString::to_string);
     network.dial_transports = link.egress.transports().to_string();
     let dials =
@@ -228,8 +231,9 @@ pub(super) fn network(link: &Link, peers: usize) -> Network {
     let dials = dials.filter(|dial| dial.is_allowed || peers == 0);
     network.dial_failures.extend(dials.map(|dial| {
         let mut failure = DialFailure::default();
-        (failure.addresses, failure.reason, failure.age_ms) =
-            (dial.addresses, dial.reason, millis(dial.at.elapsed()));
+        failure.addresses = dial.addresses;
+        failure.reason = dial.reason;
+        failure.age_ms = millis(dial.at.elapsed());
         failure.seed = dial.is_seed;
         failure
     }));

@@ -74,7 +74,8 @@ impl Credential {
             token.space.as_deref().map(str::parse::<SpaceId>).transpose().map_err(io::Error::other)?;
         let expires =
             token.expires.as_deref().map(str::parse::<Timestamp>).transpose().map_err(io::Error::other)?;
-        let (allowances, revoked) = (Allowances::one_token(&token.name), watch::Sender::new(false));
+        let allowances = Allowances::one_token(&token.name);
+        let revoked = watch::Sender::new(false);
         Ok(Arc::new(Self { hash: hash.into(), token, allowances, space, expires, revoked }))
     }
 
@@ -211,7 +212,8 @@ impl TokenStore {
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let is_last = timeout(delay, stopping.requested()).await.is_ok();
-            let (store, revoked) = (self.clone(), revoked.clone());
+            let store = self.clone();
+            let revoked = revoked.clone();
             let stored = spawn_blocking(move || store.store_revocation(&revoked)).await;
             if is_last || matches!(stored, Ok(Ok(()))) {
                 return;
@@ -323,8 +325,8 @@ mod tests {
 
     #[test]
     fn a_revocation_is_stored_in_place_if_no_new_file_can_be_written() {
-        let ((directory, store), (_trigger, stopping)) =
-            (open(VERSION_1), crate::process::shutdown::channel());
+        let (directory, store) = open(VERSION_1);
+        let (_trigger, stopping) = crate::process::shutdown::channel();
         fs::create_dir(directory.path().join("tokens.json.new")).expect("an obstacle");
         store.revoke("till", stopping).expect("stored");
         for store in [&*store, &TokenStore::open(directory.path())] {
@@ -338,8 +340,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_revocation_that_cannot_be_stored_takes_effect_and_is_retried() {
-        let ((directory, store), (_trigger, stopping)) =
-            (open(VERSION_1), crate::process::shutdown::channel());
+        let (directory, store) = open(VERSION_1);
+        let (_trigger, stopping) = crate::process::shutdown::channel();
         let elsewhere = tempfile::tempdir().expect("a directory");
         let away = elsewhere.path().join("away");
         fs::rename(directory.path(), &away).expect("moved");

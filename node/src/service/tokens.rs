@@ -70,7 +70,8 @@ impl Service {
     /// stays disabled and the node retries until it stops.
     pub async fn revoke_token(&self, name: &str) -> Result<Token, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let (owner, name) = (node.clone(), name.to_owned());
+        let owner = node.clone();
+        let name = name.to_owned();
         node.run_blocking(move |_| owner.host.tokens.revoke(&name, owner.host.stopping.clone())).await?
     }
 }

@@ -43,7 +43,8 @@ impl Service {
                 .require(space, Need::Synced, "it may lack an earlier undo or a later edit", ALLOW_STALE)
                 .await?;
         }
-        let (roster, own) = (Roster::load(node, space).await?, node.key());
+        let roster = Roster::load(node, space).await?;
+        let own = node.key();
 
         let annotation = self.with_token_name(annotation);
         let plan = node.inspect(ReadTarget::Historical(space, None), roster.names(), move |inspector| {
@@ -67,7 +68,8 @@ impl Service {
         }
         let (node, space) =
             self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
-        let (names, own) = (Roster::load(node, space).await?.names(), node.key());
+        let names = Roster::load(node, space).await?.names();
+        let own = node.key();
         let annotation = self.with_token_name(annotation);
         let plan = node.inspect(ReadTarget::Historical(space, None), names, move |inspector| {
             inspector.plan_revert(&request, own, &annotation)

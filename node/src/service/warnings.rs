@@ -236,7 +236,8 @@ impl NodeSnapshot {
 
     fn slow_peer(&self) -> Option<Warning> {
         let (ago, peer) = self.slow_peer.filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
-        let (name, ago) = (self.display_name(peer), duration::told(ago));
+        let name = self.display_name(peer);
+        let ago = duration::told(ago);
         Some(SLOW_PEER.warn(format!("gossip to {name} was dropped {ago} ago because the peer is too slow")))
     }
 
@@ -364,7 +365,8 @@ fn revoked(space: &SpaceReport) -> Option<Warning> {
 }
 
 fn filling(space: &SpaceReport) -> Option<Warning> {
-    let (bytes, limit) = (space.bytes, space.bytes_max?);
+    let bytes = space.bytes;
+    let limit = space.bytes_max?;
     let kind = match () {
         () if bytes >= limit => SPACE_FULL,
         () if bytes >= limit - limit / QUOTA_WARNING_DIVISOR => SPACE_FILLING,
@@ -378,8 +380,8 @@ fn quarantine(space: &SpaceSnapshot) -> Vec<Warning> {
     let name = &space.report.name;
     let or_more = |counted: u64, limit: u64| if counted >= limit { " or more" } else { "" };
     // If counting stopped at its limit, there may be more of each kind.
-    let (changes, proofs) =
-        (or_more(quarantined, KeptOutCounts::MOST), or_more(forks, KeptOutCounts::FORKS_MOST));
+    let changes = or_more(quarantined, KeptOutCounts::MOST);
+    let proofs = or_more(forks, KeptOutCounts::FORKS_MOST);
     let count = |count: u64, more: &str, thing: &str| {
         format!("{count}{more} {thing}{}", if count == 1 && more.is_empty() { "" } else { "s" })
     };
@@ -431,7 +433,8 @@ fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
 }
 
 fn conflicts(space: &SpaceSnapshot) -> Option<Warning> {
-    let (count, name) = (space.conflicted, &space.report.name);
+    let count = space.conflicted;
+    let name = &space.report.name;
     let (noun, verb) = if count == 1 { ("document", "has") } else { ("documents", "have") };
     (count > 0).then(|| CONFLICTS.warn(format!("{count} {noun} in {name:?} {verb} open conflicts")))
 }

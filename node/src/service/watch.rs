@@ -198,12 +198,15 @@ impl Watch {
     async fn read_past(&mut self) -> Result<(), ServiceError> {
         // Discard the buffered live changes: they are already in the store.
         self.live.clear();
-        let (spaces, since, known) = (self.spaces.clone(), self.reached, self.empty_until.clone());
+        let spaces = self.spaces.clone();
+        let since = self.reached;
+        let known = self.empty_until.clone();
         // Read from a snapshot, so that the last page misses no document that is being changed.
         let needed_from = if self.is_from_start { since.max(self.opened) } else { since };
         // If this call is cancelled, an empty state remains, which lists the documents again.
         let current = self.current.as_mut().filter(|_| since < self.opened).map(std::mem::take);
-        let (prefix, opened) = (self.prefix.clone(), self.opened);
+        let prefix = self.prefix.clone();
+        let opened = self.opened;
         let read = move |reader: &Reader| -> Result<_, ServiceError> {
             if let Some(mut current) = current {
                 return Ok((current.page(reader, &spaces, &prefix, (since, opened))?, Some(current)));
@@ -234,7 +237,9 @@ impl Watch {
                 })
                 .map(Cow::Owned),
         );
-        (self.behind, self.reached, self.empty_until) = (page.more, page.reached, page.empty_until);
+        self.behind = page.more;
+        self.reached = page.reached;
+        self.empty_until = page.empty_until;
         Ok(())
     }
 
@@ -301,10 +306,12 @@ mod tests {
 
     #[tokio::test]
     async fn changes_of_an_uncertain_commit_are_read_from_the_store() {
-        let (clock, name) = (Clock::start(), Label::new("n").expect("a name"));
+        let clock = Clock::start();
+        let name = Label::new("n").expect("a name");
         let options =
             Options { name: name.clone(), version: name.clone(), seeds: Vec::new(), space_bytes_max: None };
-        let (store, identity) = (MemoryStore::new(StoreId([1; 16])), Identity::from_seed(&[1; 32]));
+        let store = MemoryStore::new(StoreId([1; 16]));
+        let identity = Identity::from_seed(&[1; 32]);
         let nonces = Box::new(|| [1_u8; 16]);
         let mut replica =
             Replica::open(store, identity, options, [1; 32], nonces, clock.now()).expect("memory");
@@ -327,7 +334,8 @@ mod tests {
         let service = Service::new(handle.clone(), crate::service::Host::for_test());
         let mut changes = service.watch("n", None, None).expect("a watch");
         let edit = Edit::Put { value: Json::parse("{}").expect("JSON"), base: None };
-        let (document, condition) = ("doc".parse().expect("a name"), Condition::default());
+        let document = "doc".parse().expect("a name");
+        let condition = Condition::default();
         ask(LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None })));
         // The only notification of an uncertain commit is an empty step.
         handle.announce_changes(Vec::new());

@@ -57,7 +57,8 @@ impl AsideFile {
             }
         };
         for row in rows {
-            let (key, value) = (hex(&row.key), hex(&row.value));
+            let key = hex(&row.key);
+            let value = hex(&row.value);
             let line = serde_json::json!({ "table": row.table.name(), "key": key, "value": value });
             writeln!(file, "{line}")?;
         }

@@ -53,8 +53,10 @@ pub(crate) async fn open(
     options: StoreOptions,
     mut wait_until: Option<Shutdown>,
 ) -> Result<(RedbStore, DirectoryLock), OpenError> {
-    let (directory, mut lock) = (&config.data_dir, DirectoryLock(None));
-    let (began, mut delay) = (Instant::now(), RETRY.delay(0));
+    let directory = &config.data_dir;
+    let mut lock = DirectoryLock(None);
+    let began = Instant::now();
+    let mut delay = RETRY.delay(0);
     let mut next_reminder = began;
     loop {
         lock.acquire(directory);

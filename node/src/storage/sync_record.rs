@@ -307,7 +307,8 @@ impl SyncRecord {
     /// Drops the secrets of the spaces that this node has left. It forgets such a space once no secret names it, so that
     /// a secret that is added later joins again.
     pub(crate) fn skip_left(&self, secrets: &mut Vec<(PathBuf, Bootstrap)>) {
-        let (left, mut named) = (&mut self.state().left, BTreeSet::new());
+        let left = &mut self.state().left;
+        let mut named = BTreeSet::new();
         secrets.retain(|(path, secret)| {
             let Some(space) = left.get(&secret.ticket().genesis.space_id().to_string()) else { return true };
             let file = path.display();
@@ -386,8 +387,10 @@ mod tests {
 
     #[test]
     fn only_the_original_directory_of_a_recently_synced_run_is_not_stale() {
-        let (mut mesh, directory) = (Mesh::new(1, 1), tempfile::tempdir().expect("a directory"));
-        let (space, directory) = (mesh.create_space(0), directory.path());
+        let mut mesh = Mesh::new(1, 1);
+        let directory = tempfile::tempdir().expect("a directory");
+        let space = mesh.create_space(0);
+        let directory = directory.path();
         let reader = &mesh.nodes[0].reader;
         let why = |minutes: i64| {
             why_stale(directory, reader, space, WallTime(minutes * 60_000)).unwrap_or("current")
@@ -408,7 +411,8 @@ mod tests {
         assert_eq!([why(59), why(61)], ["current", "its last run ended more than an hour ago"]);
         run(&[]);
         assert!(why(0).starts_with("no sync"));
-        let (file, copy) = (directory.join(SYNC_FILE), directory.join("copy"));
+        let file = directory.join(SYNC_FILE);
+        let copy = directory.join("copy");
         for restore in
             [&|| fs::copy(&file, &copy).and_then(|_| fs::rename(&copy, &file)), &|| fs::write(&file, "")]
                 as [&dyn Fn() -> io::Result<()>; 2]

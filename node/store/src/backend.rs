@@ -146,13 +146,15 @@ impl LossyBackend {
     /// Schedules a fault after a total of `operations` writes, length changes and syncs. Replaces the previous plan.
     pub fn plan_after(&self, operations: u64, plan: Plan) {
         let mut disk = self.disk();
-        (disk.planned, disk.fired) = (Some((operations, plan)), false);
+        disk.planned = Some((operations, plan));
+        disk.fired = false;
     }
 
     /// Schedules a fault after a total of `reads` reads. Replaces the previous plan for reads.
     pub fn plan_after_reads(&self, reads: u64, plan: Plan) {
         let mut disk = self.disk();
-        (disk.planned_read, disk.fired) = (Some((reads, plan)), false);
+        disk.planned_read = Some((reads, plan));
+        disk.fired = false;
     }
 
     /// Returns true if a scheduled fault has been triggered since the last one was scheduled.
@@ -194,8 +196,10 @@ impl LossyBackend {
     pub fn heal(&self) {
         let mut disk = self.disk();
         disk.failing.clear();
-        (disk.blocks_max, disk.unreadable) = (None, None);
-        (disk.planned, disk.planned_read) = (None, None);
+        disk.blocks_max = None;
+        disk.unreadable = None;
+        disk.planned = None;
+        disk.planned_read = None;
     }
 }
 

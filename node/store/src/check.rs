@@ -144,7 +144,8 @@ impl<'a> Walk<'a> {
                 ))
             })?;
         pages.sort_unstable_by_key(|page| page.at);
-        let (mut next_level, mut buffer) = (Vec::new(), Vec::new());
+        let mut next_level = Vec::new();
+        let mut buffer = Vec::new();
         let mut pages = &pages[..];
         while !pages.is_empty() {
             let (now, later) = pages.split_at(self.read_adjacent(pages, &mut buffer)?);
@@ -162,7 +163,9 @@ impl<'a> Walk<'a> {
 
     /// Reads a prefix of `pages` in one read and returns the number of pages read.
     fn read_adjacent(&self, pages: &[PendingPage], buffer: &mut Vec<u8>) -> Result<usize, OpenFailure> {
-        let (from, mut end, mut count) = (pages[0].at, pages[0].at, 0);
+        let from = pages[0].at;
+        let mut end = pages[0].at;
+        let mut count = 0;
         for page in pages {
             let now = page.at + page.bytes;
             if count > 0 && (now - from > READ_BYTES || page.at > end + GAP_BYTES) {
@@ -173,7 +176,8 @@ impl<'a> Walk<'a> {
                     format!("{}: a page is beyond the end of the file", self.trees.describe_location(page));
                 return Err(StoreError::Corrupt(what).into());
             }
-            (end, count) = (end.max(now), count + 1);
+            end = end.max(now);
+            count += 1;
         }
         buffer.resize((end - from) as usize, 0);
         self.backend.read(self.trees.start + from, buffer).map_err(OpenFailure::Disk)?;

@@ -323,7 +323,8 @@ impl Generation {
     fn freeze(&self, writer: &mut Writer) -> Result<(), StoreError> {
         let frozen = self.tables().freeze()?;
         writer.wal.freeze();
-        let (tables, checkpointed) = (Arc::clone(self.tables()), writer.wal.last());
+        let tables = Arc::clone(self.tables());
+        let checkpointed = writer.wal.last();
         writer.checkpointer.begin(move || {
             // On failure, the next commit or failed read replaces this handle and replays the WAL.
             catch_panic(|| tables.checkpoint_frozen(&frozen, checkpointed))

@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn put_equals_write_and_blocks_are_copy_on_write() {
-        let (mut put, mut written) = (Image::default(), Image::default());
+        let mut put = Image::default();
+        let mut written = Image::default();
         put.put(2, Arc::new([7; BLOCK_BYTES]));
         written.write(2 * BLOCK_BYTES as u64, &[7; BLOCK_BYTES]);
         assert_eq!((put.len(), bytes(&put)), (written.len(), bytes(&written)));

@@ -82,7 +82,8 @@ impl Layout {
             return Ok(Self::PAGES_ONLY);
         }
         let number = |at: usize| u32::from_be_bytes([first[at], first[at + 1], first[at + 2], first[at + 3]]);
-        let (version, wal_blocks) = (number(8), number(12));
+        let version = number(8);
+        let wal_blocks = number(12);
         let found = Self { version, wal_blocks };
         if first != found.header_bytes() {
             return Err(StoreError::Corrupt("its first block is corrupt".to_owned()).into());

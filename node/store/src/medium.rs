@@ -252,7 +252,8 @@ impl Handle {
     }
 
     fn new(medium: &Arc<Medium>, layout: Layout, writes: Writes) -> Self {
-        let (medium, writes) = (Arc::clone(medium), Arc::new(writes));
+        let medium = Arc::clone(medium);
+        let writes = Arc::new(writes);
         Self { medium, layout, writes, access: Arc::default(), pace: Arc::default() }
     }
 

@@ -70,7 +70,8 @@ impl Regions {
         if order > ORDER_MAX {
             return None;
         }
-        let (bytes, index) = (PAGE_BYTES << order, number & (0xF_FFFF >> order));
+        let bytes = PAGE_BYTES << order;
+        let index = number & (0xF_FFFF >> order);
         let region = (number >> 20) & 0xF_FFFF;
         let at = PAGE_BYTES + region * self.bytes + self.head_bytes + index * bytes;
         Some(Link { at, bytes, checksum })
@@ -113,7 +114,8 @@ impl Header {
 
     fn parse(bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
         let field = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-        let (head, pages) = (field(REGION_HEAD_AT), field(REGION_PAGES_AT));
+        let head = field(REGION_HEAD_AT);
+        let pages = field(REGION_PAGES_AT);
         let known = bytes.starts_with(REDB_MAGIC)
             && u64::from(field(PAGE_BYTES_AT)) == PAGE_BYTES
             && (1..=REGION_PAGES_MAX).contains(&pages)

@@ -111,7 +111,8 @@ impl<'a> CommitTables<'a> {
     }
 
     fn of(layout: Layout, mut pages: PageReader<'a>, commit: &Commit) -> Option<Self> {
-        let (mut tables, regions) = (BTreeMap::new(), pages.regions);
+        let mut tables = BTreeMap::new();
+        let regions = pages.regions;
         let tree_faults = pages.rows(commit.roots[0]?, Widths::default(), &mut |name, stored| {
             if let Ok(Some(shape)) = TableShape::read(stored, regions) {
                 tables.insert(name.to_vec(), shape);
@@ -190,7 +191,8 @@ struct RowBuffer<'a> {
 impl RowBuffer<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.batch.put(self.table, key.to_vec(), value.to_vec());
-        (self.waiting, self.copied) = (self.waiting + 1, self.copied + 1);
+        self.waiting += 1;
+        self.copied += 1;
         if self.waiting < ROWS_AT_ONCE { Ok(()) } else { self.write() }
     }
 

@@ -171,7 +171,8 @@ fn merged(
     written: impl Iterator<Item = Write>,
     limit: usize,
 ) -> Result<Vec<Row>, StoreError> {
-    let (mut stored, mut written) = (stored.peekable(), written.peekable());
+    let mut stored = stored.peekable();
+    let mut written = written.peekable();
     let mut rows = Vec::new();
     while rows.len() < limit {
         let next = if written_comes_first(&mut stored, &mut written)? {

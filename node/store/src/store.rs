@@ -132,7 +132,8 @@ impl RedbStore {
     pub fn read(path: &Path) -> Result<Arc<dyn StoreRead>, OpenError> {
         let place = path.display().to_string();
         let refused = |failure| OpenError::at(place.clone(), failure);
-        let (medium, settings) = (medium_to_read(path, &place)?, read_only_settings(OnDamage::Refuse));
+        let medium = medium_to_read(path, &place)?;
+        let settings = read_only_settings(OnDamage::Refuse);
         if let Some(generation) = Generation::checking_reads(&medium, settings).map_err(refused)? {
             return Ok(Arc::new(Shared::new(medium, settings, generation)));
         }
@@ -148,7 +149,8 @@ impl RedbStore {
         let Some(file) = ReadOnlyFile::open(path) else {
             return Ok(Arc::new(Self::open(path, StoreOptions::existing())?));
         };
-        let (medium, settings) = (Medium::new(Box::new(file), None), read_only_settings(OnDamage::Refuse));
+        let medium = Medium::new(Box::new(file), None);
+        let settings = read_only_settings(OnDamage::Refuse);
         let generation = Generation::check(&medium, settings)
             .and_then(|()| Generation::read_only(&medium, settings))
             .map_err(|refusal| OpenError::at(path.display().to_string(), refusal))?;
@@ -466,7 +468,8 @@ impl Store for RedbStore {
         }
         let mut done = self.try_commit(batch);
         if done == Err(StoreError::Full) && batch.makes_room() && shared.medium.reserve.release() {
-            (self.full, self.reserve_released) = (false, true);
+            self.full = false;
+            self.reserve_released = true;
             done = self.try_commit(batch);
         }
         if done.is_ok() {

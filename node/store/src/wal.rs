@@ -139,10 +139,13 @@ impl Wal {
         let blocks_to_rewrite = wal.blocks_to_rewrite(&bytes, &scans);
         let mut replayed = Replayed { blocks_to_rewrite, damage, ..Replayed::default() };
         if let Some(scan) = scans.pop() {
-            (wal.current, wal.used, replayed.current) = (scan.segment, scan.blocks, scan.batches);
+            wal.current = scan.segment;
+            wal.used = scan.blocks;
+            replayed.current = scan.batches;
         }
         if let Some(scan) = scans.pop() {
-            (wal.frozen, replayed.frozen) = (true, scan.batches);
+            wal.frozen = true;
+            replayed.frozen = scan.batches;
         }
         Ok((wal, replayed))
     }
@@ -219,7 +222,9 @@ impl Wal {
     /// Freezes the active segment and switches to the other, which must have been checkpointed.
     pub(crate) fn freeze(&mut self) {
         assert!(!self.frozen && self.segments > 1, "the other WAL segment is in use");
-        (self.current, self.used, self.frozen) = (1 - self.current, 0, true);
+        self.current = 1 - self.current;
+        self.used = 0;
+        self.frozen = true;
     }
 
     /// Frees the frozen segment after its checkpoint.
@@ -229,7 +234,9 @@ impl Wal {
 
     /// Resets the WAL once redb holds every batch up to number `checkpointed`.
     pub(crate) fn restart(&mut self, checkpointed: u64) {
-        (self.used, self.frozen, self.last) = (0, false, checkpointed);
+        self.used = 0;
+        self.frozen = false;
+        self.last = checkpointed;
     }
 }
 

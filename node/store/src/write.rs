@@ -54,7 +54,8 @@ fn insert_run(rows: &mut Rows<'_>, writes: &[Write<'_>]) -> Result<usize, Storag
     else {
         return Ok(0);
     };
-    let (mut cursor, mut inserted) = (rows.lower_bound_mut(Bound::Included(*first))?, 0);
+    let mut cursor = rows.lower_bound_mut(Bound::Included(*first))?;
+    let mut inserted = 0;
     if cursor.peek_next()?.is_none_or(|(next, _)| *last < next.value()) {
         for (key, value) in writes.iter().map_while(|(key, value)| Some((*key, (*value)?))) {
             match cursor.insert_before(key, value) {
@@ -100,13 +101,15 @@ mod tests {
 
     #[test]
     fn runs_mixed_with_overwrites_and_removals_leave_the_rows_of_a_map() {
-        let (database, mut expected) = (database(), BTreeMap::new());
+        let database = database();
+        let mut expected = BTreeMap::new();
         for round in 1..=40_u32 {
-            let (transaction, mut batch) = (database.begin_write().expect("memory"), WriteBatch::default());
+            let transaction = database.begin_write().expect("memory");
+            let mut batch = WriteBatch::default();
             let start = round * 7_919 % 4_000;
             for number in (start..start + 900).step_by(1 + round as usize % 23) {
-                let (key, value) =
-                    (number.to_be_bytes().to_vec(), vec![round as u8; (number * round % 700) as usize]);
+                let key = number.to_be_bytes().to_vec();
+                let value = vec![round as u8; (number * round % 700) as usize];
                 if (number + round) % (3 * round) == 0 {
                     batch.remove(Table::Deltas, key.clone());
                     expected.remove(&key);

@@ -35,7 +35,8 @@ fn an_embedded_node_joins_and_counts_on_from_the_founders_value() {
     let runtime = starling_node::runtime().expect("a runtime");
     let builder = Node::builder(Config::load(overrides, |_| None).expect("valid")).without_api_socket();
     let node = runtime.block_on(builder.start()).expect("it starts");
-    let (service, (stop, stopping)) = (node.service(), shutdown::channel());
+    let service = node.service();
+    let (stop, stopping) = shutdown::channel();
     let running = runtime.spawn(node.run(stopping));
     // A ticket carries the addresses that the node has when it is made.
     let listens = async {

@@ -71,7 +71,8 @@ async fn victim() -> (Victim, tempfile::TempDir) {
 
 async fn gossips(victim: &Victim, number: u8, case: &DeltaCase) {
     let mut member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
-    let (good, bad) = (format!("good/gossip/{number}"), format!("bad/gossip/{number}"));
+    let good = format!("good/gossip/{number}");
+    let bad = format!("bad/gossip/{number}");
     let attack = Attack::begin(victim, format!("{} by gossip", case.name), &case.expected).await;
     let topic = member.rogue.topic();
     let change = member.rogue.change(1, 1, &[], vec![put("good", 1)]);
@@ -86,7 +87,8 @@ async fn gossips(victim: &Victim, number: u8, case: &DeltaCase) {
 
 async fn answers(victim: &Victim, number: u8, case: &DeltaCase) {
     let member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
-    let (good, bad) = (format!("good/answer/{number}"), format!("bad/answer/{number}"));
+    let good = format!("good/answer/{number}");
+    let bad = format!("bad/answer/{number}");
     let attack = Attack::begin(victim, format!("{} in an answer", case.name), &case.expected).await;
     let change = member.rogue.change(1, 1, &[], vec![put("good", 1)]);
     let mut sent = (case.deltas)(&member.rogue, &bad);
@@ -150,7 +152,8 @@ async fn a_reader_that_writes_is_refused_and_the_node_goes_on() {
     };
     let attack = Attack::begin(&victim, "a reader that writes".into(), &expected).await;
     let change = member.rogue.change(1, 1, &[], vec![put("x", 1)]);
-    let (topic, payload) = (member.rogue.topic(), member.rogue.payload("bad", &[&change]));
+    let topic = member.rogue.topic();
+    let payload = member.rogue.payload("bad", &[&change]);
     member.peer.gossip(topic, payload).await;
     attack.end().await;
     member.leave().await;
@@ -165,7 +168,8 @@ async fn poison_is_quarantined_on_read_and_the_rest_stays_visible() {
     let attack = Attack::begin(&victim, "poison".into(), &expected).await;
     let good = member.rogue.change(1, 1, &[], vec![put("good", 1)]);
     let bad = member.rogue.change(2, 2, &[good.hash], vec![poison(member.rogue.actor())]);
-    let (topic, payload) = (member.rogue.topic(), member.rogue.payload("poisoned", &[&good, &bad]));
+    let topic = member.rogue.topic();
+    let payload = member.rogue.payload("poisoned", &[&good, &bad]);
     member.peer.gossip(topic, payload).await;
     victim.shows("poisoned", &json!({"good": 1})).await;
     attack.end().await;

@@ -476,7 +476,8 @@ async fn a_watch_from_a_position_first_replays_missed_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_position_of_another_store_is_refused_with_advice() {
-    let (node, other) = (start().await, start().await);
+    let node = start().await;
+    let other = start().await;
     let position = other.client.status().await.expect("a status").store.position;
     let foreign = WatchQuery { prefix: None, since: Some(position.0) };
     let error = node.client.watch("shop", foreign).await.err().expect("a refusal");
@@ -533,7 +534,8 @@ async fn members_invites_and_waiting_work_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_are_added_blocked_and_unblocked() {
-    let (node, other) = (start().await, start_in(tempfile::tempdir().expect("a directory")).await);
+    let node = start().await;
+    let other = start_in(tempfile::tempdir().expect("a directory")).await;
     let status = other.client.status().await.expect("a status");
     assert_eq!(code(node.client.add_peer("not an address").await), (Code::BadAddress, 400, ExitCode::Usage));
     assert_eq!(code(node.client.block_peer("zz", &BlockPeer::default()).await).0, Code::UnknownPeer);
@@ -589,7 +591,8 @@ async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_join_diverge_converge_and_show_the_conflict_with_its_authors() {
-    let (a, b) = (start().await, start_in(tempfile::tempdir().expect("a directory")).await);
+    let a = start().await;
+    let b = start_in(tempfile::tempdir().expect("a directory")).await;
     let ask = CreateInvite { role: Role::Writer, prefix: None, uses: None, expires_in_s: None };
     let ticket = a.client.invite("shop", &ask).await.expect("a ticket").ticket;
     b.client.join(&ticket).await.expect("taken");
@@ -621,7 +624,8 @@ async fn two_nodes_join_diverge_converge_and_show_the_conflict_with_its_authors(
     let conflict = until("the heal", || async {
         let [seen_by_a, seen_by_b] =
             [&a, &b].map(|node| async { node.client.conflicts("shop", "d").await.ok() });
-        let (seen_by_a, seen_by_b) = (seen_by_a.await?, seen_by_b.await?);
+        let seen_by_a = seen_by_a.await?;
+        let seen_by_b = seen_by_b.await?;
         (seen_by_a.items.len() == 1 && seen_by_a == seen_by_b).then(|| seen_by_a.items[0].clone())
     })
     .await;
@@ -632,7 +636,8 @@ async fn two_nodes_join_diverge_converge_and_show_the_conflict_with_its_authors(
     assert_eq!(authors, BTreeMap::from([(Some("a".to_owned()), &key_a), (Some("b".to_owned()), &key_b)]));
     assert!(conflict.values[0].shown && !conflict.values[1].shown);
     let [on_a, on_b] = [&a, &b].map(|node| async { node.client.document("shop", "d").await.expect("found") });
-    let (on_a, on_b) = (on_a.await, on_b.await);
+    let on_a = on_a.await;
+    let on_b = on_b.await;
     assert_eq!(on_a, on_b);
     assert_eq!(on_a.value["n"], json!({"$counter": 2}));
     assert_eq!(Some(&on_a.value["owner"]), conflict.values[0].value.as_ref());

@@ -46,7 +46,8 @@ fn a_damaged_key_file_never_gives_another_key() {
     let key = load_or_make(directory.path()).unwrap().key();
     let path = directory.path().join(IDENTITY_FILE);
     let good = fs::read(&path).unwrap();
-    let (mut same, mut refused) = (0, 0);
+    let mut same = 0;
+    let mut refused = 0;
     for seed in 0..mutations {
         let mut bytes = good.clone();
         damage(&mut bytes, &mut Draws(seed));

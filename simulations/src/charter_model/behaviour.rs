@@ -85,7 +85,8 @@ pub fn honest_change(
         Some((_, change)) => (change.actor, change.cites, change.sequence + 1),
         None => (history.changes.len(), known.statements, 1),
     };
-    let (answers, gives_up) = (Set::EMPTY, Set::EMPTY);
+    let answers = Set::EMPTY;
+    let gives_up = Set::EMPTY;
     Some(Change {
         author,
         actor,

@@ -125,7 +125,8 @@ fn order_does_not_matter(evaluated: &Evaluated<'_, '_>) -> Result<(), String> {
     let forward: Vec<Record> =
         evaluated.history.records().filter(|record| evaluated.known.contains(*record)).collect();
     let backward: Vec<Record> = forward.iter().rev().copied().collect();
-    let (one, two) = (arrive(evaluated, &forward), arrive(evaluated, &backward));
+    let one = arrive(evaluated, &forward);
+    let two = arrive(evaluated, &backward);
     if one.judgement == two.judgement {
         Ok(())
     } else {

@@ -293,7 +293,8 @@ impl History {
     /// Returns true if two distinct changes have the same actor, document and sequence number.
     #[must_use]
     pub fn are_siblings(&self, one: ChangeId, other: ChangeId) -> bool {
-        let (a, b) = (&self.changes[one], &self.changes[other]);
+        let a = &self.changes[one];
+        let b = &self.changes[other];
         one != other && a.actor == b.actor && a.document == b.document && a.sequence == b.sequence
     }
 

@@ -114,7 +114,8 @@ pub(super) fn accepted_work_stays(evaluated: &Evaluated<'_, '_>) -> Result<(), S
 }
 
 fn is_accepted_by_all(evaluated: &Evaluated<'_, '_>, id: ChangeId) -> bool {
-    let (changes, statements) = (&evaluated.history.changes, &evaluated.history.statements);
+    let changes = &evaluated.history.changes;
+    let statements = &evaluated.history.statements;
     let run = changes[id].past.with(id);
     let removals = evaluated.verdict.removals.iter().all(|removal| {
         let closes = matches!(statements[removal].kind, Kind::Close { .. });
@@ -133,7 +134,8 @@ fn is_accepted_by_all(evaluated: &Evaluated<'_, '_>, id: ChangeId) -> bool {
 /// In a document without forks, an honest author's changes are always clean if a founder admitted it and no removal
 /// names either of them.
 pub(super) fn untouched_work_stays(evaluated: &Evaluated<'_, '_>) -> Result<(), String> {
-    let (changes, statements) = (&evaluated.history.changes, &evaluated.history.statements);
+    let changes = &evaluated.history.changes;
+    let statements = &evaluated.history.statements;
     let forked = |document| {
         let proofs = evaluated.history.proofs_seen(&evaluated.known);
         proofs.iter().any(|proof| changes[evaluated.history.proofs[proof].one].document == document)

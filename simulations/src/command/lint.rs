@@ -17,7 +17,8 @@ fn template() -> String {
 
 /// `on_warning` is the exit code for a valid scenario with a warning.
 pub(super) fn lint(scenarios: &[PathBuf], on_warning: u8, console: &mut Console<'_>) -> io::Result<u8> {
-    let (mut code, mut found) = (HELD, Vec::new());
+    let mut code = HELD;
+    let mut found = Vec::new();
     let mut warnings = Vec::new();
     for path in scenarios {
         let loaded = scenario::load(path);

@@ -68,7 +68,8 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
         Ok(loaded) => loaded,
         Err(code) => return Ok(code),
     };
-    let (program, seeds) = (console.program, chosen_seeds(args.seed, args.seeds, loaded.scenario.seed));
+    let program = console.program;
+    let seeds = chosen_seeds(args.seed, args.seeds, loaded.scenario.seed);
     if let Some(why) = refusal(args, &loaded, &seeds, program) {
         return console.fail(USAGE, why);
     }
@@ -154,7 +155,8 @@ fn keep_scripts(
         _ => None,
     });
     for (index, drilled) in violated.enumerate() {
-        let (seed, mut script) = (drilled.record.seed, drilled.script.clone());
+        let seed = drilled.record.seed;
+        let mut script = drilled.script.clone();
         if index == 0 {
             writeln!(
                 console.err,
@@ -204,7 +206,8 @@ fn run_seeds(
     seeds: &[u64],
     console: &mut Console<'_>,
 ) -> io::Result<(Vec<Run>, usize)> {
-    let (waiting, (sender, results)) = (Mutex::new(seeds.iter().copied()), mpsc::channel());
+    let waiting = Mutex::new(seeds.iter().copied());
+    let (sender, results) = mpsc::channel();
     let next = || waiting.lock().ok()?.next();
     thread::scope(|scope| {
         for sender in vec![sender; args.jobs.into()] {
@@ -214,7 +217,8 @@ fn run_seeds(
                 {}
             });
         }
-        let (mut records, mut errors) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut errors = 0;
         for (seed, result) in results {
             let prefix = if seeds.len() > 1 { format!("seed {seed}: ") } else { String::new() };
             let (Ok((_, words)) | Err(words)) = &result;

@@ -138,7 +138,8 @@ pub(super) fn prepare(args: &RunArgs, console: &mut Console<'_>) -> io::Result<R
     for path in &args.scenarios {
         match load(path, console)? {
             Ok(scenario) if scenario.is_drill() => {
-                let (program, label) = (console.program, quote(&scenario.label));
+                let program = console.program;
+                let label = quote(&scenario.label);
                 let why = format!(
                     "{label} is a drill, which needs real processes\nnext: {program} processes {label}"
                 );
@@ -207,7 +208,9 @@ fn duplicate_name(loaded: &[Loaded]) -> Option<String> {
         (before.digest != one.digest).then_some((before, one))
     });
     let (one, other) = replaced?;
-    let (first, second, name) = (&one.label, &other.label, &one.scenario.name);
+    let first = &one.label;
+    let second = &other.label;
+    let name = &one.scenario.name;
     Some(format!("{first} and {second} are both called {name:?}: rename one, because runs are saved by name"))
 }
 
@@ -223,7 +226,9 @@ fn run_all(
     let curves = args.out.is_some() || args.report || console.format == OutputFormat::Json;
     for scenario in loaded {
         let seeds = &args.seeds(scenario.scenario.seed);
-        let (turns, jobs, trace) = (args.turns(), args.jobs, trace.as_ref());
+        let turns = args.turns();
+        let jobs = args.jobs;
+        let trace = trace.as_ref();
         let batch = Batch {
             seeds,
             turns,
@@ -265,8 +270,9 @@ impl Batch<'_> {
         loaded: &Loaded,
         console: &mut Console<'_>,
     ) -> Result<Vec<FullRecord>, BatchError> {
-        let (name, all, shown) =
-            (terminal::harmless(&loaded.scenario.name), self.seeds.len(), console.progress);
+        let name = terminal::harmless(&loaded.scenario.name);
+        let all = self.seeds.len();
+        let shown = console.progress;
         let program = console.program;
         let progress = Mutex::new((&mut *console.err, 0usize, 0usize));
         let show_progress = |record: Option<&FullRecord>| {
@@ -387,7 +393,8 @@ mod tests {
         let name = format!("starling-failing-{}-{bytes_max}", std::process::id());
         let directory = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&directory).expect("a directory for this test");
-        let (mut out, mut err) = (Vec::<u8>::new(), Vec::<u8>::new());
+        let mut out = Vec::<u8>::new();
+        let mut err = Vec::<u8>::new();
         let mut console = Console {
             out: &mut out,
             err: &mut err,

@@ -88,7 +88,8 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
     match console.format {
         OutputFormat::Table => writeln!(console.out, "{file}")?,
         OutputFormat::Json => {
-            let (runs, minimal) = (shrinker.runs(), !shrinker.is_exhausted());
+            let runs = shrinker.runs();
+            let minimal = !shrinker.is_exhausted();
             let result = json!({ "version": 1, "file": file, "violation": violation.name, "runs": runs, "minimal": minimal });
             writeln!(console.out, "{result:#}")?;
         }

@@ -70,7 +70,8 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
         Ok(loaded) => loaded,
         Err(complaints) => return console.complain(USAGE, &complaints),
     };
-    let (seeds, turns) = (&[before.seed], Turns::Once);
+    let seeds = &[before.seed];
+    let turns = Turns::Once;
     let batch = run::Batch {
         seeds,
         turns,
@@ -100,7 +101,8 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
     }
     let planted = before.planted.as_ref();
     let planted = planted.map_or(String::new(), |planted| format!(" with the injected defect {planted}"));
-    let (binary, own) = (&before.binary, env!("CARGO_PKG_VERSION"));
+    let binary = &before.binary;
+    let own = env!("CARGO_PKG_VERSION");
     let why =
         format!("the trace differs: the run was saved by starling {binary}{planted}, and this is {own}");
     console.fail(FAILED, harmless(&why))

@@ -65,7 +65,8 @@ impl FromStr for Setting {
     fn from_str(text: &str) -> Result<Self, String> {
         let expected = || "expected KEY=VALUE or KEY=VALUE,VALUE, such as network.loss=0,0.2".to_owned();
         let (key, list) = text.split_once('=').ok_or_else(expected)?;
-        let (mut values, mut open) = (Vec::<String>::new(), false);
+        let mut values = Vec::<String>::new();
+        let mut open = false;
         for part in list.split(',') {
             match values.last_mut().filter(|_| open) {
                 Some(last) => last.extend([",", part]),
@@ -163,7 +164,8 @@ fn place<'a>(file: &'a mut Value, key: &str) -> Result<&'a mut Value, String> {
         Value::Table(table) => Ok(table.entry(step).or_insert_with(|| toml::Table::new().into())),
         Value::Array(items) => {
             let named = items.iter().position(|item| item.get("name").and_then(Value::as_str) == Some(step));
-            let (length, index) = (items.len(), named.or(step.parse().ok()));
+            let length = items.len();
+            let index = named.or(step.parse().ok());
             index.and_then(|index| items.get_mut(index)).ok_or_else(|| {
                 format!("--set {key}: {step:?} is neither the name nor the position, from 0, of one of the {length} items")
             })
@@ -184,7 +186,9 @@ fn run_all(
         args.seeds(combinations[index].loaded.scenario.seed).into_iter().map(move |seed| (index, seed))
     };
     let tasks = Vec::from_iter((0..combinations.len()).flat_map(seeds));
-    let (done, program, shown) = (AtomicUsize::new(0), console.program, console.progress);
+    let done = AtomicUsize::new(0);
+    let program = console.program;
+    let shown = console.progress;
     let shared = Mutex::new((&mut *console.err, vec![Vec::<FullRecord>::new(); combinations.len()]));
     let results = in_parallel(&tasks, run::jobs(args.jobs), |&(index, seed)| {
         let mut record = stages[index].run_full(seed, args.turns())?;
@@ -194,7 +198,8 @@ fn run_all(
         run::complete(&mut record, &combinations[index].loaded, &combinations[index].options, program);
         let (err, runs) = &mut *lock(&shared);
         keep_worst_first(&mut runs[index], record);
-        let (done, all) = (done.fetch_add(1, Ordering::Relaxed) + 1, tasks.len());
+        let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+        let all = tasks.len();
         if shown {
             // Progress output is best effort.
             let _ = write!(err, "\r[{:<BAR$}] {done} of {all} runs", "#".repeat(BAR * done / all));

@@ -129,7 +129,8 @@ impl Archive {
         change.is_write &= !change.is_expiry;
         if self.creates(&change) {
             for unseen in self.select(|other| self.creates(other) && !other.held.contains_key(&author)) {
-                (change.is_contested, self.changes[unseen].is_contested) = (true, true);
+                change.is_contested = true;
+                self.changes[unseen].is_contested = true;
             }
         }
         self.numbers.insert(chunk.hash, self.changes.len());
@@ -162,7 +163,8 @@ impl Archive {
         from: impl IntoIterator<Item = usize>,
         next: impl Fn(&'a Change) -> I,
     ) -> Changes {
-        let (mut is_reached, mut left) = (vec![false; self.changes.len()], Vec::from_iter(from));
+        let mut is_reached = vec![false; self.changes.len()];
+        let mut left = Vec::from_iter(from);
         while let Some(number) = left.pop() {
             if !std::mem::replace(&mut is_reached[number], true) {
                 left.extend(next(&self.changes[number]));

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn dependency_is_transitive_and_excludes_concurrent_changes() {
-        let (a, b) = ([1; 16], [2; 16]);
+        let a = [1; 16];
+        let b = [2; 16];
         let hash = |byte: u8| [byte; 32];
         let mut known = Causality::default();
         known.learn(a, 1, hash(1), &[]);

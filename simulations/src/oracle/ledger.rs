@@ -184,7 +184,8 @@ impl Ledger {
         // Skip the initial changes: the ledger has no hashes for them, and every change depends on them.
         let gone = before.iter().filter(|head| !after.contains(head) && self.place(document, head).is_some());
         let mut gone: BTreeSet<Hash> = gone.copied().collect();
-        let (mut next, mut seen) = (VecDeque::from(after.to_vec()), BTreeSet::new());
+        let mut next = VecDeque::from(after.to_vec());
+        let mut seen = BTreeSet::new();
         while let Some(hash) = next.pop_front().filter(|_| !gone.is_empty()) {
             // Give up on a long search without reporting a dropped head.
             if seen.len() >= PAST_WALKED_MAX {
@@ -413,7 +414,8 @@ mod tests {
     #[test]
     fn dropped_heads_are_distinguished_from_superseded_heads() {
         let (mut ledger, _) = ledger();
-        let (key, hash) = (("d".to_owned(), [2; 16]), |byte: u8| [byte; 32]);
+        let key = ("d".to_owned(), [2; 16]);
+        let hash = |byte: u8| [byte; 32];
         let on = |seq: u64, own: u8, on: &[u8]| Change {
             hash: hash(own),
             dependencies: on.iter().map(|on| hash(*on)).collect(),

@@ -64,7 +64,8 @@ mod tests {
             (Table::Statements, SpaceIndex(4).all(), Some("statements")),
             (Table::Spaces, vec![2; 32], Some("the key")),
         ] {
-            let (mut store, mut batch) = (MemoryStore::new(StoreId([0; 16])), WriteBatch::default());
+            let mut store = MemoryStore::new(StoreId([0; 16]));
+            let mut batch = WriteBatch::default();
             batch.put(Table::Spaces, own.0.to_vec(), encode(&space));
             batch.put(table, key, Vec::new());
             store.commit(&batch).unwrap();

@@ -86,8 +86,9 @@ impl Application {
         let recorded =
             Recorded { journal: Journal::new(scenario, extensions, &planned), ..Recorded::default() };
         let recorded = Rc::new(RefCell::new(recorded));
-        let (mut writers, mut followers, mut writes) =
-            (JoinSet::new(), JoinSet::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut writers = JoinSet::new();
+        let mut followers = JoinSet::new();
+        let mut writes = BTreeMap::<_, Vec<_>>::new();
         for write in planned {
             writes.entry(write.node).or_default().push(write);
         }
@@ -117,7 +118,8 @@ impl Application {
     pub(super) async fn finish(mut self, contents: &Contents) -> Result<Recorded, ClientError> {
         let versions = &contents.nodes;
         tokio::join!(self.writers.shutdown(), self.followers.shutdown());
-        let (mut recorded, now) = (self.recorded.take(), self.clock.now());
+        let mut recorded = self.recorded.take();
+        let now = self.clock.now();
         for (node, versions) in versions.iter().filter(|_| recorded.journal.is_own()).collect::<Vec<_>>() {
             let entries = entries(&contents.clients[node]).await?;
             versions
@@ -155,7 +157,8 @@ async fn follow(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, node: usize
             watch.set_patience(Duration::ZERO);
             while let Ok(update) = watch.next_update().await {
                 if let Update::Change(change) = update {
-                    let (name, heads) = (change.name.clone(), change.heads.hashes().to_vec());
+                    let name = change.name.clone();
+                    let heads = change.heads.hashes().to_vec();
                     let version =
                         Version { name, heads, value: change.value.clone().filter(|_| !change.deleted) };
                     recorded.borrow_mut().journal.shown(clock.now(), node, &version);
@@ -204,7 +207,8 @@ impl Contents {
 
 /// Every change of a document, newest first.
 pub(super) async fn history(client: &Client, name: &str) -> Result<Vec<ChangeItem>, ClientError> {
-    let (mut changes, mut query) = (Vec::new(), HistoryQuery::default());
+    let mut changes = Vec::new();
+    let mut query = HistoryQuery::default();
     loop {
         let page = client.history(SPACE, Some(name), &query).await?;
         changes.extend(page.items);
@@ -216,7 +220,8 @@ pub(super) async fn history(client: &Client, name: &str) -> Result<Vec<ChangeIte
 }
 
 async fn versions(client: &Client) -> Result<Vec<Version>, ClientError> {
-    let (mut versions, mut query) = (Vec::new(), ListingQuery::default());
+    let mut versions = Vec::new();
+    let mut query = ListingQuery::default();
     query.deleted = true;
     loop {
         let page = client.list(SPACE, &query).await?;

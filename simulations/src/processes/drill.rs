@@ -106,7 +106,8 @@ pub(crate) struct Drill<'a> {
 
 impl Drill<'_> {
     pub(crate) fn run(self, logs: Option<&Path>) -> Result<Drilled, ProcessError> {
-        let (extensions, upgrade) = (self.extensions()?, self.binaries.old.map(|_| plan::Upgrade));
+        let extensions = self.extensions()?;
+        let upgrade = self.binaries.old.map(|_| plan::Upgrade);
         self.take(&plan::steps(&self.loaded.scenario, &extensions, self.seed, upgrade), logs)
     }
 
@@ -130,14 +131,17 @@ impl Drill<'_> {
     }
 
     fn take(self, steps: &[Step], logs: Option<&Path>) -> Result<Drilled, ProcessError> {
-        let (loaded, extensions) = (self.loaded, self.extensions()?);
+        let loaded = self.loaded;
+        let extensions = self.extensions()?;
         // The simulated run only schedules the faults, so it needs no writes.
         let mut quiet = Scenario { drain: Span::seconds(1), ..loaded.scenario.clone() };
         quiet.workload.rate = 0.0;
         let simulated = Stage::new(&quiet).and_then(|stage| stage.run_once(self.seed));
         let mut simulated = simulated.map_err(|error| ProcessError::Setup(error.to_string()))?;
-        (simulated.scenario_toml, simulated.scenario_digest) = (loaded.toml.clone(), loaded.digest.clone());
-        let (sandbox, mut found) = (Sandbox::new(logs)?, Default::default());
+        simulated.scenario_toml = loaded.toml.clone();
+        simulated.scenario_digest = loaded.digest.clone();
+        let sandbox = Sandbox::new(logs)?;
+        let mut found = Default::default();
         let record = super::in_real_time(async {
             let Drilled { record, script, steps } =
                 self.rehearse(&sandbox, &extensions, &simulated, steps).await?;
@@ -170,7 +174,8 @@ impl Drill<'_> {
             spawn_local(traffic::observe(Rc::clone(&ledger), node, Rc::clone(client)));
         }
         spawn_local(traffic::sample(Rc::clone(&ledger)));
-        let (network, script) = (Rc::clone(site.fleet.network()), Rc::clone(&site.script));
+        let network = Rc::clone(site.fleet.network());
+        let script = Rc::clone(&site.script);
         spawn_local(traffic::play(Rc::clone(&ledger), schedule, network, clients, Rc::clone(&script)));
 
         let mut operator = Operator::new(site, Rc::clone(&ledger), scenario, extensions).await?;

@@ -137,7 +137,8 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     async fn finish(mut self, setup_bytes: u64) -> Observed {
-        let (counts, nodes) = (self.fleet.network().counts(), self.fleet.size());
+        let counts = self.fleet.network().counts();
+        let nodes = self.fleet.size();
         self.observed.bytes = counts.bytes - setup_bytes;
         self.observed.idle_rate = self.idle_from.map(|(at, bytes)| {
             (counts.bytes - bytes) as f64 / ((self.clock.now() - at) as f64 / 1e6).max(1.0) / nodes as f64
@@ -172,7 +173,9 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     fn tick(&mut self, tick: u64) -> Result<(), ProcessError> {
-        let (now, nodes, end) = (self.clock.now(), self.fleet.size(), self.scenario.end().0);
+        let now = self.clock.now();
+        let nodes = self.fleet.size();
+        let end = self.scenario.end().0;
         self.health.observe(now, nodes, self.fleet.network().healthy_connections());
         if self
             .simulated
@@ -216,14 +219,16 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     fn probe(&mut self, node: usize) {
-        let (client, start) = (self.fleet.client(node), self.fleet.starts(node));
+        let client = self.fleet.client(node);
+        let start = self.fleet.starts(node);
         self.request(node, async move { Reply::Probed { start, result: clients::probe(&client).await } });
     }
 
     fn write(&mut self, write: PlannedWrite) {
         self.observed.writes.asked += 1;
         if self.fleet.is_running(write.node) {
-            let (client, bytes) = (self.fleet.client(write.node), self.scenario.workload.value.0);
+            let client = self.fleet.client(write.node);
+            let bytes = self.scenario.workload.value.0;
             self.request(write.node, async move {
                 let result = clients::write(&client, &write, bytes).await;
                 Reply::Written(write, result)
@@ -262,7 +267,8 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     fn written(&mut self, sent: Time, write: &PlannedWrite, result: Result<Written, ClientError>) {
-        let (node, now) = (write.node, self.clock.now());
+        let node = write.node;
+        let now = self.clock.now();
         let harmed = self.harmed.get(&node).is_some_and(|last| *last >= sent);
         let refused = result.as_ref().err().map(ToString::to_string);
         self.check(13, availability::check(&availability::Fared { node, took: now - sent, refused, harmed }));
@@ -271,7 +277,8 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
         self.observed.writes.refused += u64::from(matches!(result, Err(ClientError::Refused(_))));
         let Ok(written) = result else { return };
         self.observed.writes.acknowledged += 1;
-        let (document, heads) = (document_name(write.document).as_str().to_owned(), written.heads.into());
+        let document = document_name(write.document).as_str().to_owned();
+        let heads = written.heads.into();
         if let Some(first) = self.observed.acknowledged.get(&write.number) {
             let differs = (first.heads != heads)
                 .then(|| Finding::at(9, node, idempotence::DIFFERENT_REPLY).in_document(&document));

@@ -78,8 +78,8 @@ impl<'a> Fleet<'a> {
         seed: u64,
         binary: &Path,
     ) -> Result<Self, ProcessError> {
-        let (mut fleet, plans) =
-            (Self::new(sandbox, scenario, extensions, seed, binary).await?, scenario.nodes());
+        let mut fleet = Self::new(sandbox, scenario, extensions, seed, binary).await?;
+        let plans = scenario.nodes();
         let founder = fleet.hubs.iter().copied().find(|node| plans[*node].group.role != Role::Reader);
         let founder = founder
             .ok_or_else(|| ProcessError::Setup("it needs a writer or admin that is not behind NAT".into()))?;
@@ -99,8 +99,10 @@ impl<'a> Fleet<'a> {
         seed: u64,
         binary: &Path,
     ) -> Result<Self, ProcessError> {
-        let (plans, behind_nat) = (scenario.nodes(), extensions.behind_nat(scenario));
-        let (count, leaves) = (plans.len(), extensions.leaves(scenario));
+        let plans = scenario.nodes();
+        let behind_nat = extensions.behind_nat(scenario);
+        let count = plans.len();
+        let leaves = extensions.leaves(scenario);
         let perfect = Link::new(&Preset::Lan.link(Region::Europe, Region::Europe));
         let mut reach = Reach::new(count, vec![perfect], vec![0; count * count]);
         reach.put_behind_nat(behind_nat.clone());
@@ -142,7 +144,8 @@ impl<'a> Fleet<'a> {
     /// Adds a stopped node that shares the links and settings of another, and returns its index. It dials the hubs, and
     /// cannot be dialled: its advertised address leads to the other node.
     pub(super) fn add_beside(&mut self, other: usize, suffix: &str) -> usize {
-        let (node, Node { name, binary, arguments, .. }) = (self.size(), &self.nodes[other]);
+        let node = self.size();
+        let Node { name, binary, arguments, .. } = &self.nodes[other];
         let mut arguments = arguments.clone();
         if self.hubs.contains(&other) {
             let own = arguments.iter().find_map(|argument| argument.strip_prefix("--advertise="));
@@ -254,8 +257,8 @@ impl<'a> Fleet<'a> {
     /// Ends a node's process, if it has one, and waits for its exit. It stays down until [`Fleet::launch`].
     pub(super) async fn stop(&mut self, node: usize, outage: Outage) -> Result<(), ProcessError> {
         self.take_down(node, outage);
-        let (deadline, Node { name, process, outages, .. }) =
-            (Instant::now() + SETUP_TIMEOUT, &mut self.nodes[node]);
+        let deadline = Instant::now() + SETUP_TIMEOUT;
+        let Node { name, process, outages, .. } = &mut self.nodes[node];
         outages.clear();
         let Some(mut process) = process.take() else { return Ok(()) };
         while process.child.try_wait()?.is_none() {
@@ -353,7 +356,8 @@ impl<'a> Fleet<'a> {
         let Node { name, binary, arguments, .. } = &self.nodes[node];
         let child = self.sandbox.spawn(binary, node, name, arguments)?;
         let host = Host { pid: Some(child.id()), ..Host::default() };
-        let (client, network) = (self.client(node), Rc::clone(&self.network));
+        let client = self.client(node);
+        let network = Rc::clone(&self.network);
         network.set_host(node, host);
         let startup = spawn_local(async move {
             loop {

@@ -161,7 +161,9 @@ pub(super) fn outline(simulated: &RunRecord, observed: &Observed) -> RunRecord {
     } = simulated.clone();
     for (index, node) in nodes.iter_mut().enumerate() {
         let offences = observed.offences.range((index, 0)..(index + 1, 0)).map(|(_, count)| count).sum();
-        (node.starts, node.offences_seen, node.offences_done) = (observed.starts[index], offences, 0);
+        node.starts = observed.starts[index];
+        node.offences_seen = offences;
+        node.offences_done = 0;
     }
     for (index, fault) in faults.iter_mut().enumerate() {
         fault.fired = observed.fired.get(&index).copied().unwrap_or(0);
@@ -194,8 +196,8 @@ fn deliveries(observed: &mut Observed, contents: &Contents, end: Time) -> Vec<De
         })
     });
     let last: Vec<Sighting> = last.collect();
-    let (seen, kept) =
-        (Arrivals::new(&contents.graph, &observed.sightings), Arrivals::new(&contents.graph, &last));
+    let seen = Arrivals::new(&contents.graph, &observed.sightings);
+    let kept = Arrivals::new(&contents.graph, &last);
     let deliveries = std::mem::take(&mut observed.acknowledged).into_iter().map(|(number, write)| {
         let arrivals = (0..observed.starts.len()).map(|node| {
             let at_end = kept.time(node, &write.document, &write.heads)?;
@@ -257,7 +259,8 @@ pub(super) fn add_delays(record: &mut RunRecord, hubs: &[usize], deliveries: &[D
     delays.sort_unstable();
     let lost = record.missed.iter().filter(|missed| missed.until_us.is_none()).count();
     record.propagation = distribution(&delays, lost as u64);
-    (record.waits, record.missed_total) = (words::waits(record), record.missed.len() as u64);
+    record.waits = words::waits(record);
+    record.missed_total = record.missed.len() as u64;
     record.missed.sort_by_key(|missed| Reverse(missed.until_us.unwrap_or(Time::MAX) - missed.since_us));
     record.missed.truncate(MISSED_MAX);
 }
@@ -281,7 +284,8 @@ fn obstacle(record: &RunRecord, hubs: &[usize], node: usize, write: &Acknowledge
 pub(super) fn add_curves(record: &mut RunRecord, samples: &[(Time, Vec<bool>)], deliveries: &[Delivery]) {
     record.lag.missing = vec![Vec::new(); record.nodes.len()];
     for (at_us, running) in samples {
-        let (mut states, mut missing) = (BTreeSet::new(), 0);
+        let mut states = BTreeSet::new();
+        let mut missing = 0;
         let revoked: Vec<bool> = (0..running.len()).map(|node| record.is_revoked(node, *at_us)).collect();
         for (node, row) in record.lag.missing.iter_mut().enumerate() {
             let lacks: Vec<u64> = deliveries
@@ -318,7 +322,8 @@ fn settled(record: &RunRecord, contents: &Contents, deliveries: &[Delivery]) -> 
 
 /// Documents that have the same heads at two nodes but different JSON.
 fn differing_values(contents: &Contents) -> Vec<Finding> {
-    let (mut first, mut findings) = (BTreeMap::new(), Vec::new());
+    let mut first = BTreeMap::new();
+    let mut findings = Vec::new();
     for (node, documents) in &contents.nodes {
         for document in documents {
             let (other, value) =
@@ -375,7 +380,8 @@ mod tests {
             crate::scenario::load_text("s", "extends = 'rolling-restart'", None).expect("it loads").scenario;
         let timings = Timings { virtual_us: 9 * SECOND, healed_us: 4 * SECOND, ..Timings::default() };
         let simulated = RunRecord { nodes: vec![NodeRecord::default(); 2], timings, ..RunRecord::default() };
-        let (document, heads) = ("d".to_owned(), vec!["a".repeat(64)]);
+        let document = "d".to_owned();
+        let heads = vec!["a".repeat(64)];
         let observed = Observed {
             starts: vec![1, 1],
             sightings: vec![Sighting {

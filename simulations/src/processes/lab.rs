@@ -403,7 +403,8 @@ impl<'a> Lab<'a> {
     }
 
     fn pairs(&self, a: &str, b: &str) -> Result<BTreeSet<Pair>, LabError> {
-        let (ones, others) = (self.select(a)?, self.select(b)?);
+        let ones = self.select(a)?;
+        let others = self.select(b)?;
         let pairs =
             ones.iter().flat_map(|one| others.iter().map(move |other| (*one.min(other), *one.max(other))));
         let pairs: BTreeSet<Pair> = pairs.filter(|(one, other)| one != other).collect();

@@ -118,8 +118,8 @@ impl Network {
 
     /// The pairs among the first `hosts` that a partition separates.
     pub(super) fn parted(&self, hosts: usize) -> BTreeSet<(usize, usize)> {
-        let (state, pairs) =
-            (self.state.borrow(), (0..hosts).flat_map(|one| (0..one).map(move |other| (other, one))));
+        let state = self.state.borrow();
+        let pairs = (0..hosts).flat_map(|one| (0..one).map(move |other| (other, one)));
         pairs.filter(|(one, other)| state.reach.are_parted(*one, *other)).collect()
     }
 
@@ -158,7 +158,8 @@ impl Network {
         let mut listener = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
         dialler.set_nodelay(true)?;
         listener.set_nodelay(true)?;
-        let (dialler, listener) = (dialler.split(), listener.split());
+        let dialler = dialler.split();
+        let listener = listener.split();
         *self.state.borrow_mut().open.entry((from, to)).or_default() += 1;
         let result = tokio::select! {
             result = self.pump(dialler.0, listener.1, from, to) => result,
@@ -196,7 +197,8 @@ impl Network {
     ) -> io::Result<()> {
         let (sender, mut in_flight) = mpsc::channel(CHUNKS_MAX);
         let read = async move {
-            let (mut way, mut buffer) = (Way::default(), vec![0; CHUNK_BYTES]);
+            let mut way = Way::default();
+            let mut buffer = vec![0; CHUNK_BYTES];
             while let Ok(length @ 1..) = source.read(&mut buffer).await {
                 let mut chunk = buffer[..length].to_vec();
                 let Some(at) =

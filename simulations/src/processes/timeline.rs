@@ -111,7 +111,9 @@ impl Timeline {
 
     /// One occurrence of a fault, which starts no new outage after its planned end.
     fn fault(&mut self, fault: usize, kind: &FaultKind, span: &FaultSpan, occurrence: &PlannedOccurrence) {
-        let (id, nodes, whole) = (self.actions.len(), indexes(&span.nodes), (span.from_us, span.to_us));
+        let id = self.actions.len();
+        let nodes = indexes(&span.nodes);
+        let whole = (span.from_us, span.to_us);
         if let Some(added) = faults::added(kind) {
             return self.actions.extend([
                 (span.from_us, Action::Degrade { id, fault, links: occurrence.links(), added }),

@@ -27,7 +27,8 @@ impl Health {
             neighbours[one].push(other);
             neighbours[other].push(one);
         }
-        let (mut reached, mut next) = (vec![false; nodes], vec![0]);
+        let mut reached = vec![false; nodes];
+        let mut next = vec![0];
         while let Some(node) = next.pop() {
             reached[node] = true;
             next.append(&mut neighbours[node]);

@@ -75,7 +75,8 @@ impl Race {
 
     /// The expected document, and the pointer and losing value of the conflict that must be listed.
     fn expected(self, outcome: &Outcome) -> (Value, Option<(&'static str, Value)>) {
-        let (mut value, writers) = (first_version(), &outcome.writers);
+        let mut value = first_version();
+        let writers = &outcome.writers;
         let mut conflict = None;
         match self {
             _ if writers.is_empty() => {}

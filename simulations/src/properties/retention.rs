@@ -62,7 +62,9 @@ mod tests {
 
     #[test]
     fn a_write_that_is_not_shown_deleted_or_listed_is_lost() {
-        let (archive, all, none) = (example(), Changes::from([0, 1, 2, 3]), Changes::new());
+        let archive = example();
+        let all = Changes::from([0, 1, 2, 3]);
+        let none = Changes::new();
         assert_eq!(lost(&archive, &all, &none, &none), [3].into());
         assert_eq!(lost(&archive, &all, &none, &[3].into()), none);
         assert_eq!(lost(&archive, &all, &[0, 3].into(), &[2].into()), [1].into());

@@ -54,7 +54,8 @@ fn wrong(value: &Value, rule: &Value, root: &Value, path: &str, found: &mut Vec<
 }
 
 fn wrongs(runs: &[RunRecord]) -> Vec<String> {
-    let (root, mut found) = (schema(), Vec::new());
+    let root = schema();
+    let mut found = Vec::new();
     let printed = json!({ "version": 1, "verdict": crate::report::verdict(runs), "runs": runs });
     wrong(&printed, &root, &root, "", &mut found);
     found
@@ -92,7 +93,8 @@ fn records_match_the_committed_schema() {
 
 #[test]
 fn the_data_of_a_run_matches_the_committed_schema() {
-    let (root, mut found) = (schema(), Vec::new());
+    let root = schema();
+    let mut found = Vec::new();
     for name in ["flag-in-two-datacentres", "stock-oversells"] {
         let loaded = crate::scenario::load(name.as_ref()).expect("it loads");
         let run = crate::runner::Stage::load(&loaded).and_then(|stage| stage.run_and_blame(1, None));
@@ -103,7 +105,8 @@ fn the_data_of_a_run_matches_the_committed_schema() {
 
 #[test]
 fn a_member_that_is_missing_new_or_of_another_kind_is_noticed() {
-    let (root, mut found) = (schema(), Vec::new());
+    let root = schema();
+    let mut found = Vec::new();
     let mut record = json!(held());
     record["seed"] = json!("one");
     record["colour"] = json!("blue");

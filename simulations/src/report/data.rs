@@ -34,7 +34,8 @@ pub(super) fn stale(data: &Data) -> String {
 
 pub(super) fn failure(record: &RunRecord, failure: &Failure) -> String {
     let Failure { at_us, node, document, value, writes_total, .. } = failure;
-    let (node, writes) = (record.node_name(*node), several(*writes_total, "write"));
+    let node = record.node_name(*node);
+    let writes = several(*writes_total, "write");
     format!("at {}, {node} showed {document} as {value}, after {writes}", time(*at_us))
 }
 
@@ -92,6 +93,7 @@ fn assertion(
 fn conflict(Conflict { document, pointer, values }: &Conflict) -> String {
     let mut values =
         values.iter().map(|one| format!("{} by {}", cut(&one.value, VALUE_CHARS_MAX), one.author));
-    let (shown, place) = (values.next().unwrap_or_default(), format!("{document} {pointer}"));
+    let shown = values.next().unwrap_or_default();
+    let place = format!("{document} {pointer}");
     format!("{}: shows {shown}; hides {}", place.trim_end(), Vec::from_iter(values).join(", "))
 }

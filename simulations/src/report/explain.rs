@@ -49,7 +49,9 @@ fn violations(record: &RunRecord, out: &mut String) {
         }
         match expectation(record, violation) {
             Some(judged) => {
-                let (name, bound, measured) = (&judged.name, &judged.bound, words::measured(judged));
+                let name = &judged.name;
+                let bound = &judged.bound;
+                let measured = words::measured(judged);
                 let _ = writeln!(out, "  {:>12}  expected {name} {bound}, measured {measured}", "whole run");
             }
             None => {

@@ -304,7 +304,8 @@ mod tests {
     #[test]
     fn a_revocation_is_charted_and_its_node_is_not_shown_as_lacking_writes() {
         let mut record = held();
-        let (from_us, to_us) = (record.lag.at_us[10], record.timings.virtual_us);
+        let from_us = record.lag.at_us[10];
+        let to_us = record.timings.virtual_us;
         let span = crate::record::FaultSpan { from_us, to_us, nodes: vec![0] };
         record.faults.push(crate::record::FaultRecord::action("revoke", "revoke <b>".into(), span));
         record.lag.missing[0][10..].fill(9_999);

@@ -134,7 +134,8 @@ mod tests {
     fn a_run_that_never_converged_is_the_slowest_and_text_stays_text() {
         let runs = [Some(1), None, Some(5)].map(|us| {
             let mut run = FullRecord::from(held());
-            (run.timings.convergence_us, run.bytes) = (us, Vec::new());
+            run.timings.convergence_us = us;
+            run.bytes = Vec::new();
             run
         });
         let rows = [Row::of(&["a", "b"], &["=1,2".into(), "-1".into()], &runs)];

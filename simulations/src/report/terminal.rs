@@ -45,7 +45,8 @@ pub(crate) fn full_summary(records: &[FullRecord], kept: &[Kept], colour: Colour
     let mut out = String::new();
     let verdict = FullRecord::verdict_of(records);
     let number = |verdict| records.iter().filter(|record| record.verdict == verdict).count() as u64;
-    let (held, all) = (number(Verdict::Held), records.len() as u64);
+    let held = number(Verdict::Held);
+    let all = records.len() as u64;
     let _ = writeln!(
         out,
         "{}  {} of {} held{}",
@@ -271,7 +272,8 @@ mod tests {
         let text = summary(&[violated()], std::slice::from_ref(&kept), Colour::Off);
         assert!(text.contains("explain   sim explain a-7.json\n  report    a-7.html\n"), "{text}");
         assert!(summary(&[held()], &[], Colour::Off).contains("--out DIR"));
-        let (many, mut files) = (vec![held(); 9], vec![Kept::default(); 8]);
+        let many = vec![held(); 9];
+        let mut files = vec![Kept::default(); 8];
         files.push(kept);
         let text = summary(&many, &files, Colour::Off);
         assert!(text.contains("report    a-7.html  (seed 7, the worst run)"), "{text}");

@@ -180,7 +180,8 @@ pub fn waits(record: &RunRecord) -> Vec<Waited> {
         waited.late += 1;
         let took = until.saturating_sub(missed.since_us);
         if took > waited.longest_us {
-            (waited.longest_us, waited.since_us) = (took, missed.since_us);
+            waited.longest_us = took;
+            waited.since_us = missed.since_us;
         }
     }
     all.into_values().collect()
@@ -257,7 +258,8 @@ pub fn received(record: &RunRecord, missed: &Missed) -> Option<String> {
         (false, None) => "buffered it, and never applied it",
         (false, Some(_)) => "buffered it until then",
     };
-    let (at, from) = (time(received.at_us), record.node_name(received.from));
+    let at = time(received.at_us);
+    let from = record.node_name(received.from);
     Some(format!("received it from {from} at {at}{before}, {then}"))
 }
 

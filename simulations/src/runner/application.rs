@@ -148,11 +148,12 @@ impl Run<'_> {
                 value: display_conflicting(one.value.as_ref().map(json).as_ref()),
                 author: author(&one.change),
             });
-            let (document, pointer) = (name.as_str().to_owned(), conflict.pointer.to_string());
+            let document = name.as_str().to_owned();
+            let pointer = conflict.pointer.to_string();
             Conflict { document, pointer, values: values.collect() }
         });
-        let (listed, omitted) =
-            (listed.collect(), conflicts.iter().map(|conflict| conflict.omitted as u64).sum());
+        let listed = listed.collect();
+        let omitted = conflicts.iter().map(|conflict| conflict.omitted as u64).sum();
         self.application.journal.remains(name.as_str(), &json(&value), listed, omitted);
     }
 }

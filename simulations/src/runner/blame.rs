@@ -42,7 +42,8 @@ pub(super) fn without_loss(scenario: &Scenario) -> Option<Scenario> {
     let mut lossless = scenario.clone();
     let network = &mut lossless.network;
     for shape in network.links.iter_mut().map(|link| &mut link.shape).chain([&mut network.all]) {
-        (shape.loss, shape.burst) = (shape.loss.map(|_| 0.0), None);
+        shape.loss = shape.loss.map(|_| 0.0);
+        shape.burst = None;
     }
     (lossless != *scenario).then_some(lossless)
 }

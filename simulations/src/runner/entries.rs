@@ -32,17 +32,20 @@ struct LastPut {
 impl Run<'_> {
     /// Checks every node, submits the puts that are due, and reschedules itself in one second.
     pub(super) fn entries_due(&mut self) {
-        let (now, count) = (self.world.now(), self.extensions.workload.entries);
+        let now = self.world.now();
+        let count = self.extensions.workload.entries;
         self.put(now + SECOND, Agenda::Entries);
         self.check_entries();
         let until = self.scenario.workload.until.unwrap_or(self.scenario.duration).0;
         for entry in (0..count).filter(|_| now < until) {
-            let (node, phase) = (entry % self.plans.len(), now / SECOND + 11 * entry as u64);
+            let node = entry % self.plans.len();
+            let phase = now / SECOND + 11 * entry as u64;
             if phase.is_multiple_of(REFRESH_SECONDS)
                 && phase / REFRESH_SECONDS % CYCLE < UP
                 && self.is_honest(node)
             {
-                let (name, ttl) = (format!("service/{entry}"), Duration::from_millis(TTL_MS.unsigned_abs()));
+                let name = format!("service/{entry}");
+                let ttl = Duration::from_millis(TTL_MS.unsigned_abs());
                 let put = Put::new(name.parse().expect("a valid name"), &Json::Map(BTreeMap::new()), ttl);
                 let command = Command::PutEntry(put.expect("within the limits"));
                 if let Some(ticket) = self.world.command(node, command) {

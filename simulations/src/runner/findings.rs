@@ -98,7 +98,8 @@ impl Run<'_> {
         let fault = self.culprit(&finding, at);
         let culprits = self.culprits(&finding, fault);
         if let Some(violation) = self.findings.add(finding, at, |node| &self.world.node(node).name) {
-            (violation.fault, violation.culprits) = (fault, culprits);
+            violation.fault = fault;
+            violation.culprits = culprits;
         }
     }
 
@@ -232,7 +233,8 @@ mod tests {
 
     #[test]
     fn of_overlapping_cuts_the_one_that_covers_most_of_a_wait_is_blamed() {
-        let (halves, islands): (&[&[u32]], &[&[u32]]) = (&[&[0, 1], &[2, 3]], &[&[0], &[1], &[2, 3]]);
+        let halves: &[&[u32]] = &[&[0, 1], &[2, 3]];
+        let islands: &[&[u32]] = &[&[0], &[1], &[2, 3]];
         let bands = [band(4, 0, 30, halves), band(7, 20, 100, islands)];
         let blamed = |nodes, span| cut_between(&bands, nodes, span);
         assert_eq!(blamed((0, Some(2)), (10, 90)), Some(7), "20 of the wait, and 70");

@@ -138,7 +138,8 @@ fn add_random_seeds(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) 
     let mut order: Vec<usize> = (0..count).collect();
     draws.shuffle(&mut order);
     for place in 0..count {
-        let (node, next) = (order[place], order[(place + 1) % count]);
+        let node = order[place];
+        let next = order[(place + 1) % count];
         if node != next {
             known[node].push(next);
         }

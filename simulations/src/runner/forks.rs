@@ -30,7 +30,8 @@ impl Run<'_> {
 
     pub(super) fn equivocate(&mut self, event: usize) {
         let fork = &self.extensions.equivocate[event];
-        let (author, name) = (fork.by.candidates(self.scenario)[0], document_name(fork.document));
+        let author = fork.by.candidates(self.scenario)[0];
+        let name = document_name(fork.document);
         for (branch, side) in fork.sides.iter().enumerate() {
             let Some(delta) =
                 self.world.send_branch(author, &name, (event, branch), &side.candidates(self.scenario))
@@ -56,7 +57,9 @@ impl Run<'_> {
     /// The author of a branch among these changes or their ancestors.
     fn branch_below(&self, document: u32, heads: &[Hash]) -> Option<usize> {
         self.forks.branches.first_key_value()?;
-        let (name, mut open, mut seen) = (document_name(document), heads.to_vec(), BTreeSet::new());
+        let name = document_name(document);
+        let mut open = heads.to_vec();
+        let mut seen = BTreeSet::new();
         while let Some(hash) = open.pop() {
             if let Some(author) = self.forks.branches.get(&(document, hash)) {
                 return Some(*author);

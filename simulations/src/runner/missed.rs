@@ -31,7 +31,8 @@ impl Run<'_> {
             let waited = self.waited_at(wait.node, fault);
             waited.late += 1;
             if wait.took > waited.longest_us {
-                (waited.longest_us, waited.since_us) = (wait.took, born);
+                waited.longest_us = wait.took;
+                waited.since_us = born;
             }
         }
     }

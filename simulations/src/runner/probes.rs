@@ -35,7 +35,8 @@ enum Probe {
 impl Run<'_> {
     /// Updates the fleet's health, and asks some nodes of a healthy fleet for their member lists.
     pub(super) fn probe_members(&mut self) {
-        let (now, nodes) = (self.world.now(), self.plans.len());
+        let now = self.world.now();
+        let nodes = self.plans.len();
         let is_faulty = self.world.nodes().len() > nodes
             || self.faults.iter().any(|fault| fault.is_active_at(now))
             || (0..nodes).any(|node| !self.is_honest(node) || self.is_harmed(node));

@@ -46,13 +46,16 @@ fn name(race: usize) -> DocumentName {
 
 impl Run<'_> {
     pub(super) fn plan_races(&mut self, count: usize) {
-        let (chance, workload) = (Chance::new(self.seed), &self.scenario.workload);
+        let chance = Chance::new(self.seed);
+        let workload = &self.scenario.workload;
         let writers = workload::writers(self.scenario, &chance);
-        let (from, end) = (workload.from.0, self.scenario.duration.0);
+        let from = workload.from.0;
+        let end = self.scenario.duration.0;
         let until = workload.until.map_or(end, |until| until.0.min(end));
         let mut draws = chance.stream(Purpose::Workload, u64::from(merging::NUMBER), 0);
         for race in 0..count {
-            let (at, mut left) = (from + draws.below(until.saturating_sub(from).max(1)), writers.clone());
+            let at = from + draws.below(until.saturating_sub(from).max(1));
+            let mut left = writers.clone();
             // The second writes come either before or after the creations have replicated.
             let then = at + 1 + draws.below(2) * SECOND;
             for rank in 0..NODES_MAX.min(writers.len()) {

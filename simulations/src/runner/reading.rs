@@ -332,7 +332,8 @@ impl Run<'_> {
             }
         });
         let document = here.document.clone();
-        let (perhaps, asked) = (subject.perhaps.clone(), subject.asked.clone());
+        let perhaps = subject.perhaps.clone();
+        let asked = subject.asked.clone();
         let reading = Reading { node, document, effects: effects.collect(), json, perhaps, asked };
         self.findings.count_checks(3, reading.effects.len() as u64);
         for finding in durability::check_shown(&reading) {

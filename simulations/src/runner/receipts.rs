@@ -40,9 +40,13 @@ impl Run<'_> {
     ) {
         let Some(delta) = self.world.deltas_of(message).nth(position) else { return };
         let sent = delta.delta();
-        let (key, seq) = ((sent.document.as_str().to_owned(), sent.actor.0), delta.last_seq());
-        let (first, hash, signature) = (sent.first_seq, delta.last_hash().0, sent.signature.0);
-        let (author, accepted) = (delta.author(), verdict == Verdict::Accept);
+        let key = (sent.document.as_str().to_owned(), sent.actor.0);
+        let seq = delta.last_seq();
+        let first = sent.first_seq;
+        let hash = delta.last_hash().0;
+        let signature = sent.signature.0;
+        let author = delta.author();
+        let accepted = verdict == Verdict::Accept;
         if accepted && let Some(liar) = self.world.forger(&hash, &signature) {
             let author = self.world.nodes_of(author).next().unwrap_or(liar);
             let found = authenticity::accepted(node, &key.0, author, seq).sent_by(Some(liar));
@@ -53,7 +57,8 @@ impl Run<'_> {
             return;
         }
         let Some((_, _, entry)) = self.oracle.ledger.change(&key.0, &hash) else { return };
-        let (write, author) = (entry.number, entry.author);
+        let write = entry.number;
+        let author = entry.author;
         let lacking = entry.dependencies.iter().filter_map(|on| self.oracle.ledger.change(&key.0, on));
         let lacking =
             lacking.filter(|(key, seq, _)| !self.holds(node, key, *seq)).min_by_key(|one| one.2.number);

@@ -173,8 +173,10 @@ impl Run<'_> {
 
     pub(super) fn erase(&mut self, event: usize) {
         let erase = &self.extensions.erase[event];
-        let (admin, document) = (erase.by.candidates(self.scenario)[0], self.erased_document(erase.document));
-        let (erased, key) = (Erased::Document(self.name_of(document)), self.world.node(admin).key);
+        let admin = erase.by.candidates(self.scenario)[0];
+        let document = self.erased_document(erase.document);
+        let erased = Erased::Document(self.name_of(document));
+        let key = self.world.node(admin).key;
         let Some(statement) =
             self.world.administer(self.founding.space, admin, |planner| planner.erase(&erased, key))
         else {
@@ -208,14 +210,16 @@ impl Run<'_> {
     }
 
     fn note_action(&mut self, kind: &str, words: String, nodes: &[usize]) {
-        let (now, nodes) = (self.world.now(), nodes.iter().map(|node| *node as u32).collect());
+        let now = self.world.now();
+        let nodes = nodes.iter().map(|node| *node as u32).collect();
         let span = FaultSpan { from_us: now, to_us: now, nodes };
         self.retention.actions.push(FaultRecord::action(kind, words, span));
     }
 
     /// Creates a short-lived document if the node shows none by that name, and otherwise edits or deletes it.
     fn write_short_lived(&mut self, number: u64) -> Option<u64> {
-        let (chance, plan) = (self.world.chance(), &self.scenario.workload);
+        let chance = self.world.chance();
+        let plan = &self.scenario.workload;
         let mut draws = chance.stream(Purpose::Workload, u64::from(NO_RESURRECTION), number);
         let next = self.world.now() + draws.exponential((1e6 / plan.rate) as Time).max(1);
         if next < plan.until.unwrap_or(self.scenario.duration).min(self.scenario.duration).0 {
@@ -224,9 +228,11 @@ impl Run<'_> {
         let node = *draws.pick(&workload::writers(self.scenario, &chance))?;
         let index =
             draws.between(self.retention.first_short_lived as u64, self.retention.archives.len() as u64 - 1);
-        let (space, document) = (self.founding.space, self.name_of(index as usize));
+        let space = self.founding.space;
+        let document = self.name_of(index as usize);
         let present = self.world.node(node).reader()?.document(space, &document).is_ok_and(|it| !it.deleted);
-        let (text, at) = (format!("short-{number:06}"), |field: &str| Pointer::root().child(field));
+        let text = format!("short-{number:06}");
+        let at = |field: &str| Pointer::root().child(field);
         let value = Json::String(text.clone());
         self.retention.values.push((index as usize, text));
         let edit = match draws.below(6) {
@@ -249,8 +255,8 @@ impl Run<'_> {
 
     /// May cut the power of a node that has just committed part of a prune.
     fn maybe_cut_power(&mut self, node: usize) {
-        let (now, share) =
-            (self.world.now(), self.extensions.retention.as_ref().map_or(0.0, |it| it.power_cuts));
+        let now = self.world.now();
+        let share = self.extensions.retention.as_ref().map_or(0.0, |it| it.power_cuts);
         let mut draws = self.world.chance().stream(Purpose::Fault, u64::MAX - node as u64, now);
         if now + DOWN < self.scenario.duration.0 && !self.is_harmed(node) && draws.happens(ppm(share)) {
             self.retention.power_cuts += 1;

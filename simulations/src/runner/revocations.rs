@@ -65,7 +65,8 @@ impl Run<'_> {
         let shown = written.filter(|(name, hash)| {
             ledger.holds(admin, name, hash) && !self.is_quarantined(admin, name, *hash)
         });
-        let (at, known) = (self.world.now(), vec![None; self.plans.len()]);
+        let at = self.world.now();
+        let known = vec![None; self.plans.len()];
         Some(Revocation { space, statement, at, admin, member, accepted: shown.collect(), known })
     }
 
@@ -153,7 +154,8 @@ impl Run<'_> {
     }
 
     fn breach(&self, node: usize, revocation: &Revocation, known_everywhere: Time) -> Option<Finding> {
-        let (ledger, member) = (&self.oracle.ledger, revocation.member);
+        let ledger = &self.oracle.ledger;
+        let member = revocation.member;
         if revocation.known[node].is_none() {
             return Some(Breach::Uninformed.at(node, member));
         }

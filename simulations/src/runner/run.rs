@@ -338,7 +338,9 @@ impl<'a> Run<'a> {
 
     /// Returns true if the run must be aborted because of a livelock, a message storm or the event limit.
     fn never_ends(&mut self, pace: &mut Pace) -> bool {
-        let (now, events, writes) = (self.world.now(), self.world.events(), self.clients.counts.asked);
+        let now = self.world.now();
+        let events = self.world.events();
+        let writes = self.clients.counts.asked;
         if now != pace.moment.0 {
             pace.moment = (now, events);
         }

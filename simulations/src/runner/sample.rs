@@ -43,7 +43,9 @@ impl Run<'_> {
             }
         }
         let traffic = self.world.traffic();
-        let (useful, redundant, control) = (traffic.useful, traffic.redundant, traffic.control);
+        let useful = traffic.useful;
+        let redundant = traffic.redundant;
+        let control = traffic.control;
         self.samples.bytes.push(Bytes { at_us, useful, redundant, control });
         let states = self.oracle.ledger.states(self.sound()) as u64;
         self.samples.divergence.push(Divergence { at_us, states, missing: missing_all });

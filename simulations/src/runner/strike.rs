@@ -77,7 +77,8 @@ impl Run<'_> {
 
     /// Picks the disk operation of a small commit during which a process dies.
     fn drawn_step(&self, fault: usize, time: usize, node: usize) -> u64 {
-        let (fault, counter) = (fault as u64 + (1 << 20), (node as u64) << 32 | time as u64);
+        let fault = fault as u64 + (1 << 20);
+        let counter = (node as u64) << 32 | time as u64;
         self.world.chance().stream(Purpose::Fault, fault, counter).between(1, COMMIT_OPERATIONS)
     }
 

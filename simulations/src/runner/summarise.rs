@@ -38,7 +38,9 @@ pub(crate) fn distribution(delays: &[u64], missing: u64) -> Propagation {
 }
 
 pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
-    let (name, bound, measured) = (&judged.name, &judged.bound, words::measured(judged));
+    let name = &judged.name;
+    let bound = &judged.bound;
+    let measured = words::measured(judged);
     let words = format!("expected {name} {bound}, measured {measured}");
     Violation { property: None, name: name.clone(), at_us, words, ..Violation::default() }
 }
@@ -203,7 +205,8 @@ impl Run<'_> {
     fn fault_words(&self, number: usize) -> String {
         let fault = &self.faults[number];
         let sides = fault.occurrences.first().map(|first| first.sides.clone()).unwrap_or_default();
-        let (words, target_words) = (span_words(self, number, &sides), self.target_words(number));
+        let words = span_words(self, number, &sides);
+        let target_words = self.target_words(number);
         let waited = figures::time(self.world.kill_wait());
         let unmet = fault.unmet;
         match fault.kind {

@@ -130,7 +130,8 @@ impl Run<'_> {
 
     fn show_all(&mut self, node: usize) {
         let spaces: Vec<usize> = self.oracle.ledger.spaces_of(node).collect();
-        let (layout, own) = (self.layout, Vec::from_iter(self.application.names.iter().cloned()));
+        let layout = self.layout;
+        let own = Vec::from_iter(self.application.names.iter().cloned());
         let numbers = spaces.into_iter().flat_map(|space| layout.spaces[space].documents());
         for name in numbers.map(|number| layout.name(number)).chain(&own) {
             self.note_value(node, name);

@@ -73,7 +73,8 @@ pub(super) fn plan_spaces(
     spaces: &[SpacePlan],
     seed: u64,
 ) -> Vec<PlannedWrite> {
-    let (chance, mut all) = (Chance::new(seed), Vec::new());
+    let chance = Chance::new(seed);
+    let mut all = Vec::new();
     for (stream, spaces) in (0..).zip(spaces.chunk_by(|one, other| one.table == other.table)) {
         let workload = spaces[0].workload(scenario, extensions);
         let writers = selected(scenario, workload, spaces, &mut chance.stream(Purpose::Workload, 1, stream));
@@ -97,7 +98,8 @@ fn selected(
         let firsts = spaces.iter().filter_map(move |space| space.first_document_of(node));
         firsts.map(move |first_document| Writer { node, first_document })
     };
-    let (plans, mut nodes) = (scenario.nodes(), workload.writers.candidates(scenario));
+    let plans = scenario.nodes();
+    let mut nodes = workload.writers.candidates(scenario);
     nodes.retain(|node| {
         plans[*node].group.behaviour == Behaviour::Honest && in_spaces(*node).next().is_some()
     });
@@ -121,7 +123,9 @@ fn plan_workload(
     let weights = weights(workload.documents, workload.skew);
     let mix = workload.mix;
     let kinds = [mix.map, mix.list, mix.text, mix.counter].map(u64::from);
-    let (mut at, mut number, mut all) = (workload.from.0, 0, Vec::new());
+    let mut at = workload.from.0;
+    let mut number = 0;
+    let mut all = Vec::new();
     loop {
         at += draws.exponential(mean).max(1);
         // Lint limits only the expected number of writes, so allow for random variation.

@@ -83,7 +83,9 @@ impl Run<'_> {
         self.own_write_replied(at, node, ticket, &reply);
         let Some(asked) = self.clients.asked.get_mut(&ticket) else { return };
         asked.answered = true;
-        let (asked_at, planned, fair) = (asked.at, asked.planned, asked.fair);
+        let asked_at = asked.at;
+        let planned = asked.planned;
+        let fair = asked.fair;
         let took = at - asked_at;
         let harmed = self.is_harmed(node) || self.harm.last(node).is_some_and(|until| until >= asked_at);
         let write = self.writes[planned].clone();

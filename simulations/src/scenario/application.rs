@@ -143,8 +143,8 @@ impl Data {
 impl Write {
     /// The times at which it is made, in a scenario of this duration.
     pub(crate) fn times(&self, duration: Span) -> impl Iterator<Item = u64> + use<> {
-        let (every, until) =
-            (self.every.filter(|every| every.0 > 0), self.until.unwrap_or(duration).min(duration));
+        let every = self.every.filter(|every| every.0 > 0);
+        let until = self.until.unwrap_or(duration).min(duration);
         std::iter::successors(Some(self.at.0), move |at| at.checked_add(every?.0))
             .take_while(move |at| *at < until.0)
     }

@@ -234,12 +234,15 @@ pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usi
     let mut actions: Vec<(usize, &Action)> = extensions.actions.iter().enumerate().collect();
     actions.sort_by_key(|(_, action)| action.at);
     let node = |selector: Option<&Selector>| selector?.candidates(scenario).first().copied();
-    let (count, mut revoked, mut steps) = (scenario.nodes().len(), BTreeSet::new(), Vec::new());
+    let count = scenario.nodes().len();
+    let mut revoked = BTreeSet::new();
+    let mut steps = Vec::new();
     for (index, action) in actions {
         let on = node(action.on.as_ref());
         let first_other = (0..count).find(|other| Some(*other) != on && !revoked.contains(other));
         let by = node(action.by.as_ref()).or(first_other).unwrap_or(0);
-        let (kind, on) = (action.kind, on.unwrap_or(by));
+        let kind = action.kind;
+        let on = on.unwrap_or(by);
         if kind == Kind::Revoke {
             revoked.insert(on);
         } else if kind == Kind::Replace {
@@ -247,8 +250,10 @@ pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usi
         }
         let with = (0..count)
             .find(|other| kind == Kind::Wipe && ![on, by].contains(other) && !revoked.contains(other));
-        let (rotates, is_spare) = (action.rotate, action.spare);
-        let (state, choice) = (action.state, index as u64);
+        let rotates = action.rotate;
+        let is_spare = action.spare;
+        let state = action.state;
+        let choice = index as u64;
         steps.push((
             index,
             Step {
@@ -312,7 +317,8 @@ pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
 
 /// Reports the settings that a drill would ignore or could not judge.
 fn unsupported(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
-    let (workload, faults) = (&scenario.workload, format!("has only these faults: {}", FAULTS.join(", ")));
+    let workload = &scenario.workload;
+    let faults = format!("has only these faults: {}", FAULTS.join(", "));
     let is_allowed = |kind: &str| FAULTS.contains(&kind);
     let mut random = scenario.random.iter().map(|random| &random.kinds);
     let draws_others = random.any(|kinds| kinds.is_empty() || !kinds.iter().all(|kind| is_allowed(kind)));

@@ -218,7 +218,8 @@ impl Extensions {
 
     /// The confirmation that the write with this number, counted from 1, asks for. Such writes are evenly spaced.
     pub(crate) fn confirmation(&self, write: u64) -> Option<Confirm> {
-        let (nodes, share) = (self.workload.confirm?, self.workload.confirm_share.unwrap_or(1.0));
+        let nodes = self.workload.confirm?;
+        let share = self.workload.confirm_share.unwrap_or(1.0);
         let chosen_among = |writes: u64| (writes as f64 * share) as u64;
         (chosen_among(write) > chosen_among(write.saturating_sub(1)))
             .then(|| confirm(nodes, self.workload.confirm_timeout))

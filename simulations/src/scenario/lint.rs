@@ -84,12 +84,14 @@ impl Lint<'_> {
     }
 
     fn retention(&mut self) {
-        let (scenario, Extensions { retention, erase, readmit, .. }) = (self.scenario, self.extensions);
+        let scenario = self.scenario;
+        let Extensions { retention, erase, readmit, .. } = self.extensions;
         let mut documents = scenario.workload.documents;
         if let Some(retention) = retention {
             documents += retention.short_lived;
             retention.keepers.iter().for_each(|keepers| self.selector(keepers, &["retention", "keepers"]));
-            let (keepers, nodes) = (retention.keepers(scenario), scenario.nodes());
+            let keepers = retention.keepers(scenario);
+            let nodes = scenario.nodes();
             if keepers.iter().any(|keeper| nodes[*keeper].group.role == Role::Reader) {
                 self.complain(&["retention", "keepers"], "a reader cannot be a keeper");
             }
@@ -354,7 +356,8 @@ impl Lint<'_> {
         let has_sides = !partition.sides.is_empty();
         let has_two = matches!(partition.shape, Shape::Halves | Shape::OneWay | Shape::Bridge);
         let is_swizzle = partition.shape == Shape::SwizzleClog;
-        let (count, flaps) = (partition.count.is_some(), partition.flap.is_some());
+        let count = partition.count.is_some();
+        let flaps = partition.flap.is_some();
         let rows = [
             ("count", count && has_sides, "\"sides\" already selects the nodes"),
             ("count", count && !has_sides && has_two, "this shape has two sides"),

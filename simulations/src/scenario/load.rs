@@ -333,7 +333,8 @@ converges_within = "30s"
     fn a_scenario_that_extends_itself_is_refused() {
         let directory = std::env::temp_dir().join(format!("starling-extends-{}", std::process::id()));
         std::fs::create_dir_all(&directory).expect("a directory for this test");
-        let (a, b) = (directory.join("a.toml"), directory.join("b.toml"));
+        let a = directory.join("a.toml");
+        let b = directory.join("b.toml");
         std::fs::write(&a, "extends = \"b.toml\"\n").expect("a file");
         std::fs::write(&b, "version = 1\nextends = \"a.toml\"\n").expect("a file");
         let found = load(&a).expect_err("a circle");

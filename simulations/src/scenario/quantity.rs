@@ -60,7 +60,8 @@ fn parse(text: &str, units: &[(&str, u64)], what: &str) -> Result<u64, String> {
     let example = units.iter().map(|(unit, _)| *unit).collect::<Vec<_>>().join(", ");
     let wrong = || format!("{text:?} is not {what}: write a number and one of {example}");
     let split = text.find(|c: char| c.is_ascii_alphabetic()).ok_or_else(wrong)?;
-    let (amount, unit) = (text[..split].trim(), &text[split..]);
+    let amount = text[..split].trim();
+    let unit = &text[split..];
     let (_, factor) = units.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
     let (whole, fraction) = amount.split_once('.').unwrap_or((amount, ""));
     let digits = |part: &str| part.chars().all(|c| c.is_ascii_digit());

@@ -61,7 +61,8 @@ fn table<'a>(
     fields: impl Iterator<Item = &'a Field>,
     tagged: Option<(&'static str, &'static str, &'static str)>,
 ) -> Value {
-    let (mut members, mut required) = (Map::new(), Vec::new());
+    let mut members = Map::new();
+    let mut required = Vec::new();
     if let Some((tag, name, _)) = tagged {
         members.insert(tag.into(), json!({ "const": name }));
         required.push(tag);

@@ -198,7 +198,8 @@ fn check_members<'a>(
     let is_there = |name: &str| members.contains_key(name) || meant.contains(&name);
     for field in fields.filter(|field| field.required && !is_there(field.name)) {
         let place: &Place = members.values().map(|(place, _)| place).min().unwrap_or(&node.place);
-        let (name, words) = (field.name, field.words.trim_end_matches('.'));
+        let name = field.name;
+        let words = field.words.trim_end_matches('.');
         let example = field.shape.written(name).map_or(String::new(), |written| format!(" ({written})"));
         found.push(place.complain(format!("{name:?} is missing here: {words}{example}")));
     }
@@ -284,7 +285,8 @@ fn near<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> Option<&'a str>
 
 /// Levenshtein distance, counting a transposition of adjacent characters as one edit.
 fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
+    let a: Vec<char> = a.chars().collect();
+    let b: Vec<char> = b.chars().collect();
     let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
     for i in 1..=a.len() {
         let mut row = vec![i];

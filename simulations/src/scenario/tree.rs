@@ -83,7 +83,8 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn new(file: &str, text: &'a str) -> Self {
-        let (mut marks, mut at) = (Vec::new(), (1, 1));
+        let mut marks = Vec::new();
+        let mut at = (1, 1);
         for (offset, letter) in text.char_indices() {
             if offset >= marks.len() * MARK_BYTES {
                 marks.push((offset, at.0, at.1));

@@ -37,8 +37,10 @@ impl World {
         (fork, branch): (usize, usize),
         receivers: &[usize],
     ) -> Option<VerifiedDelta> {
-        let (reader, identity) = (self.nodes[author].reader()?, &self.nodes[author].identity);
-        let (store, index) = (reader.store(), reader.space(self.space).ok()?.index);
+        let reader = self.nodes[author].reader()?;
+        let identity = &self.nodes[author].identity;
+        let store = reader.store();
+        let index = reader.space(self.space).ok()?.index;
         let tips = frontier(store, index, name).ok()?;
         let held = changes_up_to(store, index, name, &tips, &Default::default(), &|_| false).ok()?;
         let mut document = Document::new();
@@ -59,7 +61,9 @@ impl World {
             changes.push(document.edit(commit, &edit).ok()?.changes.pop()?.bytes);
         }
         let delta = VerifiedDelta::sign(identity, self.space, name.clone(), commit.actor, changes).ok()?;
-        let (from, token, space) = (identity.key(), MessageToken(u64::MAX), Some(self.space));
+        let from = identity.key();
+        let token = MessageToken(u64::MAX);
+        let space = Some(self.space);
         for &node in receivers {
             let frame =
                 ScreenedFrame::Delta(ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone())));

@@ -130,7 +130,8 @@ impl Draws {
     /// because logarithms differ between machines.
     pub fn exponential(&mut self, mean: u64) -> u64 {
         let draw = self.next();
-        let (step, part) = ((draw >> 60) as usize, (draw >> 44) & 0xffff);
+        let step = (draw >> 60) as usize;
+        let part = (draw >> 44) & 0xffff;
         let (low, high) = (EXPONENTIAL[step], EXPONENTIAL[step + 1]);
         let quantile = low * 65_536 + (high - low) * part;
         ((u128::from(quantile) * u128::from(mean)) >> 26) as u64

@@ -141,8 +141,8 @@ impl Founder {
         prefix: Option<&str>,
         secret: [u8; 32],
     ) -> Result<Ticket, FoundingError> {
-        let (prefix, secret) =
-            (prefix.map(Prefix::new).transpose().map_err(failed)?, Identity::from_seed(&secret));
+        let prefix = prefix.map(Prefix::new).transpose().map_err(failed)?;
+        let secret = Identity::from_seed(&secret);
         let invite = LocalRequest::Invite { space, role, prefix, uses: None, expires_in: None, secret };
         match self.ask(invite)? {
             Reply::Ticket(ticket) => Ok(*ticket),
@@ -237,7 +237,8 @@ impl Founding {
         has_secret: bool,
     ) -> Result<(Self, Vec<FoundedSpace>), FoundingError> {
         let identities: Vec<Identity> = (0..plans[SHARED].members.len()).map(identity).collect();
-        let (mut spaces, mut counters) = (Vec::new(), MetaRecord::default());
+        let mut spaces = Vec::new();
+        let mut counters = MetaRecord::default();
         for (number, plan) in plans.iter().enumerate() {
             let store = MemoryStore::new(StoreId([0xf0; 16]));
             spaces.push(FoundedSpace::new(
@@ -282,8 +283,9 @@ impl FoundedSpace {
         let create = LocalRequest::CreateSpace { name: label(&plan.name)?, nonce: [7; 16], epoch_key };
         let Reply::Space(id) = founder.ask(create)? else { return Err(failed("no space")) };
         let mut invite = |role: Right| founder.invite(id, role, None, secret(role as u64));
-        let (ticket, readers, admins) =
-            (invite(Right::Writer)?, invite(Right::Reader)?, invite(Right::Admin)?);
+        let ticket = invite(Right::Writer)?;
+        let readers = invite(Right::Reader)?;
+        let admins = invite(Right::Admin)?;
         let bootstrap = has_secret.then(|| founder.make_secret(&identities[place], &ticket)).transpose()?;
         if let Some(time) = plan.gone_after {
             founder.mark_ephemeral(&ticket, time)?;
@@ -344,7 +346,8 @@ impl FoundedSpace {
 
 /// The rows of a store's only space, moved to `index` so that they can be added to another store.
 fn rows_at(store: &MemoryStore, index: SpaceIndex) -> Result<WriteBatch, StoreError> {
-    let (mut rows, prefix) = (WriteBatch::default(), index.all());
+    let mut rows = WriteBatch::default();
+    let prefix = index.all();
     for (id, value) in store.rows(Table::Spaces, KeyRange::ALL, usize::MAX)? {
         rows.put(Table::Spaces, id, codec::encode(&SpaceRecord { index, ..record(&value, "space record")? }));
     }

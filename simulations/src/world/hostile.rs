@@ -118,7 +118,8 @@ impl World {
         let store = self.nodes[node].reader()?.store();
         let rows = store.rows(Table::Deltas, KeyRange::ALL, DELTAS_READ_MAX).ok()?;
         let (key, value) = draws.pick(&rows)?;
-        let ((name, _), (actor, first_seq)) = (named_key(key)?, delta_key(key)?);
+        let (name, _) = named_key(key)?;
+        let (actor, first_seq) = delta_key(key)?;
         let held: DeltaRecord = record(value, "delta record").ok()?;
         let certificate = store.value(Table::Incarnations, &[&key[..4], &actor.0].concat()).ok()??;
         let incarnation: Incarnation = record(&certificate, "incarnation").ok()?;
@@ -161,8 +162,10 @@ impl World {
             let mut nonce = [0; 16];
             nonce[..8].copy_from_slice(&draws.next().to_be_bytes());
             let incarnation = VerifiedIncarnation::sign(&identity, self.space, nonce, tips.clone());
-            let (document, actor) = (document_name(draws.below(16) as u32), incarnation.actor());
-            let (seq, hash) = (draws.between(1, 1_000), ChangeHash([draws.next() as u8; 32]));
+            let document = document_name(draws.below(16) as u32);
+            let actor = incarnation.actor();
+            let seq = draws.between(1, 1_000);
+            let hash = ChangeHash([draws.next() as u8; 32]);
             let promised = Signable::new("starling/delta")
                 .bytes(&self.space.0)
                 .bytes(document.as_str().as_bytes())
@@ -180,7 +183,8 @@ impl World {
     /// Makes one valid write, so that the node has an incarnation that others admit.
     fn write_once(&mut self, node: usize) -> u64 {
         if let Some(edit) = second_edit() {
-            let (space, document) = (self.space, document_name(0));
+            let space = self.space;
+            let document = document_name(0);
             let write = Write { space, document, edit, condition: Condition::default(), request_id: None };
             self.submit(node, LocalRequest::Write(Box::new(write)));
         }

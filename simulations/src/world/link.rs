@@ -221,7 +221,8 @@ impl Link {
                 lost = true;
             }
         }
-        let (mut struck, before) = (Vec::new(), lost);
+        let mut struck = Vec::new();
+        let before = lost;
         for (fault, added) in &self.added {
             if let Added::Loss(share) = added
                 && draws.happens(*share)
@@ -257,7 +258,8 @@ impl Link {
 /// The probability that a burst starts at a frame outside a burst, chosen so that bursts of mean `length` lose `share`
 /// of all frames. Both are in parts per million.
 fn burst_start_ppm(share: u32, length: u32) -> u32 {
-    let (all, share) = (1_000_000, u64::from(share));
+    let all = 1_000_000;
+    let share = u64::from(share);
     let begin = share * all / (u64::from(length.max(1)) * (all - share) + share);
     (begin as u32).max(u32::from(share > 0))
 }

@@ -90,7 +90,8 @@ impl Messages {
         // If even the fleet-wide screener cannot verify it, each node validates it separately.
         let judged = !deltas.iter().any(|delta| matches!(delta, ScreenedDelta::Unverified(_)))
             && !matches!(frame, Frame(ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_))));
-        let (screened, payload) = (judged.then_some((space, frame)), Arc::from(payload));
+        let screened = judged.then_some((space, frame));
+        let payload = Arc::from(payload);
         let number = self.first + self.held.len() as u32;
         self.held.push_back(Message { topic, payload, hash, published: now, screened, is_data });
         self.by_hash.insert(hash, number);

@@ -196,7 +196,8 @@ impl World {
     }
 
     fn accepts(&self, node: usize, from: usize) -> bool {
-        let (key, from_key) = (self.nodes[node].key, self.nodes[from].key);
+        let key = self.nodes[node].key;
+        let from_key = self.nodes[from].key;
         let Some(process) = self.nodes[node].process.as_ref().filter(|_| !self.nodes[node].paused) else {
             return false;
         };
@@ -213,7 +214,8 @@ impl World {
     }
 
     fn connect(&mut self, node: usize, to: usize, target: DialTarget) {
-        let (key, peer) = (self.nodes[node].key, self.nodes[to].key);
+        let key = self.nodes[node].key;
+        let peer = self.nodes[to].key;
         // Close any earlier connection first.
         for (here, there) in [(node, peer), (to, key)] {
             if let Some(old) = self.standing(here, there) {

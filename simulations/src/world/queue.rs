@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn events_of_any_distance_come_in_order() {
         let mut draws = Chance::new(1).stream(Purpose::Latency, 0, 0);
-        let (mut queue, mut model) = (Queue::default(), std::collections::BTreeSet::new());
+        let mut queue = Queue::default();
+        let mut model = std::collections::BTreeSet::new();
         let mut now = 0;
         for number in 0..20_000_u64 {
             let furthest = [1, BUCKET, 200 * MILLISECOND, 2 * SECOND, 90 * SECOND][draws.below(5) as usize];

@@ -49,7 +49,9 @@ impl Scope {
 impl Reach {
     /// Creates a network of `fleet` nodes. `link_of` holds the index into `links` for each ordered pair.
     pub(crate) fn new(fleet: usize, links: Vec<Link>, link_of: Vec<u16>) -> Self {
-        let (twins, cuts, overlays) = (Vec::new(), Vec::new(), Vec::new());
+        let twins = Vec::new();
+        let cuts = Vec::new();
+        let overlays = Vec::new();
         Self {
             fleet,
             twins,

@@ -53,7 +53,8 @@ impl World {
         plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
     ) -> Option<StatementId> {
         let node = &self.nodes[admin];
-        let (reader, time) = (node.reader()?, node.clock.now(self.now).wall);
+        let reader = node.reader()?;
+        let time = node.clock.now(self.now).wall;
         let planner = Planner::new(reader.store(), &reader.space(space).ok()?, node.key, time).ok()?;
         let drafts = plan(&planner).ok()?.drafts;
         let statement = drafts.last()?.id();

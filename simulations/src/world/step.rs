@@ -75,7 +75,8 @@ impl World {
     }
 
     pub(super) fn wake(&mut self, node: usize, number: u64) {
-        let (now, paused) = (self.now, self.nodes[node].paused);
+        let now = self.now;
+        let paused = self.nodes[node].paused;
         let Some(process) = self.nodes[node].process_if(number) else { return };
         if process.wake_at != now || process.step_scheduled || paused {
             return;
@@ -107,7 +108,8 @@ impl World {
         let waiting = process.inbox.len();
         let signatures = std::mem::take(&mut process.unchecked);
         let before = process.commits.load(Ordering::Relaxed);
-        let (replica, inbox) = (&mut process.replica, &mut process.inbox);
+        let replica = &mut process.replica;
+        let inbox = &mut process.inbox;
         let mut copy = None;
         let note = |action: &Action| {
             match action {
@@ -275,7 +277,8 @@ mod tests {
         let options =
             Options { name: name.clone(), version: name.clone(), seeds: Vec::new(), space_bytes_max: None };
         let store = Failing::new(MemoryStore::new(StoreId([1; 16])));
-        let (identity, nonces) = (Identity::from_seed(&[1; 32]), Box::new(|| [1_u8; 16]));
+        let identity = Identity::from_seed(&[1; 32]);
+        let nonces = Box::new(|| [1_u8; 16]);
         let mut replica =
             Replica::open(store.clone(), identity, options, [1; 32], nonces, now).expect("it is there");
 

@@ -53,8 +53,8 @@ impl Twin {
         let founders = Set::below(1 + seed as usize % 3);
         let founding = founders.iter().map(|key| keys[key].key()).collect();
         let genesis = real::Genesis::new(real::Label::new("twin").unwrap(), WallTime(0), [0; 16], founding);
-        let (history, charter) =
-            (History { founders, ..History::default() }, real::Charter::new(genesis.unwrap()));
+        let history = History { founders, ..History::default() };
+        let charter = real::Charter::new(genesis.unwrap());
         Self { dice: Dice(seed), keys, history, charter, signed: Vec::new() }
     }
 
@@ -67,7 +67,8 @@ impl Twin {
     }
 
     fn random_past(&mut self) -> Set {
-        let (count, percent) = (self.signed.len(), [15, 50, 100][self.dice.below(3)]);
+        let count = self.signed.len();
+        let percent = [15, 50, 100][self.dice.below(3)];
         let cited = (0..count).filter(|id| *id < 3 || self.dice.below(100) < percent);
         cited.fold(Set::EMPTY, |past, id| past.union(self.history.statements[id].past).with(id))
     }
@@ -91,7 +92,9 @@ impl Twin {
     }
 
     fn sign(&self, statement: &Statement) -> Vec<VerifiedStatement> {
-        let (space, secret, subject) = (self.charter.space(), &self.keys[KEYS], &self.keys[statement.issuer]);
+        let space = self.charter.space();
+        let secret = &self.keys[KEYS];
+        let subject = &self.keys[statement.issuer];
         let issuer =
             if let Kind::Join { witness, .. } = statement.kind { &self.keys[witness] } else { subject };
         let time = WallTime(statement.time as i64);
@@ -101,7 +104,8 @@ impl Twin {
         };
         match statement.kind {
             Kind::Grant { to, role, prefix: on } => {
-                let (member, role) = (self.keys[to].key(), ROLES[role as usize].1);
+                let member = self.keys[to].key();
+                let role = ROLES[role as usize].1;
                 drafts.push(StatementBody::Grant(real::Grant {
                     member,
                     role,
@@ -110,7 +114,9 @@ impl Twin {
                 }))
             }
             Kind::Invite { role, prefix: on, .. } => {
-                let (invite_key, role, prefix) = (secret.key(), ROLES[role as usize].1, prefix(on));
+                let invite_key = secret.key();
+                let role = ROLES[role as usize].1;
+                let prefix = prefix(on);
                 drafts.push(StatementBody::Invite(real::Invite {
                     invite_key,
                     role,
@@ -123,10 +129,13 @@ impl Twin {
                 drafts.push(StatementBody::CloseInvite(real::CloseInvite { invite: self.id(invite) }))
             }
             Kind::Join { invite, .. } => {
-                let (invite, invite_key, member) = (self.id(invite), secret.key(), subject.key());
+                let invite = self.id(invite);
+                let invite_key = secret.key();
+                let member = subject.key();
                 let name = real::Label::new("joiner").unwrap();
                 let signable = real::Join::signable(space, invite, invite_key, member, &name);
-                let (invite_signature, member_signature) = (secret.sign(&signable), subject.sign(&signable));
+                let invite_signature = secret.sign(&signable);
+                let member_signature = subject.sign(&signable);
                 let join =
                     real::Join { invite, invite_key, member, name, invite_signature, member_signature };
                 drafts.push(StatementBody::Join(join))
@@ -197,7 +206,8 @@ impl Twin {
         known: Set,
         seen: &mut BTreeMap<&str, usize>,
     ) {
-        let (verdict, history) = (model.evaluate(known), &self.history.statements);
+        let verdict = model.evaluate(known);
+        let history = &self.history.statements;
         let mut count = |what, happened| *seen.entry(what).or_default() += usize::from(happened);
         for id in known.iter() {
             let stands = verdict.links.union(verdict.removals).contains(id);
@@ -221,8 +231,9 @@ impl Twin {
             }
         }
         for (id, change) in self.history.changes.iter().enumerate() {
-            let (author, tips, name) =
-                (self.keys[change.author].key(), self.tips(change.cites), name(change.document));
+            let author = self.keys[change.author].key();
+            let tips = self.tips(change.cites);
+            let name = name(change.document);
             let Ok(rights) = node.rights_at(author, &tips) else { continue };
             let has_right = rights.iter().any(|right| right.allows(real::Role::Writer, &name));
             assert_eq!(has_right, clean::has_right(model, &verdict, id), "{change:?} in {history:#?}");
@@ -249,8 +260,10 @@ fn nodes_decide_statements_rights_and_changes_as_the_model_does() {
             }
         }
         let model = Charter::new(&twin.history, Rules::INTENDED);
-        let (mut node, mut known) = (real::Charter::new(twin.charter.genesis().clone()), Set::EMPTY);
-        let (all, mut dice) = (twin.history.all().statements, Dice(seed));
+        let mut node = real::Charter::new(twin.charter.genesis().clone());
+        let mut known = Set::EMPTY;
+        let all = twin.history.all().statements;
+        let mut dice = Dice(seed);
         twin.compare(&model, &twin.charter, all, &mut seen);
         while known != all {
             let ready =

@@ -19,8 +19,8 @@ fn depth_left_out() -> usize {
 
 fn holds(families: &[Family]) -> Vec<Counts> {
     let searched = families.iter().map(|family| {
-        let (start, family) =
-            (Instant::now(), Family { depth: family.depth - depth_left_out(), ..family.clone() });
+        let start = Instant::now();
+        let family = Family { depth: family.depth - depth_left_out(), ..family.clone() };
         let counts = search(&family, Rules::INTENDED).unwrap_or_else(|violation| panic!("{violation}"));
         println!("{}: {counts} in {:.1} s", family.name, start.elapsed().as_secs_f64());
         counts

@@ -144,7 +144,8 @@ fn forge(history: &mut History, author: Key, dice: &mut Dice) {
         _ => (history.changes.len(), known.statements, 1),
     };
     let effect = random_effect(history, dice);
-    let (answers, gives_up) = (Set::EMPTY, Set::EMPTY);
+    let answers = Set::EMPTY;
+    let gives_up = Set::EMPTY;
     history.add_change(Change {
         author,
         actor,
@@ -260,7 +261,12 @@ proptest! {
 #[test]
 fn random_histories_cover_removals_forks_and_reissues() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let (mut standing, mut void, mut forked, mut reissued, mut excluded, mut largest) = (0, 0, 0, 0, 0, 0);
+    let mut standing = 0;
+    let mut void = 0;
+    let mut forked = 0;
+    let mut reissued = 0;
+    let mut excluded = 0;
+    let mut largest = 0;
     for _ in 0..400 {
         let tree = steps().new_tree(&mut runner).expect("the strategy has no filters");
         let history = history_of(&proptest::strategy::ValueTree::current(&tree));

@@ -90,7 +90,8 @@ fn a_run_that_holds_exits_0_and_writes_every_requested_file() {
     let trace = place.read("t.jsonl");
     let lines: Vec<Value> =
         trace.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect();
-    let (last, end) = (&lines[lines.len() - 2], &lines[lines.len() - 1]);
+    let last = &lines[lines.len() - 2];
+    let end = &lines[lines.len() - 1];
     assert_eq!((&lines[0]["event"], &end["event"]), (&"begins".into(), &"ends".into()));
     assert_eq!((&last["hash"], &end["lines"]), (&end["trace_hash"], &(lines.len() as u64 - 2).into()));
     for event in ["start", "publish", "changed", "cut", "mend", "fault-begins", "fault-ends", "reply"] {

@@ -27,7 +27,8 @@ pub fn run(place: &Place, code: i32, scenario: &str) -> Value {
 
 #[test]
 fn the_examples_print_what_the_guide_shows() {
-    let (place, guide) = (Place::new("examples"), include_str!("../../../docs/simulate/simulation.md"));
+    let place = Place::new("examples");
+    let guide = include_str!("../../../docs/simulate/simulation.md");
     let examples = [
         ("flag-in-two-datacentres", 0),
         ("stock-oversells", 8),
@@ -196,7 +197,8 @@ fn a_crashed_node_writes_nothing_and_a_shrunk_total_still_needs_the_crash() {
 
 #[test]
 fn a_write_table_that_has_no_effect_is_named() {
-    let (place, counts) = (Place::new("no-effect"), COUNTS.replace("== 10", "== 8"));
+    let place = Place::new("no-effect");
+    let counts = COUNTS.replace("== 10", "== 8");
     let with =
         |rest| format!("{counts}[[write]]\nat = '2s'\nop = {{ op = 'increment', doc = 'c', by = 1, {rest}");
     let refused = run(&place, 1, &with("pointer = '/plain' }"));

@@ -102,7 +102,8 @@ impl Load {
                 pointer: "/n".to_owned(),
                 value: json!(edit + 1),
             });
-            let (mut done, mut refused) = (0, Vec::new());
+            let mut done = 0;
+            let mut refused = Vec::new();
             let outcome = client
                 .batch_all(&self.space, lines, |result| match result.outcome {
                     Ok(_) => done += 1,

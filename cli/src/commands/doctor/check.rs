@@ -53,7 +53,8 @@ pub(crate) struct Check {
 impl Check {
     /// Returns a check without a command.
     pub(crate) fn new(code: &str, state: State, message: impl Into<String>) -> Self {
-        let (check, message) = (code.to_owned(), message.into());
+        let check = code.to_owned();
+        let message = message.into();
         Self { check, state, message, command: None, skipped: false, terminal_message: None }
     }
 

@@ -185,7 +185,8 @@ impl<'a> Directory<'a> {
         if checks.is_empty() {
             checks.push(CONFIGURATION.ok("all settings are valid"));
         }
-        let (egress, warnings) = (explained.extras().egress(), explained.certificate_warnings());
+        let egress = explained.extras().egress();
+        let warnings = explained.certificate_warnings();
         let config = explained.config;
         // Invalid addresses are already among the faults.
         let seeds = config.join.iter().filter_map(|text| join_targets(text).ok()).flatten().collect();

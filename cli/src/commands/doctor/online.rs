@@ -150,7 +150,8 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
             .flat_map(|(_, list)| others(list).filter(filter).map(|member| member.key.as_str()))
             .collect()
     };
-    let (all, alive) = (keys(|_| true), keys(here).len());
+    let all = keys(|_| true);
+    let alive = keys(here).len();
     // Peers that share no space with this node replicate nothing, so they do not count.
     let shares = |key: &str| all.is_empty() || all.contains(key);
     let connected = peers.items.iter().filter(|peer| peer.connected && shares(&peer.key)).count();

@@ -67,8 +67,10 @@ struct Endpoint {
 impl Endpoint {
     fn read(address: &str) -> Option<Self> {
         let mut parts = address.strip_prefix('/')?.split('/');
-        let (kind, host) = (parts.next()?, parts.next()?);
-        let (transport, port) = (parts.next()?, parts.next()?.parse().ok()?);
+        let kind = parts.next()?;
+        let host = parts.next()?;
+        let transport = parts.next()?;
+        let port = parts.next()?.parse().ok()?;
         let known = ["ip4", "ip6", "dns", "dns4", "dns6"].contains(&kind);
         let websocket = parts.any(|part| ["ws", "wss", "x-parity-ws", "x-parity-wss"].contains(&part));
         known.then(|| Self { host: host.to_owned(), port, tcp: transport == "tcp", websocket })

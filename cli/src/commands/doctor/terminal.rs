@@ -117,7 +117,8 @@ fn print_check(check: &Check, names: usize, out: &mut Output) -> io::Result<()> 
         State::Warning => (Colour::Yellow, check.state.name()),
         State::Failed => (Colour::Red, check.state.name()),
     };
-    let (state, head) = (format!("{state:STATE_COLUMNS$}"), format!("{:names$}  ", label(check)));
+    let state = format!("{state:STATE_COLUMNS$}");
+    let head = format!("{:names$}  ", label(check));
     let beside = state.len() + head.chars().count();
     // On a narrow terminal the message goes below the check name.
     let indent = if out.columns() < beside + TEXT_COLUMNS_MIN { INDENT_MIN } else { beside };

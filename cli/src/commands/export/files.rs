@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn files_are_replaced_whole_and_links_are_not_followed() {
-        let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let inside = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
         let directory = Directory::open(&inside.path().join("new/deep")).unwrap();
         let root = inside.path().join("new/deep");
         for text in ["first", "2nd"] {

@@ -40,7 +40,8 @@ fn rows(parents: &[BTreeSet<usize>]) -> Vec<Row> {
     let has_child = BTreeSet::from_iter(parents.iter().flatten().copied());
     let last_head = (0..parents.len()).rfind(|change| !has_child.contains(change)).unwrap_or_default();
     // Each lane has the change that it leads to.
-    let (mut lanes, mut has_ended_lane) = (Vec::new(), false);
+    let mut lanes = Vec::new();
+    let mut has_ended_lane = false;
     let row = |change: usize| {
         let mut own = Vec::from_iter((0..lanes.len()).filter(|lane| lanes[*lane] == Some(change)));
         if own.is_empty() {
@@ -68,7 +69,8 @@ fn rows(parents: &[BTreeSet<usize>]) -> Vec<Row> {
 fn direct_parents(parents: &[BTreeSet<usize>], change: usize) -> Vec<usize> {
     let own = &parents[change];
     let Some(&oldest) = own.last() else { return Vec::new() };
-    let (mut ancestors, mut next) = (BTreeSet::new(), Vec::from_iter(own.iter().copied()));
+    let mut ancestors = BTreeSet::new();
+    let mut next = Vec::from_iter(own.iter().copied());
     while let Some(change) = next.pop() {
         next.extend(parents[change].range(..=oldest).filter(|parent| ancestors.insert(**parent)));
     }

@@ -71,7 +71,9 @@ async fn read(reader: &Reader, args: &HistoryArgs) -> Result<Listing, Failure> {
     // One more shows whether there are older ones.
     let wanted = limit.saturating_add(1);
     let few = u32::try_from(wanted).ok().filter(|wanted| u64::from(*wanted) <= PAGE_ITEMS);
-    let (mut listing, mut query, began) = (Listing::default(), args.query(), Instant::now());
+    let mut listing = Listing::default();
+    let mut query = args.query();
+    let began = Instant::now();
     query.limit = Some(PAGE_ITEMS as u32);
     match args.doc {
         Some(_) => query.limit = few.or(query.limit),
@@ -80,7 +82,8 @@ async fn read(reader: &Reader, args: &HistoryArgs) -> Result<Listing, Failure> {
     loop {
         let page = reader.history(args.doc.as_deref(), &query).await?;
         listing.changes.extend(page.items);
-        (query.after, listing.pruned) = (page.next, page.pruned);
+        query.after = page.next;
+        listing.pruned = page.pruned;
         let is_full = listing.changes.len() >= wanted;
         if args.doc.is_none() && (is_full || query.after.is_none()) {
             // The sort is stable, so a document's changes within one second stay in causal order.
@@ -152,8 +155,10 @@ async fn surrounding(
     mut listed: BTreeSet<&str>,
     heads: Vec<String>,
 ) -> Result<Vec<AnnotatedChange>, Failure> {
-    let (mut changes, mut query) = (Vec::new(), ChangesQuery::default());
-    let (mut unread, mut further) = (BTreeSet::from_iter(heads), 0);
+    let mut changes = Vec::new();
+    let mut query = ChangesQuery::default();
+    let mut unread = BTreeSet::from_iter(heads);
+    let mut further = 0;
     loop {
         query.limit = Some((changes.len() + listed.len()).min(PAGE_ITEMS as usize) as u32);
         let page = reader.history(Some(doc), &query).await?;
@@ -187,7 +192,8 @@ fn print(change: &AnnotatedChange, marks: &Marks, args: &HistoryArgs, out: &mut 
             "invalid time".to_owned(),
             |time| if args.verbose { time.to_owned() } else { when(time, out) },
         );
-    let (id, by) = (out.id(hash), format!("  {}  {time}", name(&item.writer, out)));
+    let id = out.id(hash);
+    let by = format!("  {}  {time}", name(&item.writer, out));
     let mark = if marks.concurrent.contains(hash) { "  concurrent" } else { "" };
     let what = [(None, row.head.as_str()), (Some(Colour::Yellow), &id), (None, &doc)];
     let who = [(Some(Colour::Dim), by.as_str()), (Some(Colour::Yellow), mark)];

@@ -52,7 +52,9 @@ impl LargePut<'_> {
         let id = self.request_id.as_ref().map(|id| {
             digest.chain_update(id).finalize().iter().map(|byte| format!("{byte:02x}")).collect::<String>()
         });
-        let (doc, count, mut heads) = (self.doc, steps.len(), Heads::default());
+        let doc = self.doc;
+        let count = steps.len();
+        let mut heads = Heads::default();
         note(&format!("{doc}: too large for one write; writing it in {count} steps"));
         for (done, step) in steps.iter().enumerate() {
             heads = self.send(step, id.as_ref().map(|id| format!("{id}:{done}"))).await.inspect_err(|_| {

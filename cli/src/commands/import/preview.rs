@@ -21,7 +21,10 @@ pub(super) async fn print(
 ) -> Result<(), Failure> {
     let session = Session::open(global)?;
     let space = session.space().await?;
-    let (bar, mut created, mut changed, mut unchanged) = (progress(None, "compared"), 0, 0, 0);
+    let bar = progress(None, "compared");
+    let mut created = 0;
+    let mut changed = 0;
+    let mut unchanged = 0;
     for item in items {
         let Record { name, body, size, origin } = match item {
             Item::Record(record) => record,

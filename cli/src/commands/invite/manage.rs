@@ -48,8 +48,8 @@ async fn list(global: &Global, out: &mut Output) -> Outcome {
         let joined: Vec<_> = item.joined.into_iter().map(|member| member.name).collect();
         let uses =
             format!("{}{}", joined.len(), item.uses.map_or_else(String::new, |uses| format!("/{uses}")));
-        let (prefix, expires) =
-            (item.prefix.unwrap_or_default(), item.expires.unwrap_or_else(|| "never".to_owned()));
+        let prefix = item.prefix.unwrap_or_default();
+        let expires = item.expires.unwrap_or_else(|| "never".to_owned());
         vec![
             out.id(&item.invite),
             item.state,

@@ -39,7 +39,9 @@ enum Whole {
 }
 
 pub(super) async fn write(lab: &Lab<'_>, Write { node, doc, edit }: Write) -> Result<Value, Refusal> {
-    let (client, edit, options) = (lab.client(&node)?, Value::Object(edit), WriteOptions::default());
+    let client = lab.client(&node)?;
+    let edit = Value::Object(edit);
+    let options = WriteOptions::default();
     let invalid = |error| Refusal::bad_request(format!("invalid write: {error}"));
     let written = if matches!(edit["op"].as_str(), Some("put" | "delete")) {
         match Whole::deserialize(edit).map_err(invalid)? {

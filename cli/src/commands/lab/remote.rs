@@ -94,7 +94,8 @@ pub(super) fn down(directory: &Directory) -> Outcome {
         note("no lab is running");
         return Ok(Exit::Done);
     }
-    let (deadline, mut is_asked) = (Instant::now() + REQUEST_TIMEOUT, false);
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    let mut is_asked = false;
     while Instant::now() < deadline {
         match directory.presence()? {
             Presence::Absent => return Ok(Exit::Done),

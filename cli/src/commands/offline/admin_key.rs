@@ -234,7 +234,8 @@ mod tests {
             STANDARD.encode(drafts.finish()[0].to_bytes())
         };
         let mut asked = Grant::default();
-        (asked.member, asked.role) = (AuthorKey([2; 32]).to_string(), Some(Role::Writer));
+        asked.member = AuthorKey([2; 32]).to_string();
+        asked.role = Some(Role::Writer);
         assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Grant(&asked)).is_some());
         assert!(key.sign(&draft(3, charter::Role::Writer), Intent::Grant(&asked)).is_none());
         assert!(key.sign(&draft(2, charter::Role::Admin), Intent::Grant(&asked)).is_none());
@@ -256,7 +257,8 @@ mod tests {
             let drafts = drafts.finish().iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
             key.sign_all(Some(drafts), intent).is_ok()
         };
-        let (asked, erase) = (policy(30, 2), Erase::default());
+        let asked = policy(30, 2);
+        let erase = Erase::default();
         assert!(is_signed(&[policy(30, 2)], Intent::Retention(&asked)));
         assert!(!is_signed(&[policy(1, 2)], Intent::Retention(&asked)));
         assert!(!is_signed(&[policy(30, 3)], Intent::Retention(&asked)));
@@ -270,7 +272,8 @@ mod tests {
         let mut issuer = Issuer::found("shops", &key.0).unwrap();
         (0..2).for_each(|_| drop(issuer.bootstrap().unwrap()));
         let secrets = issuer.charter().invites().map(|state| (state.statement(), state.invite().invite_key));
-        let (secrets, mut request) = (Vec::from_iter(secrets), Revoke::default());
+        let secrets = Vec::from_iter(secrets);
+        let mut request = Revoke::default();
         request.invites.push(format!("{:.12}", secrets[0].0));
         let allowed = Removable::of(issuer.charter(), &request);
         let signed = secrets.into_iter().map(|(invite, member)| {
@@ -288,7 +291,8 @@ mod tests {
 
     #[test]
     fn a_removal_that_is_narrowed_incomplete_or_omits_a_statement_is_refused() {
-        let (key, host) = (AdminKey(Identity::from_seed(&[1; 32])), AuthorKey([2; 32]));
+        let key = AdminKey(Identity::from_seed(&[1; 32]));
+        let host = AuthorKey([2; 32]);
         let mut charter = Issuer::found("shops", &key.0).unwrap().charter().clone();
         let mut tips = Vec::new();
         for member in [host, AuthorKey([3; 32])] {

@@ -54,7 +54,8 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
     drop(working);
     let host = if args.with_identity {
         let directory = data_directory(global)?;
-        let (pem, host) = (identity(&directory, &header)?, Collected::read(&directory));
+        let pem = identity(&directory, &header)?;
+        let host = Collected::read(&directory);
         file.take(&host_frame(&pem, &host.files))?;
         host
     } else {
@@ -308,7 +309,8 @@ mod tests {
     #[test]
     fn behind_a_link_the_file_is_replaced_and_the_link_stays() {
         let directory = tempfile::tempdir().unwrap();
-        let (file, link) = (directory.path().join("of-today"), directory.path().join("latest"));
+        let file = directory.path().join("of-today");
+        let link = directory.path().join("latest");
         fs::write(&file, "older").unwrap();
         symlink(&file, &link).unwrap();
         let (place, mut partial) = Place::make(&link).unwrap();
@@ -322,7 +324,8 @@ mod tests {
     #[test]
     fn one_backup_at_a_time_writes_a_file_and_takes_what_an_interrupted_one_left() {
         let directory = tempfile::tempdir().unwrap();
-        let (file, partial) = (directory.path().join("file"), directory.path().join("file.partial"));
+        let file = directory.path().join("file");
+        let partial = directory.path().join("file.partial");
         let make = || Place::make(&file).map_err(|failure| failure.exit());
         fs::write(&partial, "left").unwrap();
         let (first, mut whole) = make().unwrap();

@@ -146,9 +146,10 @@ pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
         }
         let mut request = SetRetention::default();
         // A period of 0 would mean no retention.
-        (request.period_s, request.grace_s) =
-            (period.as_secs().max(1), args.grace.map(|grace| grace.as_secs()));
-        (request.keepers, request.expire) = (args.keeper.clone(), Some(args.expire.clone()));
+        request.period_s = period.as_secs().max(1);
+        request.grace_s = args.grace.map(|grace| grace.as_secs());
+        request.keepers = args.keeper.clone();
+        request.expire = Some(args.expire.clone());
         issuer.set_retention(&request)?;
         note(
             "a retention ends the way back: release 0.2.0 cannot start on a host that has joined this space",
@@ -157,7 +158,8 @@ pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
         short_periods(request.period_s, request.grace_s, shortest).for_each(|warning| note(&warning));
     }
     let secret = args.right.issue(&mut issuer, None)?;
-    let (key_path, secret_path) = (args.out.join("admin.pem"), args.out.join("bootstrap"));
+    let key_path = args.out.join("admin.pem");
+    let secret_path = args.out.join("bootstrap");
     DirBuilder::new().recursive(true).mode(0o700).create(&args.out).map_err(unwritable(&args.out))?;
     // The key comes first: a secret without it would start a space that nobody can administer.
     let key_file = args.admin_key.is_none().then(|| Staged::new(&key_path, &admin.to_file())).transpose()?;
@@ -242,7 +244,8 @@ pub(crate) async fn rotate_admin(global: &Global, args: &RotateAdminArgs, out: &
 }
 
 async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output) -> Outcome {
-    let (old, session) = (required(&args.key)?, Session::open(global)?);
+    let old = required(&args.key)?;
+    let session = Session::open(global)?;
     let space = session.space().await?;
     if session.client.space(&space).await?.role.is_none() {
         return Err(Failure::new(Exit::NotAllowed, "not-allowed", "this node is not a member")
@@ -352,8 +355,8 @@ pub(crate) async fn invite(
 }
 
 fn print(secret: &Bootstrap, path: &Path, out: &mut Output) -> Outcome {
-    let (space, invite) =
-        (secret.ticket().genesis.space_id().to_string(), secret.ticket().invite.to_string());
+    let space = secret.ticket().genesis.space_id().to_string();
+    let invite = secret.ticket().invite.to_string();
     let file = path.display().to_string();
     if out.is_json() {
         out.json(&serde_json::json!({ "space": space, "invite": invite, "file": file }))?;

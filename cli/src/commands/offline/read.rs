@@ -95,7 +95,8 @@ impl StoppedSpace {
         at: Option<&str>,
         pointer: Option<&str>,
     ) -> Result<Document, Failure> {
-        let (name, selection) = (document_name(name)?, Selection::parse(at, pointer)?);
+        let name = document_name(name)?;
+        let selection = Selection::parse(at, pointer)?;
         let mut inspector = self.inspector();
         let found = read::get(&mut inspector, &name, &selection);
         for (name, poison) in inspector.take_unbuilt() {

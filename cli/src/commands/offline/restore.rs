@@ -148,7 +148,8 @@ fn read(
     };
     let _working = activity_indicator("reading the backup");
     let mut file = File::open(path).map_err(|error| unreadable(&error))?;
-    let (mut reader, mut piece) = (BackupReader::new(), vec![0; READ_BYTES]);
+    let mut reader = BackupReader::new();
+    let mut piece = vec![0; READ_BYTES];
     loop {
         let read = file.read(&mut piece).map_err(|error| unreadable(&error))?;
         if read == 0 {
@@ -170,7 +171,8 @@ struct Checked {
 
 /// Validates the whole backup.
 fn check(path: &Path) -> Result<Checked, Failure> {
-    let (mut header, mut identity) = (None, None);
+    let mut header = None;
+    let mut identity = None;
     let files = read(path, |part| {
         match part {
             Part::Header(parsed) => header = Some(parsed),
@@ -383,7 +385,8 @@ mod tests {
     #[test]
     fn one_restore_at_a_time_makes_a_directory_and_takes_what_an_interrupted_one_left() {
         let around = tempfile::tempdir().unwrap();
-        let (directory, beside) = (around.path().join("data"), around.path().join(".data.restoring"));
+        let directory = around.path().join("data");
+        let beside = around.path().join(".data.restoring");
         let make = || Unfinished::make(&directory).map_err(|failure| failure.exit());
         fs::create_dir_all(beside.join("tls")).unwrap();
         fs::write(beside.join("tls/api.key"), "").unwrap();

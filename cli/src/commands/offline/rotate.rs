@@ -59,7 +59,8 @@ pub(crate) fn run(global: &Global, args: &RotateArgs) -> Result<(), Failure> {
     };
     let directory = directory_or_own(global, no_node)?;
     let mut store = verify::open(&directory)?;
-    let (path, next) = (directory.join(IDENTITY_FILE), directory.join(NEXT_FILE));
+    let path = directory.join(IDENTITY_FILE);
+    let next = directory.join(NEXT_FILE);
     let old = identity::load(&directory).map_err(id::refused)?.ok_or_else(id::gone)?;
     let unfinished = identity::load_file(next.clone()).map_err(id::refused)?;
     let new = unfinished.map_or_else(identity::generate, Ok).map_err(id::refused)?;
@@ -83,7 +84,8 @@ fn successions(
     new: AuthorKey,
     args: &RotateArgs,
 ) -> Result<(WriteBatch, Vec<String>), Failure> {
-    let (mut batch, mut notes) = (WriteBatch::default(), Vec::new());
+    let mut batch = WriteBatch::default();
+    let mut notes = Vec::new();
     let now = WallTime(jiff::Timestamp::now().as_millisecond());
     for (id, name) in read::space_names(reader)? {
         let space = reader.space(id).map_err(ServiceError::from)?;
@@ -146,8 +148,9 @@ fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<
 
 /// Writes [`NEXT_FILE`] atomically.
 fn write_key(key: &Identity, directory: &Path) -> io::Result<()> {
-    let (partial, current, parent) =
-        ("identity.pem.partial", directory.join(IDENTITY_FILE), File::open(directory)?);
+    let partial = "identity.pem.partial";
+    let current = directory.join(IDENTITY_FILE);
+    let parent = File::open(directory)?;
     replace_file(
         &parent,
         (partial.as_ref(), NEXT_FILE.as_ref()),

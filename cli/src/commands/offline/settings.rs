@@ -126,7 +126,8 @@ mod tests {
     use super::*;
 
     fn row(flag: &Arg) -> String {
-        let (name, long) = (flag.get_id().as_str(), flag.get_long().expect("a flag"));
+        let name = flag.get_id().as_str();
+        let long = flag.get_long().expect("a flag");
         let key = match name {
             "config" => "none".to_owned(),
             "no_mdns" => "`mdns = false`".to_owned(),

@@ -48,7 +48,8 @@ impl StoppedNode {
                 .next("try again in a moment, or name its socket with --node"));
         }
         let reader = Reader::new(open(&store_path(directory)).map_err(refused)?, DOCUMENTS_BYTES_MAX);
-        let (position, spaces) = (read::position(&reader)?.to_string(), read::space_names(&reader)?);
+        let position = read::position(&reader)?.to_string();
+        let spaces = read::space_names(&reader)?;
         Ok(Self { reader, position, spaces })
     }
 

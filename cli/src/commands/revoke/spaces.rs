@@ -117,7 +117,9 @@ pub(super) async fn run(
     // The node also knows the members that a space has already revoked.
     let mut request = Revoke::default();
     request.issuer = args.removal.key.load()?.map(|key| key.public());
-    (request.dry_run, request.allow_stale, request.force) = (true, args.removal.allow_stale, true);
+    request.dry_run = true;
+    request.allow_stale = args.removal.allow_stale;
+    request.force = true;
     let hosts = match global.space.as_ref().filter(|_| matching.is_none() && !args.members.is_empty()) {
         Some(space) => {
             request.members.clone_from(&args.members);
@@ -161,7 +163,8 @@ pub(super) async fn run(
         }
         confirm("revoking", "nobody was revoked")?;
     }
-    (args.yes, args.removal.is_one_of_several) = (true, true);
+    args.yes = true;
+    args.removal.is_one_of_several = true;
     let outcome = across::each(global, out, Layout::List, &spaces, async |global, out| {
         let members = global.space.iter().filter_map(|space| memberships.members.get(space)).flatten();
         let members = members.filter(|member| hosts.iter().any(|host| host.key == member.key));

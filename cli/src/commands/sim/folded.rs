@@ -42,7 +42,8 @@ fn fold(line: &str, columns: usize) -> String {
     }
     let starts = line.match_indices("  ").map(|(offset, _)| line.len() - line[offset..].trim_start().len());
     let start = starts.take_while(|start| width(&line[..*start]) <= INDENT_MAX).last().unwrap_or_default();
-    let (mut folded, indent) = (line[..start].to_owned(), width(&line[..start]));
+    let mut folded = line[..start].to_owned();
+    let indent = width(&line[..start]);
     let mut used = indent;
     for word in line[start..].split_inclusive(' ') {
         if used > indent && used + width(word.trim_end()) > columns {

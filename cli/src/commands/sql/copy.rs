@@ -91,11 +91,15 @@ impl<'a> Copy<'a> {
     /// at any point.
     pub(super) async fn run(&mut self, once: bool) -> Result<(), Failure> {
         let mut query = FeedQuery::default();
-        (query.prefix, query.filter) = (Some(self.selection.prefix.clone()), self.selection.filter.clone());
-        (query.initial, query.since, query.replaces) =
-            (true, self.database.position()?, self.database.complete_at()?);
+        query.prefix = Some(self.selection.prefix.clone());
+        query.filter = self.selection.filter.clone();
+        query.initial = true;
+        query.since = self.database.position()?;
+        query.replaces = self.database.complete_at()?;
         query.entries = self.selection.entries;
-        let (session, command, space) = (self.session, self.command, self.space.clone());
+        let session = self.session;
+        let command = self.command;
+        let space = self.space.clone();
         let follower =
             Feed { session, command, space, query, other_store: OtherStore::StartOver }.open().await?;
         if self.database.position()?.is_none() || follower.has_started_over() {
@@ -305,7 +309,8 @@ impl<'a> Copy<'a> {
         let held = std::collections::BTreeSet::from_iter(held.items.iter().map(|space| &space.id));
         let left = Vec::from_iter(self.database.spaces().filter(|id| !held.contains(id)).cloned());
         let mut query = FeedQuery::default();
-        (query.prefix, query.since) = (Some(self.selection.prefix.clone()), self.database.position()?);
+        query.since = self.database.position()?;
+        query.prefix = Some(self.selection.prefix.clone());
         if left.is_empty() || client.follow(&self.space, query).await.is_err() {
             return Ok(false);
         }

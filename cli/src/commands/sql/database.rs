@@ -178,7 +178,8 @@ impl Database {
                 .next("choose another path with --to, or pass --adopt to replace them"));
         }
         self.set("source", source)?;
-        let (has_docs, has_load) = (self.has_table("docs")?, self.has_table("starling_load")?);
+        let has_docs = self.has_table("docs")?;
+        let has_load = self.has_table("starling_load")?;
         self.is_loading = has_load;
         let is_old = self.setting("format")?.is_none();
         self.set("format", FORMAT)?;
@@ -348,7 +349,8 @@ impl Database {
 
     /// Starts to collect a state that will replace the present one.
     pub(super) fn begin_load(&mut self) -> rusqlite::Result<()> {
-        (self.is_loading, self.spaces) = (true, BTreeMap::new());
+        self.is_loading = true;
+        self.spaces = BTreeMap::new();
         self.connection.execute_batch(BEGIN_LOAD)
     }
 

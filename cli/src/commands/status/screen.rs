@@ -256,9 +256,11 @@ async fn read_fleet(client: &Client, full: &FullStatus) -> Section {
 }
 
 fn host_row(host: &Host, spaces: u64) -> Row {
-    let (mut health, mut detail) = (health::of_state(host.state), String::new());
+    let mut health = health::of_state(host.state);
+    let mut detail = String::new();
     if host.hub && host.state == MemberState::Alive && host.spaces < spaces {
-        (health, detail) = (Health::Doubtful, format!("in only {} of {spaces} spaces", host.spaces));
+        health = Health::Doubtful;
+        detail = format!("in only {} of {spaces} spaces", host.spaces);
     }
     Row { health, name: host.name.clone(), cells: [health::state(host.state, host.since_ms), detail] }
 }
@@ -321,7 +323,8 @@ fn print_verdict(section: &Section, title_width: usize, out: &mut Output) -> io:
 fn print_rows(rows: &[&Row], listed_max: usize, out: &mut Output) -> io::Result<()> {
     let (listed, rest) = rows.split_at(rows.len().min(listed_max));
     let widest = |cell: fn(&Row) -> &str| listed.iter().map(|row| width(cell(row))).max().unwrap_or_default();
-    let (name_width, first_width) = (widest(|row| &row.name), widest(|row| &row.cells[0]));
+    let name_width = widest(|row| &row.name);
+    let first_width = widest(|row| &row.cells[0]);
     for Row { health, name, cells: [first, second] } in listed {
         let text = format!(" {name:name_width$}   {first:first_width$}   {second}");
         out.pieces(&[(None, "  "), (Some(health.colour()), health.mark()), (None, text.trim_end())])?;

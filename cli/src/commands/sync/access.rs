@@ -87,7 +87,8 @@ impl Access {
 
 /// Copies the ACL, and those other extended attributes that this user may set.
 fn copy_attributes(old: &File, new: &File) -> io::Result<()> {
-    let (mut names, mut value) = (vec![0_u8; ATTRIBUTE_BYTES_MAX], vec![0_u8; ATTRIBUTE_BYTES_MAX]);
+    let mut names = vec![0_u8; ATTRIBUTE_BYTES_MAX];
+    let mut value = vec![0_u8; ATTRIBUTE_BYTES_MAX];
     // The file system may have no attributes.
     let Ok(length) = flistxattr(old, &mut names[..]) else { return Ok(()) };
     // The new file may have inherited an ACL from its directory.

@@ -167,11 +167,13 @@ impl Files {
         if fs::metadata(&self.path).map(identity).ok() == self.root.metadata().map(identity).ok() {
             return Ok(false);
         }
-        let (source, position, access) =
-            (self.record.source.clone().unwrap_or_default(), self.position.clone(), self.access);
+        let source = self.record.source.clone().unwrap_or_default();
+        let position = self.position.clone();
+        let access = self.access;
         *self = Self::open(&self.path, self.record_name.clone(), self.existing)?
             .with_source(&self.path, source)?;
-        (self.position, self.access) = (position, access);
+        self.position = position;
+        self.access = access;
         Ok(true)
     }
 
@@ -196,7 +198,9 @@ impl Files {
         });
         let was_announced = self.record.is_announced;
         self.claim(&wanted, versions)?;
-        let (mut record, mut changed, mut removed) = (self.record.clone(), 0, 0);
+        let mut record = self.record.clone();
+        let mut changed = 0;
+        let mut removed = 0;
         for (path, text) in &wanted {
             let done = match text {
                 Some(text) => self.write(path, text, self.access),
@@ -237,7 +241,8 @@ impl Files {
         };
         match self.kind(path).map_err(blocked)? {
             Some(FileType::RegularFile) if is_made => {
-                let ((parent, name), mut found) = (self.parent(path)?, Vec::new());
+                let (parent, name) = self.parent(path)?;
+                let mut found = Vec::new();
                 let read = open(&parent, name, OFlags::RDONLY).and_then(|file| {
                     (&file).take(text.len() as u64 + 1).read_to_end(&mut found).and(file.metadata())
                 });
@@ -279,7 +284,8 @@ impl Files {
                 access.apply_to_directory(&open(&parent, name, OFlags::RDONLY | OFlags::DIRECTORY)?)?;
             }
         }
-        let ((parent, name), new) = (self.parent(path)?, format!("{}.new", self.record_name));
+        let (parent, name) = self.parent(path)?;
+        let new = format!("{}.new", self.record_name);
         let old = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
             .ok()
             .filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
@@ -401,7 +407,8 @@ mod tests {
 
     #[test]
     fn only_what_the_sync_made_is_replaced_or_removed() {
-        let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let inside = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
         let at = |path| inside.path().join(path);
         fs::write(at("theirs"), "kept").unwrap();
         fs::create_dir(at("empty")).unwrap();

@@ -148,7 +148,8 @@ impl Mirror {
         }
         self.versions.node = self.failover.source().map(str::to_owned);
         self.files.apply(wanted, &self.versions).and(fetched)?;
-        (self.dirty, self.has_leftovers) = (BTreeSet::new(), false);
+        self.dirty = BTreeSet::new();
+        self.has_leftovers = false;
         Ok(())
     }
 

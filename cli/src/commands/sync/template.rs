@@ -88,7 +88,8 @@ impl Template {
         values: impl Iterator<Item = (&'a str, &'a Json)>,
     ) -> Result<String, Failure> {
         let docs = Value::from_pairs(values.map(|(name, value)| (name, convert(value))));
-        let (template, mut out) = (self.environment.get_template(&self.name), Bounded(Vec::new()));
+        let template = self.environment.get_template(&self.name);
+        let mut out = Bounded(Vec::new());
         self.printed.store(0, Ordering::Relaxed);
         let rendered =
             template.and_then(|template| template.render_captured_to(context! { docs }, &mut out).map(drop));

@@ -311,7 +311,8 @@ fn throughput(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette
     let shown = state.past.len().saturating_sub(usize::from(chart.width));
     let samples: Vec<u64> = state.past.iter().skip(shown).copied().collect();
     frame.render_widget(Sparkline::default().data(samples).style(palette.good()), chart);
-    let (rates, most) = (&state.rates, state.past.iter().max().copied().unwrap_or_default());
+    let rates = &state.rates;
+    let most = state.past.iter().max().copied().unwrap_or_default();
     let lines = vec![
         TextLine::raw(format!("{:.0} now, {most} at most", rates.written + rates.admitted)),
         TextLine::raw(format!("{:.0} from here, {:.0} from others", rates.written, rates.admitted)),

@@ -193,7 +193,9 @@ impl State {
         let heat = self.hot.entry(name).or_insert(cold);
         heat.changes += 1;
         heat.warmth += 1.0;
-        (heat.last_ms, heat.author, heat.deleted) = (self.now_ms, author, deleted);
+        heat.last_ms = self.now_ms;
+        heat.author = author;
+        heat.deleted = deleted;
     }
 
     /// Derives rates and new violations from a counter sample. A counter reset by a restart gives a rate of zero.
@@ -228,7 +230,9 @@ impl State {
         let Some(open) = self.open.as_mut().filter(|open| open.doc == doc) else { return };
         let lines: Vec<Line> = items.iter().flat_map(lines).collect();
         open.top = open.top.min(lines.len().saturating_sub(1));
-        (open.lines, open.why_not, open.more) = (Some(lines), None, more);
+        open.lines = Some(lines);
+        open.why_not = None;
+        open.more = more;
     }
 
     fn cannot_show(&mut self, doc: &str, why: String) {

@@ -76,8 +76,8 @@ pub(super) async fn run(
         while let Some(run) = work.queue.start(Instant::now()) {
             running.push(one(hook, run, stopped.clone()));
         }
-        let (wakeup, save_due) =
-            (work.queue.next_wakeup(), work.place.as_ref().and_then(SavedPosition::save_due));
+        let wakeup = work.queue.next_wakeup();
+        let save_due = work.place.as_ref().and_then(SavedPosition::save_due);
         tokio::select! {
             change = deliveries.recv(), if !work.queue.is_full() => work.take(change),
             refused = &mut follow => break refused.map(|()| Exit::Done),
@@ -105,7 +105,8 @@ async fn one(hook: &Hook, run: Run, stopped: watch::Receiver<bool>) -> Done {
 }
 
 fn input(run: &Run) -> Input {
-    let (event, document) = (&run.event, Some(&run.event).filter(|event| !is_marker(event)));
+    let document = Some(&run.event).filter(|event| !is_marker(event));
+    let event = &run.event;
     let flag = |is_set: bool| is_set.then(|| "1".to_owned());
     let variables = vec![
         ("STARLING_SPACE", Some(event.space.clone())),
@@ -145,7 +146,8 @@ impl Work<'_> {
     /// Processes a finished run. With `--resume`, giving up on a change ends the watch, because continuing would skip
     /// the change permanently.
     fn end(&mut self, done: Done) -> Result<(), Failure> {
-        let (name, tries) = (label(&done.run), done.run.attempt);
+        let name = label(&done.run);
+        let tries = done.run.attempt;
         let verdict = match done.ending {
             Ending::Succeeded => self.queue.succeeded(&key(&done.run.event)),
             _ => self.queue.failed(&key(&done.run.event), Instant::now(), random()),
@@ -184,7 +186,8 @@ impl Work<'_> {
             };
         }
         let took_ms = u64::try_from(done.took.as_millis()).unwrap_or(u64::MAX);
-        let (event, tries) = (&done.run.event, done.run.attempt);
+        let event = &done.run.event;
+        let tries = done.run.attempt;
         self.out.json_line(&Handled { event, outcome, tries, took_ms, why })
     }
 

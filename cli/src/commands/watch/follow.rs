@@ -191,7 +191,8 @@ impl Follower<'_> {
 
     /// Reconnects with backoff until it succeeds or the error is permanent. Returns true if it had to begin again.
     async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<bool, Failure> {
-        let (mut failures, mut is_other_store) = (0_u32, false);
+        let mut failures = 0_u32;
+        let mut is_other_store = false;
         loop {
             if self.feed.other_store != OtherStore::End && is_of_another_store(&error) {
                 self.feed.report(&error);

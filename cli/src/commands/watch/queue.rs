@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn one_document_runs_once_at_a_time_and_then_with_its_last_state() {
-        let (mut queue, now) = (queue(4, 3), Instant::now());
+        let mut queue = queue(4, 3);
+        let now = Instant::now();
         push_commit(&mut queue, "a", 1);
         assert_eq!(queue.start(now).map(|run| run.event.position.clone()), Some(at(1)));
         push_commit(&mut queue, "a", 2);
@@ -249,7 +250,8 @@ mod tests {
 
     #[test]
     fn no_more_run_at_once_than_may_and_the_longest_waiting_goes_first() {
-        let (mut queue, now) = (queue(2, 3), Instant::now());
+        let mut queue = queue(2, 3);
+        let now = Instant::now();
         for (commit, name) in [(1, "c"), (2, "b"), (3, "a")] {
             push_commit(&mut queue, name, commit);
         }
@@ -265,7 +267,8 @@ mod tests {
 
     #[test]
     fn the_marker_waits_for_every_earlier_change() {
-        let (mut queue, now) = (queue(2, 3), Instant::now());
+        let mut queue = queue(2, 3);
+        let now = Instant::now();
         push_commit(&mut queue, "a", 1);
         queue.push(marker("s".to_owned(), at(1)));
         queue.start(now).expect("a");
@@ -276,7 +279,8 @@ mod tests {
 
     #[test]
     fn a_failure_waits_and_others_go_on_meanwhile() {
-        let (mut queue, now) = (queue(1, 3), Instant::now());
+        let mut queue = queue(1, 3);
+        let now = Instant::now();
         push_commit(&mut queue, "a", 1);
         push_commit(&mut queue, "b", 2);
         queue.start(now).expect("a");
@@ -294,7 +298,8 @@ mod tests {
 
     #[test]
     fn a_newer_state_takes_the_place_of_the_one_that_failed() {
-        let (mut queue, now) = (queue(1, 3), Instant::now());
+        let mut queue = queue(1, 3);
+        let now = Instant::now();
         push_commit(&mut queue, "a", 1);
         queue.start(now).expect("a");
         push_commit(&mut queue, "a", 2);
@@ -309,7 +314,8 @@ mod tests {
 
     #[test]
     fn attempts_are_limited_and_reset_by_the_next_change() {
-        let (mut queue, mut now) = (queue(1, 2), Instant::now());
+        let mut queue = queue(1, 2);
+        let mut now = Instant::now();
         push_commit(&mut queue, "a", 1);
         queue.start(now).expect("a");
         assert!(matches!(queue.failed("a", now, 0), Verdict::Again(_)));
@@ -323,7 +329,8 @@ mod tests {
 
     #[test]
     fn a_position_in_the_middle_of_a_listing_is_never_given() {
-        let (mut queue, now) = (queue(1, 3), Instant::now());
+        let mut queue = queue(1, 3);
+        let now = Instant::now();
         queue.push(event("a", 9));
         queue.start(now).expect("a");
         queue.succeeded("a");

@@ -75,14 +75,16 @@ pub(super) async fn await_named(
     }
     let confirmed = counted.get_or_insert_with(|| FullWaited::default().into_confirmed(Nodes::AtLeast(1)));
     let deadline = Instant::now() + args.time_max();
-    let (mut holders, mut request_time) = (1, REQUEST_TIME_MIN);
+    let mut holders = 1;
+    let mut request_time = REQUEST_TIME_MIN;
     let mut waited = None::<Waited>;
     loop {
         let is_unmet =
             |pattern: &&String| !confirmed.holders.iter().any(|holder| fleet::matches(pattern, &holder.name));
-        let (unmet, left) =
-            (args.confirm_from.iter().find(is_unmet), deadline.saturating_duration_since(Instant::now()));
-        (confirmed.count, confirmed.satisfied) = (confirmed.holders.len() as u64, unmet.is_none());
+        let unmet = args.confirm_from.iter().find(is_unmet);
+        let left = deadline.saturating_duration_since(Instant::now());
+        confirmed.count = confirmed.holders.len() as u64;
+        confirmed.satisfied = unmet.is_none();
         let Some(pattern) = unmet else { return Ok(()) };
         if let Some(waited) = waited.filter(|_| left.is_zero()) {
             let absent = waited.missing.into_iter().chain(waited.not_waited_for);

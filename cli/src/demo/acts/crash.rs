@@ -37,7 +37,8 @@ pub(super) fn killed(world: &mut World) -> Checking<'_> {
             killed?;
         }
         world.acknowledged = acknowledged.into_inner().unwrap_or_default();
-        let (count, name) = (world.acknowledged.len(), world.node(VICTIM).name);
+        let count = world.acknowledged.len();
+        let name = world.node(VICTIM).name;
         if count < ACKNOWLEDGED_MIN {
             return Err(Refuted::because(format!(
                 "{name} refused a write after {count} acknowledged ones, before it was killed"
@@ -76,7 +77,8 @@ pub(super) fn restarted(world: &mut World) -> Checking<'_> {
         let key = node.key.clone();
         node.start()?;
         node.ready().await?;
-        let (name, same) = (node.name, node.key == key);
+        let name = node.name;
+        let same = node.key == key;
         if !same {
             return Err(Refuted::because(format!("{name} came back with another identity")));
         }

@@ -18,7 +18,8 @@ pub(super) fn common_ground(world: &mut World) -> Checking<'_> {
         for (name, value) in &documents {
             world.put(0, name, value).await?;
         }
-        let (all, at_least) = (world.running(), super::registry::lines()?.len() + documents.len());
+        let all = world.running();
+        let at_least = super::registry::lines()?.len() + documents.len();
         let held = world.equal_heads(&all, at_least).await?;
         Ok(format!("{PLAN}, {VISITS} and {STOCK}; {held} documents on every node"))
     })

@@ -22,8 +22,10 @@ pub(super) fn lines() -> Result<Vec<BatchLine>, Refuted> {
 pub(super) fn imported(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
         let lines = lines()?;
-        let (count, started) = (lines.len(), std::time::Instant::now());
-        let (mut accepted, mut refused) = (0, None);
+        let count = lines.len();
+        let started = std::time::Instant::now();
+        let mut accepted = 0;
+        let mut refused = None;
         let answered = world
             .node(0)
             .client

@@ -121,7 +121,8 @@ impl Header {
             return Err(origin.fault("invalid CSV: a quote in the header is not closed"));
         }
         let fields = Vec::from_iter((0..self.row.cells.len()).map(|column| self.field(column)));
-        let (taken, mut counts) = (BTreeSet::from_iter(&fields), BTreeMap::new());
+        let taken = BTreeSet::from_iter(&fields);
+        let mut counts = BTreeMap::new();
         for (column, field) in fields.iter().enumerate() {
             let count = counts.entry(field).or_insert(0_usize);
             *count += 1;

@@ -105,7 +105,8 @@ impl Cursor {
 
     /// Reads a cell, up to the separator or line end after it.
     fn cell(&mut self, rest: &mut &str) -> (Cell, Option<Flaw>) {
-        let (written, is_padded) = (*rest, rest.starts_with(' '));
+        let written = *rest;
+        let is_padded = rest.starts_with(' ');
         let ends = [self.separator, '\n', '\r'];
         let length = |text: &str| text.find(ends).unwrap_or(text.len());
         if let Some(opened) = written.trim_start_matches(' ').strip_prefix('"') {
@@ -115,14 +116,13 @@ impl Cursor {
                 "",
             ));
             let (extra, after) = after.split_at(length(after));
-            let (has_extra, breaks) = (
-                !extra.trim().is_empty(),
-                inside.matches(LINE_ENDS).count() - inside.matches("\r\n").count(),
-            );
+            let has_extra = !extra.trim().is_empty();
+            let breaks = inside.matches(LINE_ENDS).count() - inside.matches("\r\n").count();
             let is_open = closed.is_none() || has_extra && breaks > 0;
             // After a space, quotes around only a part of the cell are ordinary characters.
             if is_open || !(is_padded && has_extra) {
-                (*rest, self.line) = (after, self.line + breaks);
+                *rest = after;
+                self.line += breaks;
                 let text = inside.replace("\"\"", "\"") + if has_extra { extra } else { "" };
                 let open = is_open.then_some(Flaw::OpenQuote { last_line: self.line });
                 let flaw = open.or(has_extra.then_some(Flaw::TextAfterQuote));

@@ -37,11 +37,17 @@ pub(super) fn by_key(text: &str) -> Option<Vec<Section<'_>>> {
 /// The offset and top-level key of each section.
 fn starts(text: &str) -> impl Iterator<Item = (usize, Cow<'_, str>)> {
     // `line` is the start of the current line, until its first key.
-    let (mut line, mut depth, mut is_header, mut has_tables) = (Some(0), 0_usize, false, false);
+    let mut line = Some(0);
+    let mut depth = 0_usize;
+    let mut is_header = false;
+    let mut has_tables = false;
     Source::new(text).lex().filter_map(move |token| {
         let span = token.span();
         match token.kind() {
-            TokenKind::Newline if depth == 0 => (line, is_header) = (Some(span.end()), false),
+            TokenKind::Newline if depth == 0 => {
+                line = Some(span.end());
+                is_header = false;
+            }
             TokenKind::LeftSquareBracket | TokenKind::LeftCurlyBracket => {
                 depth += 1;
                 is_header = line.is_some();

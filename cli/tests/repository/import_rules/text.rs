@@ -64,11 +64,18 @@ fn literal_end(chars: &[char], at: usize) -> usize {
 }
 
 fn comment_end(chars: &[char], at: usize) -> usize {
-    let (mut depth, mut here) = (0_usize, at);
+    let mut depth = 0_usize;
+    let mut here = at;
     while here < chars.len() {
         match (chars[here], chars.get(here + 1)) {
-            ('/', Some('*')) => (depth, here) = (depth + 1, here + 2),
-            ('*', Some('/')) => (depth, here) = (depth - 1, here + 2),
+            ('/', Some('*')) => {
+                depth += 1;
+                here += 2;
+            }
+            ('*', Some('/')) => {
+                depth -= 1;
+                here += 2;
+            }
             _ => here += 1,
         }
         if depth == 0 {

@@ -167,7 +167,8 @@ fn assert_overdue_edits_apply_once(hub: &Node, till: &Node) {
 
 fn assert_clashing_edits_wait_for_a_decision(till: &Node, listed: &BTreeMap<String, String>) {
     let values = || CONFLICTING.map(|doc| ask(till, &format!("get {doc}")));
-    let (before, doc) = (values(), CONFLICTING[1]);
+    let before = values();
+    let doc = CONFLICTING[1];
     let refusal = till.run(&["readmit", "--all"]).expect(5).stderr;
     assert!(refusal.contains("--force"), "{refusal}");
     assert_eq!(ask(till, "readmit --all --dry-run")["differences"], Value::Null);

@@ -10,7 +10,8 @@ use crate::support::{Node, run};
 
 /// Every command and alias, with what its short help says that it accepts.
 pub fn commands() -> Value {
-    let (mut found, mut pending) = (Map::new(), vec![String::new()]);
+    let mut found = Map::new();
+    let mut pending = vec![String::new()];
     // A command's help omits the global options that it ignores, so they are passed to it instead.
     let globals = ["--node", "n", "--space", "s", "--data-dir", "d"];
     while let Some(command) = pending.pop() {

@@ -49,7 +49,8 @@ impl Hashes {
     /// # Errors
     /// A description of the first difference.
     pub fn compare(&mut self, shown: &str, printed: &str) -> Result<(), String> {
-        let (mut shown, printed) = (blocks(shown), blocks(printed));
+        let mut shown = blocks(shown);
+        let printed = blocks(printed);
         for block in &printed {
             let first = self.block(shown.first(), block);
             let place = match first {

@@ -87,8 +87,10 @@ impl Fleet {
 
     /// Partitions `shore` from `ship`, writes on both, has `buoy` send each a different branch of a fork, and heals.
     fn part_and_meet(&self) {
-        let (shore, ship) = (&self.shore, &self.ship);
-        let (shore_client, ship_client) = (client(shore), client(ship));
+        let shore = &self.shore;
+        let ship = &self.ship;
+        let shore_client = client(shore);
+        let ship_client = client(ship);
         let joins = Member::join(&shore_client, "buoy", BUOY, Role::Writer);
         let mut buoy = self.runtime.block_on(joins);
         until("both know the third", TIMEOUT, || members(ship).len() == 3);

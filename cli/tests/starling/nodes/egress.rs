@@ -59,12 +59,13 @@ fn transports(node: &Node) -> Vec<String> {
 
 #[test]
 fn a_leaf_gets_out_through_a_proxy_that_resolves_the_name() {
-    let (home, proxy) = (tempfile::tempdir().unwrap(), proxy());
+    let home = tempfile::tempdir().unwrap();
+    let proxy = proxy();
     let hub = hub(home.path(), &["/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/tcp/0/ws"]);
     hub.run(&["put", "prices", "{}"]).expect(0);
     for (number, address) in listening(&hub).iter().enumerate() {
-        let (named, url) =
-            (address.replace("ip4/127.0.0.1", "dns/hub.invalid"), format!("http://till:secret@{proxy}"));
+        let named = address.replace("ip4/127.0.0.1", "dns/hub.invalid");
+        let url = format!("http://till:secret@{proxy}");
         let flags = ["--proxy", &url, "--join", &named, "--log-level", "debug"];
         let leaf = Node::start(&home.path().join(number.to_string()), &flags);
         join(&leaf, &ticket(&hub, "reader"));
@@ -85,7 +86,8 @@ fn a_leaf_gets_out_through_a_proxy_that_resolves_the_name() {
 
 #[test]
 fn status_and_doctor_name_a_proxy_that_refuses() {
-    let (home, proxy) = (tempfile::tempdir().unwrap(), proxy());
+    let home = tempfile::tempdir().unwrap();
+    let proxy = proxy();
     let hub = hub(home.path(), &["/ip4/127.0.0.1/tcp/0"]);
     let flags = ["--proxy", &format!("http://till:wrong@{proxy}"), "--join", &ticket(&hub, "reader")];
     let leaf = Node::start(&home.path().join("leaf"), &flags);

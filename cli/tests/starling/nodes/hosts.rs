@@ -38,7 +38,8 @@ impl Link {
         ip(&["-n", &hub, "link", "add", "bridge", "type", "bridge"])?;
         ip(&["-n", &hub, "link", "set", "bridge", "up"])?;
         for host in 0..self.hosts {
-            let (namespace, port) = (self.namespace(host), port(host));
+            let namespace = self.namespace(host);
+            let port = port(host);
             ip(&["netns", "add", &namespace])?;
             ip(&[
                 "-n", &hub, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &namespace,

@@ -100,7 +100,8 @@ fn a_node_away_for_longer_than_gossip_remembers_is_repaired() {
     join(&b, &ticket(&a, "writer"));
     b.run(&["put", "of-b", "{}"]).expect(0);
     until_equal(&[&a, &b], &["of-b"], TIMEOUT);
-    let (place, addresses) = (b.directory.clone(), listening(&b));
+    let place = b.directory.clone();
+    let addresses = listening(&b);
     b.kill();
     let records: String = (0..400).map(|n| format!("{{\"id\":\"r-{n:03}\",\"n\":{n}}}\n")).collect();
     let file = directory.path().join("records.ndjson");
@@ -166,7 +167,8 @@ fn a_block_cuts_two_nodes_apart_and_an_unblock_brings_them_together() {
     join(&b, &ticket(&a, "writer"));
     a.run(&["put", "doc", "{\"colour\":\"blue\",\"visits\":{\"$counter\":0}}"]).expect(0);
     until_equal(&[&a, &b], &["doc"], TIMEOUT);
-    let (key_a, key_b) = (key(&a), key(&b));
+    let key_a = key(&a);
+    let key_b = key(&b);
     a.run(&["peers", "block", &key_b]).expect(0);
     until("both see the cut", TIMEOUT, || !connected(&a, &key_b) && !connected(&b, &key_a));
     for (node, colour, visits) in [(&a, "\"green\"", "2"), (&b, "\"red\"", "40")] {

@@ -111,7 +111,8 @@ struct Stratum<'a> {
 impl Stratum<'_> {
     fn decide(mut self) {
         while !self.open.is_empty() {
-            let (before, mut waits) = (self.open.len(), Edges::new());
+            let before = self.open.len();
+            let mut waits = Edges::new();
             for question in self.open.clone() {
                 match self.answer(question.0) {
                     Answer::Yes => self.mark_standing(question),
@@ -229,7 +230,8 @@ fn sink_component(waits: &Edges) -> BTreeSet<Question> {
         on.iter().for_each(|other| awaited_by.entry(*other).or_default().push(*question));
     }
     // The last root of a search along reversed edges lies in such a component, as in Kosaraju's algorithm.
-    let (mut seen, mut root) = (BTreeSet::new(), None);
+    let mut seen = BTreeSet::new();
+    let mut root = None;
     for question in waits.keys() {
         if !seen.contains(question) {
             root = Some(*question);

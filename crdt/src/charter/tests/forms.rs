@@ -139,7 +139,8 @@ fn a_genesis_needs_founders_and_obeys_its_bounds() {
     assert_eq!(make(vec![]).unwrap_err(), GenesisError::NoFounder);
     let many: Vec<AuthorKey> = (0..65).map(|n| AuthorKey([n; 32])).collect();
     assert_eq!(make(many).unwrap_err(), GenesisError::TooManyFounders);
-    let (one, two) = (who(1).key(), who(2).key());
+    let one = who(1).key();
+    let two = who(2).key();
     assert_eq!(make(vec![one, two, one]), make(vec![two, one]));
     let bytes = crate::codec::encode(&make(vec![one]).unwrap());
     let read: Genesis = crate::codec::decode(&bytes, "genesis").unwrap();

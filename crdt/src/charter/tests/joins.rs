@@ -15,7 +15,8 @@ fn a_join_records_its_inviter_and_witness() {
     let member = charter.member(who(3).key()).unwrap();
     assert_eq!(member.name, Some(label("node-3")));
     assert_eq!(member.rights, [right(Role::Writer, "")]);
-    let (invited_by, witness) = (who(1).key(), who(2).key());
+    let invited_by = who(1).key();
+    let witness = who(2).key();
     assert_eq!(member.admitted, Admitted::Joined { statement: joined, invite: id, invited_by, witness });
     let state = charter.invite(id).unwrap();
     assert_eq!(state.joined(), BTreeSet::from([who(3).key()]));
@@ -42,7 +43,8 @@ fn a_witness_refuses_with_the_reason() {
     let request = |invite, secret, member| {
         JoinRequest::new(&ticket(&charter, invite, secret), &who(member), label("n"))
     };
-    let (founder, reader) = (who(1).key(), who(2).key());
+    let founder = who(1).key();
+    let reader = who(2).key();
     let good = request(open, 50, 3);
     let mut foreign = good.clone();
     foreign.space = SpaceId([0; 32]);

@@ -284,7 +284,8 @@ fn the_random_histories_exercise_every_verdict() {
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::deterministic();
     let mut reasons = BTreeSet::new();
-    let (mut kinds, mut overrun) = (BTreeSet::new(), false);
+    let mut kinds = BTreeSet::new();
+    let mut overrun = false;
     for _ in 0..150 {
         let signed = play(&actions().new_tree(&mut runner).unwrap().current());
         let charter = charter_of(&signed);

@@ -80,7 +80,8 @@ fn nodes_filled_with_different_joins_still_apply_a_revocation() {
     let mut other = admin.clone();
     let puppet = join(&admin, id, 50, 3);
     add(&mut admin, 2, puppet);
-    (admin.joins, other.joins) = (STATEMENTS_JOINS_MAX, STATEMENTS_JOINS_MAX);
+    admin.joins = STATEMENTS_JOINS_MAX;
+    other.joins = STATEMENTS_JOINS_MAX;
     for statement in revocation(admin.space(), admin.tips(), 30) {
         admin.insert(statement).unwrap();
     }
@@ -132,7 +133,8 @@ fn a_struck_grant_does_not_mark_a_node_as_offline() {
     let mut charter = charter();
     add(&mut charter, 1, grant(2, Role::Admin, ""));
     let revoked = revocation(charter.space(), charter.tips(), 0).remove(0);
-    let (member, name) = (who(1).key(), Some(label(crate::charter::offline::OFFLINE_KEY_NAME)));
+    let member = who(1).key();
+    let name = Some(label(crate::charter::offline::OFFLINE_KEY_NAME));
     add(&mut charter, 2, StatementBody::Grant(Grant { member, role: Role::Reader, prefix: None, name }));
     assert!(charter.is_offline_key(member));
     charter.insert(revoked).unwrap();
@@ -148,7 +150,8 @@ fn succession(space: SpaceId, tip: StatementId, from: u8, to: u8) -> VerifiedSta
 #[test]
 fn a_revoked_key_gets_no_more_removals_through_its_successors() {
     let mut charter = charter();
-    let (space, granted) = (charter.space(), add(&mut charter, 1, grant(2, Role::Writer, "")));
+    let space = charter.space();
+    let granted = add(&mut charter, 1, grant(2, Role::Writer, ""));
     charter.insert(revocation(space, vec![granted], 0).remove(0)).unwrap();
     let first = succession(space, granted, 2, 3);
     assert!(!charter.is_excess_removal(&first));
@@ -159,7 +162,8 @@ fn a_revoked_key_gets_no_more_removals_through_its_successors() {
 #[test]
 fn a_holder_of_a_bootstrap_secret_cannot_evict_the_fleet_by_rotating_its_key() {
     let mut charter = charter();
-    let (member, name) = (who(50).key(), Some(label(OFFLINE_KEY_NAME)));
+    let member = who(50).key();
+    let name = Some(label(OFFLINE_KEY_NAME));
     let granted =
         add(&mut charter, 1, StatementBody::Grant(Grant { member, role: Role::Writer, prefix: None, name }));
     let id = add(&mut charter, 1, invite(50, Role::Writer, "", None));
@@ -174,7 +178,9 @@ fn a_holder_of_a_bootstrap_secret_cannot_evict_the_fleet_by_rotating_its_key() {
 fn a_flood_of_tips_does_not_displace_the_newest_statement_of_any_issuer() {
     let mut charter = charter();
     let base = add(&mut charter, 1, grant(2, Role::Admin, ""));
-    let (founder, flooder, body) = (who(1).key(), who(2).key(), grant(3, Role::Reader, ""));
+    let founder = who(1).key();
+    let flooder = who(2).key();
+    let body = grant(3, Role::Reader, "");
     let mut tip = |issuer: AuthorKey, time: i64| {
         let mut drafts = Drafts::new(charter.space(), issuer, vec![base], WallTime(time));
         let id = drafts.push(body.clone());

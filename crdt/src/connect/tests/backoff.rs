@@ -6,7 +6,9 @@ const DAY: f64 = 86_400.0;
 
 /// Fails every dial in a period, and returns the time and the addresses of each.
 fn failed_dials(policy: &mut ConnectPolicy, from: f64, to: f64) -> Vec<(Moment, Vec<Address>)> {
-    let (mut rng, mut moment, mut dials) = (rng(), at(from), Vec::new());
+    let mut rng = rng();
+    let mut moment = at(from);
+    let mut dials = Vec::new();
     while let Some(next) = policy.next_wakeup().map(|next| next.max(moment)).filter(|next| *next < at(to)) {
         moment = next;
         for action in policy.tick(moment, &mut rng) {

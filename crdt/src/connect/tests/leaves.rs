@@ -13,7 +13,9 @@ fn a_hub_never_closes_the_connection_of_a_leaf() {
 
 #[test]
 fn a_leaf_redials_its_hub_within_seconds_while_dials_to_other_leaves_hang() {
-    let (mut leaf, mut rng, mut last) = (knowing(1..30), rng(), at(0.0));
+    let mut leaf = knowing(1..30);
+    let mut rng = rng();
+    let mut last = at(0.0);
     leaf.add_seed(at(0.0), address("hub:1")).unwrap();
     while let Some(moment) = leaf.next_wakeup().map(|next| next.max(last)).filter(|next| *next < at(300.0)) {
         if targets(&tick(&mut leaf, moment, &mut rng, &wanted(1..30))).contains(&seed("hub:1")) {
@@ -27,7 +29,9 @@ fn a_leaf_redials_its_hub_within_seconds_while_dials_to_other_leaves_hang() {
 
 #[test]
 fn a_member_behind_nat_is_dialled_rarely_and_never_through_its_relay() {
-    let (mut leaf, mut rng, mut dials) = (ConnectPolicy::new(OWN), rng(), 0);
+    let mut leaf = ConnectPolicy::new(OWN);
+    let mut rng = rng();
+    let mut dials = 0;
     let announced = [address("/dns/hub/tcp/1/p2p/hub/p2p-circuit"), address("private:1")];
     leaf.on_addresses(at(0.0), &mut rng, key(1), &announced, AddressSource::Beacon);
     assert_eq!(leaf.addresses(key(1)), announced[1..]);
@@ -46,7 +50,9 @@ fn a_restarted_leaf_redials_a_hub_that_is_no_seed_even_after_its_revocation() {
     let mut before = knowing(1..30);
     before.on_addresses(at(0.0), &mut rng(), key(1), &[address("hub:1")], AddressSource::Dialled);
     for members in [1..30, 2..30] {
-        let (mut leaf, mut rng, mut last) = (ConnectPolicy::new(OWN), rng(), at(0.0));
+        let mut leaf = ConnectPolicy::new(OWN);
+        let mut rng = rng();
+        let mut last = at(0.0);
         for peer in (1..30).map(key) {
             let row = encode(&before.stored(now(0.0), peer).unwrap());
             assert_eq!(decode::<PeerRecord>(&row, "peer").ok(), before.record(now(0.0), peer));
@@ -81,13 +87,15 @@ fn a_stranger_at_a_former_hubs_address_is_dialled_unless_a_neighbour_is_a_hub() 
 
 #[test]
 fn a_neighbours_private_address_is_not_dialled_for_peers_at_other_sites() {
-    let (mut leaf, both) = (ConnectPolicy::new(OWN), [address("private:1"), address("public:1")]);
+    let mut leaf = ConnectPolicy::new(OWN);
+    let both = [address("private:1"), address("public:1")];
     connect(&mut leaf, 0.0, 1);
     for (peer, count) in [(1, 1), (2, 1), (3, 2)] {
         leaf.on_addresses(at(0.0), &mut rng(), key(peer), &both[..count], AddressSource::Beacon);
     }
     leaf.on_found(at(0.0), &mut rng(), key(1), &both);
-    let (peer, addresses) = (key(3), both[1..].to_vec());
+    let peer = key(3);
+    let addresses = both[1..].to_vec();
     assert_eq!(
         tick(&mut leaf, at(1.0), &mut rng(), &wanted(1..=3)),
         [ConnectAction::Dial { target: DialTarget::Peer(peer), peer: Some(peer), addresses }]

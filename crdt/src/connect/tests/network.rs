@@ -25,7 +25,8 @@ impl Network {
         for node in &mut nodes[1..] {
             node.add_seed(at(0.0), address("node-0:1")).unwrap();
         }
-        let (links, results) = (BTreeSet::new(), BinaryHeap::new());
+        let links = BTreeSet::new();
+        let results = BinaryHeap::new();
         let clock = at(0.0);
         Self { nodes, links, side: vec![0; size], results, clock, dials: Vec::new(), rng: rng() }
     }
@@ -139,7 +140,8 @@ impl Network {
         }
         let before = self.nodes[n].is_well_connected();
         let actions = tick(&mut self.nodes[n], self.clock, &mut self.rng, &members);
-        let (clock, after) = (self.clock, self.nodes[n].is_well_connected());
+        let clock = self.clock;
+        let after = self.nodes[n].is_well_connected();
         if before != after {
             self.nodes.iter_mut().for_each(|node| node.on_connectivity(clock, key(n as u64), after));
         }

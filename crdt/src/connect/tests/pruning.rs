@@ -16,7 +16,8 @@ fn hub(members: u64) -> ConnectPolicy {
 
 /// Returns the peers that the hub prunes in this range of seconds, once per disconnect.
 fn closed(hub: &mut ConnectPolicy, within: std::ops::Range<u32>) -> Vec<AuthorKey> {
-    let (mut rng, mut closed) = (rng(), Vec::new());
+    let mut rng = rng();
+    let mut closed = Vec::new();
     for seconds in within.map(f64::from) {
         for action in hub.tick(at(seconds), &mut rng) {
             let ConnectAction::Disconnect { peer, reason } = action else { panic!("{action:?}") };

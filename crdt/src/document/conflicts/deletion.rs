@@ -26,7 +26,8 @@ pub(in crate::document) struct DeletionConflict {
 /// Returns two changes per actor: its first that no deletion had seen, which may have recreated the document, and its
 /// last that is concurrent with all the deletions.
 fn after_deletions(scope: &Scope<'_>, deletions: &[ChangeRef]) -> Vec<[Option<ChangeRef>; 2]> {
-    let (index, deleted) = (scope.index, scope.index.clock(deletions.iter().copied()));
+    let index = scope.index;
+    let deleted = scope.index.clock(deletions.iter().copied());
     let is_unaware =
         |change: &ChangeRef| !deletions.iter().any(|deletion| scope.has_seen(*change, *deletion));
     let ends = |changes: &[ChangeRef]| {
@@ -101,7 +102,8 @@ impl DeletionConflict {
                     .iter()
                     .any(|deletion| scope.is_settled(Settlement::Document, &[*edit, *deletion]))
         };
-        let (mut edits, mut creations) = (Vec::new(), Vec::new());
+        let mut edits = Vec::new();
+        let mut creations = Vec::new();
         for [first, unaware] in after_deletions(scope, &deletions) {
             creations.extend(first.filter(|first| index.creates(*first)));
             edits.extend(unaware.filter(is_open));
@@ -123,7 +125,8 @@ impl DeletionConflict {
     /// Builds the conflict: the visible document, each editor's version if the fields were removed, and the deletions.
     pub(super) fn conflict(&self, view: &View<'_, automerge::Automerge>) -> Result<Conflict, Crashed> {
         let shown = view.json(&view.root().node)?;
-        let (mut bytes, mut omitted) = (shown.weight(), self.deletions.len().saturating_sub(VERSIONS_MAX));
+        let mut bytes = shown.weight();
+        let mut omitted = self.deletions.len().saturating_sub(VERSIONS_MAX);
         let mut values: Vec<ConflictValue> =
             vec![attributed_to_change(view.scope, Some(shown), self.edits[0], 0)];
         for (rank, edit) in self.edits.iter().enumerate().filter(|_| self.is_cleared) {

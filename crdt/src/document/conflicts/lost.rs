@@ -42,7 +42,8 @@ impl<R: ReadDoc> View<'_, R> {
         places: &[Place],
         live: Values,
     ) -> Result<(Option<Entry>, Vec<Lost>), Crashed> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let merged = scope.merge(places, live);
         // The candidates are values that were removed concurrently with an edit, and values that are still live but
         // hidden because a copy was removed. Each maps to (value, removal, contents if it is live).
@@ -91,7 +92,8 @@ impl<R: ReadDoc> View<'_, R> {
     /// Returns true if the loss of `change` is no longer a conflict, because a writer that had seen `change` discarded
     /// or removed the value, wrote to its place or deleted the document.
     pub(super) fn is_edit_resolved(&self, places: &[Place], value: OpRef, change: ChangeRef) -> bool {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let clock = scope.clock(change);
         let later = places.iter().flat_map(|place| index.unseen_at(*place, &clock));
         let writes =
@@ -106,7 +108,8 @@ impl<R: ReadDoc> View<'_, R> {
     /// Rebuilds a removed value: an object together with those that were merged with it, or a counter with its
     /// increments. Returns `None` for any other value.
     fn removed_value(&self, places: &[Place], value: OpRef, removal: OpRef) -> Option<Node> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let others = scope.unseen(places, &scope.clock(scope.change(value))).into_iter();
         if index.op(value).effect == Effect::Counter {
             let repeats = scope.repeated_increments(places, &scope.clock(scope.change(value)));

@@ -71,7 +71,8 @@ impl<R: ReadDoc> View<'_, R> {
         node: &Node,
         lists_all: bool,
     ) -> Result<SequenceConflicts, Crashed> {
-        let (scope, mut findings) = (self.scope, SequenceConflicts::default());
+        let scope = self.scope;
+        let mut findings = SequenceConflicts::default();
         let (Node::List(ids) | Node::Text(ids)) = node else { return Ok(findings) };
 
         let makers: Vec<OpRef> = ids.iter().filter_map(|id| scope.op(id)).collect();
@@ -85,7 +86,8 @@ impl<R: ReadDoc> View<'_, R> {
         if !scope.may_have_copies(ids) && !raced.any(|value| self.has_open_edit(value, &is_open)) {
             return Ok(findings);
         }
-        let (full_layout, shown) = (self.full_layout(ids, true)?, self.json(node)?);
+        let full_layout = self.full_layout(ids, true)?;
+        let shown = self.json(node)?;
         if let Json::List(items) = &shown {
             findings = self.element_conflicts(ids, &full_layout, items, &is_open)?;
         }
@@ -149,7 +151,9 @@ impl<R: ReadDoc> View<'_, R> {
     /// Returns true if a raced element of a list without copies may have an unresolved edit. This avoids reading a list
     /// whose conflicts are all resolved.
     fn has_open_edit(&self, value: OpRef, is_open: &dyn Fn(&[ChangeRef]) -> bool) -> bool {
-        let (scope, index, empty) = (self.scope, self.scope.index, Clock::default());
+        let scope = self.scope;
+        let index = self.scope.index;
+        let empty = Clock::default();
         let place = index.place(value);
         let is_removed = index.op(value).insert
             && index.unseen_at(place, &empty).all(|op| index.op(op).effect == Effect::Delete);
@@ -171,7 +175,9 @@ impl<R: ReadDoc> View<'_, R> {
     ) -> Result<SequenceConflicts, Crashed> {
         let shown: Vec<&Element> =
             full_layout.elements.iter().filter(|(_, shown)| *shown).map(|(element, _)| element).collect();
-        let (mut findings, mut position, mut compared) = (SequenceConflicts::default(), 0, 0..COMPARED_MAX);
+        let mut findings = SequenceConflicts::default();
+        let mut position = 0;
+        let mut compared = 0..COMPARED_MAX;
         for (element, is_shown) in &full_layout.elements {
             let (_, lost) =
                 self.merge_with_lost_edits(&element.places, self.live_element(lists, &element.spots)?)?;
@@ -232,9 +238,11 @@ impl<R: ReadDoc> View<'_, R> {
         shown: &[&Element],
         items: &[Json],
     ) -> Result<Vec<Alternative>, Crashed> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let ops: Vec<OpRef> = self.elements(lists)?.iter().filter_map(|entry| scope.op(&entry.id)).collect();
-        let (mut found, mut positions_by_identity) = (Vec::new(), BTreeMap::new());
+        let mut found = Vec::new();
+        let mut positions_by_identity = BTreeMap::new();
         let mut add_alternative = |position: usize, rival: OpRef| {
             found.push(Alternative {
                 change: scope.change(rival),
@@ -285,7 +293,8 @@ impl<R: ReadDoc> View<'_, R> {
 
     /// Returns `op` and the concurrent operations that gave a copy of the element the same value.
     fn equal_writes(&self, element: &Element, op: OpRef) -> Vec<OpRef> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let mut writes = scope.unseen(&element.places, &scope.clock(scope.change(op)));
         writes.retain(|other| {
             let is_equal = (index.op(op).insert && index.op(*other).insert)
@@ -305,7 +314,8 @@ impl<R: ReadDoc> View<'_, R> {
         shown: &[&Element],
         items: &[Json],
     ) -> Result<Vec<Alternative>, Crashed> {
-        let (scope, mut found) = (self.scope, Vec::new());
+        let scope = self.scope;
+        let mut found = Vec::new();
         let Some(value) = ops.iter().copied().rfind(|op| scope.index.op(*op).effect.is_value()) else {
             return Ok(found);
         };
@@ -343,7 +353,8 @@ impl<R: ReadDoc> View<'_, R> {
         full_layout: &FullLayout,
         shown: &Json,
     ) -> Result<Option<[ChangeRef; 2]>, Crashed> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let mut tips = scope.latest(makers.iter().flat_map(|maker| scope.last_edits(*maker)).collect());
         tips.sort_by_key(|tip| index.rank(*tip));
         let Some(ends) = tips.last().zip(tips.first()).map(|(last, first)| [*last, *first]) else {

@@ -102,7 +102,8 @@ impl Index {
         mut pending: BTreeSet<ChangeRef>,
         stops: impl Fn(usize, usize) -> bool,
     ) -> Result<Clock, BTreeSet<ChangeRef>> {
-        let (mut clock, mut visited) = (Clock::default(), 0_usize);
+        let mut clock = Clock::default();
+        let mut visited = 0_usize;
         // Positions follow causal order, so no change is visited twice.
         while let Some(node) = pending.pop_last() {
             if let Some(cached) = self.clocks.get(&node) {

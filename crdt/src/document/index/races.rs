@@ -67,7 +67,9 @@ impl Index {
     /// Records the newest change. `clock` covers it and its past.
     pub(super) fn record(&mut self, change: ChangeRef, clock: &Clock, settlements: &BTreeSet<Settlement>) {
         let node = &self.nodes[change as usize];
-        let (actor, first, intent) = (node.actor, node.first_op, node.intent);
+        let actor = node.actor;
+        let first = node.first_op;
+        let intent = node.intent;
         if node.deletion {
             self.races.deletions.insert(actor, change);
         }

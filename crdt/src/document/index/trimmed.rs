@@ -145,14 +145,16 @@ impl Index {
     fn restore_change(&mut self, kept: &KeptChange, base: &mut Base) -> Option<()> {
         let KeptChange { hash, actor, seq, start_op, max_op, time, step, intent, origin, deletion, .. } =
             *kept;
-        let (actor, first_op) = (self.intern_actor(actor), self.mark().ops as OpRef);
+        let actor = self.intern_actor(actor);
+        let first_op = self.mark().ops as OpRef;
         for op in &kept.ops {
             let op_range = OpRange { start: op.counter, length: 1, first: self.next_op() };
             self.op_ranges[actor as usize].push(op_range);
             self.restore_op(op)?;
         }
         let hashes: Vec<_> = kept.dependencies.iter().map(|change| self.node(*change).hash).collect();
-        let (past, dependencies) = (self.past(&hashes), kept.dependencies.as_slice().into());
+        let past = self.past(&hashes);
+        let dependencies = kept.dependencies.as_slice().into();
         let node = ChangeNode {
             hash,
             actor,

@@ -17,12 +17,15 @@ const YEAR_DIGITS_MAX: usize = 9;
 pub(super) fn format(ms: i64) -> String {
     let (year, month, day) = date_of(ms.div_euclid(MS_PER_DAY));
     let of_day = ms.rem_euclid(MS_PER_DAY);
-    let (seconds, fraction) = (of_day / MS_PER_SECOND, of_day % MS_PER_SECOND);
+    let seconds = of_day / MS_PER_SECOND;
+    let fraction = of_day % MS_PER_SECOND;
     let year = match year {
         0..=9_999 => format!("{year:04}"),
         _ => format!("{year:+05}"),
     };
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    let hour = seconds / 3_600;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     let clock = format!("{hour:02}:{minute:02}:{second:02}");
     match fraction {
         0 => format!("{year}-{month:02}-{day:02}T{clock}Z"),
@@ -53,8 +56,9 @@ pub(super) fn parse(text: &str) -> Option<i64> {
         .split_once('.')
         .map_or(Some((clock, 0)), |(clock, digits)| Some((clock, milliseconds(digits)?)))?;
     let mut parts = clock.split(':');
-    let (hour, minute, second) =
-        (two_digits(parts.next()?)?, two_digits(parts.next()?)?, two_digits(parts.next()?)?);
+    let hour = two_digits(parts.next()?)?;
+    let minute = two_digits(parts.next()?)?;
+    let second = two_digits(parts.next()?)?;
     if parts.next().is_some() || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
@@ -72,7 +76,8 @@ fn split_offset(time: &str) -> Option<(&str, i64)> {
     let at = time.rfind(['+', '-'])?;
     let (clock, offset) = time.split_at(at);
     let (hours, minutes) = offset[1..].split_once(':')?;
-    let (hours, minutes) = (two_digits(hours)?, two_digits(minutes)?);
+    let hours = two_digits(hours)?;
+    let minutes = two_digits(minutes)?;
     if hours > 23 || minutes > 59 {
         return None;
     }

@@ -147,7 +147,8 @@ impl<R: ReadDoc> View<'_, R> {
         copies: &[ObjId],
         needs_disputes: bool,
     ) -> Result<FullLayout, Crashed> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let objects: Vec<_> = copies.iter().filter_map(|id| scope.object(id)).collect();
         let is_text = objects.iter().any(|object| index.object(*object).kind == Kind::Text);
         let live = copies.iter().map(|id| self.live_elements(id)).collect::<Result<Vec<_>, _>>()?;

@@ -237,8 +237,8 @@ impl Scope<'_> {
             return false;
         }
         let (first, second) = (self.index.op(one), self.index.op(other));
-        let (one_is_declarative, other_is_declarative) =
-            (self.is_declarative(one), self.is_declarative(other));
+        let one_is_declarative = self.is_declarative(one);
+        let other_is_declarative = self.is_declarative(other);
         let is_equal = ((one_is_declarative && other_is_declarative) || self.are_repeats(one, other))
             && first.content == second.content;
         if kind(one) != Some(Kind::Map) {

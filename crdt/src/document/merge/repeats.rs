@@ -44,7 +44,8 @@ impl Scope<'_> {
 
     /// The index in `ops` of the first insertion by a change whose repeat has inserted too.
     pub(super) fn first_repeated(&self, ops: &[OpRef]) -> Option<usize> {
-        let (mut latest, mut visited) = (BTreeMap::new(), BTreeSet::new());
+        let mut latest = BTreeMap::new();
+        let mut visited = BTreeSet::new();
         let insertions = ops.iter().copied().enumerate().filter(|(_, op)| {
             self.index.op(*op).insert
                 && self.index.may_be_repeat(self.change(*op))

@@ -65,7 +65,8 @@ pub(super) fn replay<R: ReadDoc>(
     is_text: bool,
     needs_clashes: bool,
 ) -> Result<Replayed, Crashed> {
-    let (scope, index) = (view.scope, view.scope.index);
+    let scope = view.scope;
+    let index = view.scope.index;
     // Only `ops` are compared; the `earlier` operations just establish the order. If there are several objects, their
     // initial contents are already copies, so everything is compared.
     let mut earlier = scope.sequence_ops(objects);
@@ -148,7 +149,8 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Replays one operation. After the last operation of a change, compares that change with concurrent ones.
     fn step(&mut self, op: OpRef) -> Result<(), Crashed> {
-        let (scope, change) = (self.scope, self.scope.change(op));
+        let scope = self.scope;
+        let change = self.scope.change(op);
         self.order.add(op, scope.index.op(op));
         let actor_ops = self.actors.entry(scope.index.id(op).1).or_default();
         actor_ops.replayed += 1;
@@ -186,7 +188,8 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Joins the insertions of a change with the equal ones of its repeat, wherever they are.
     fn join_repeats(&mut self, change_ops: &[OpRef]) {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let own = Vec::from_iter(change_ops.iter().copied().filter(|op| index.op(*op).insert));
         let Some(&first) = own.first() else { return };
         let earlier = self.insertions_by_edit.insert(scope.edit_id(first), own.clone());
@@ -203,7 +206,9 @@ impl<R: ReadDoc> Replay<'_, R> {
     /// Records the values that a change declared, and returns concurrent changes that declared any of them too. For
     /// each value, only the newest and oldest of the recent matches are returned.
     fn concurrent_equal_writes(&mut self, change: ChangeRef, change_ops: &[OpRef]) -> Vec<ChangeRef> {
-        let (scope, index, is_text) = (self.scope, self.scope.index, self.is_text);
+        let scope = self.scope;
+        let index = self.scope.index;
+        let is_text = self.is_text;
         let mut found = BTreeSet::new();
         // In a text, characters that were inserted one after another count as one value.
         for span in change_ops.chunk_by(|one, next| is_text && index.op(*next).link == *one) {
@@ -274,7 +279,8 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Returns the gaps that contain the declarative operations among `differing_ops`.
     fn gaps(&self, sides: &[Side; 2], differing_ops: &[OpRef]) -> Vec<Vec<GroupRef>> {
-        let (mut gaps, mut visited) = (Vec::new(), BTreeSet::new());
+        let mut gaps = Vec::new();
+        let mut visited = BTreeSet::new();
         for group in self.groups(differing_ops.iter().copied().filter(|op| self.scope.is_declarative(*op))) {
             if !visited.contains(&group) && !self.both_show(sides, group) {
                 let is_new = |group: &GroupRef| !visited.contains(group);
@@ -291,7 +297,8 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Takes from `groups` until it reaches an element that both sides show, or `STALE_MAX` ends the gap.
     fn take_to_gap_edge(&self, sides: &[Side; 2], groups: impl Iterator<Item = GroupRef>) -> Vec<GroupRef> {
-        let (mut found, mut stale) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut stale = 0;
         for group in groups.take_while(|group| !self.both_show(sides, *group)) {
             let is_stale =
                 self.order.ops(group).iter().all(|op| sides.iter().all(|side| self.side_has_seen(side, *op)));
@@ -406,7 +413,8 @@ impl<R: ReadDoc> Replay<'_, R> {
         added: &[Additions; 2],
         pairs: &[[usize; 2]],
     ) -> Result<Vec<[usize; 2]>, Crashed> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         // Each side's unpaired objects, each with its last edit that had not seen the other side.
         let unpaired = [0, 1].map(|side| {
             let paired: BTreeSet<usize> = pairs.iter().map(|pair| pair[side]).collect();

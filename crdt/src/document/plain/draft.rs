@@ -152,7 +152,8 @@ impl Draft {
                 members.collect::<Option<_>>().map(Value::Map)
             }
             Json::List(items) => {
-                let (list, mut before) = (made(), ElementId::Head);
+                let list = made();
+                let mut before = ElementId::Head;
                 for item in items {
                     let element = self.push(action(item)?, &list, Key::Seq(before), None)?;
                     self.fill(&element, item)?;
@@ -161,7 +162,8 @@ impl Draft {
                 Some(Value::Sequence(Some(value.to_text())))
             }
             Json::Text(text) => {
-                let (text_made, mut before) = (made(), ElementId::Head);
+                let text_made = made();
+                let mut before = ElementId::Head;
                 for character in text.chars() {
                     let action = OpType::Put(ScalarValue::Str(String::from(character).into()));
                     before = ElementId::Id(self.push(action, &text_made, Key::Seq(before), None)?);

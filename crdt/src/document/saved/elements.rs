@@ -219,7 +219,8 @@ impl<'a> Elements<'a> {
 
     /// Names a range of elements.
     pub(super) fn spans(&self, range: Range<usize>, matching: Matching<'_>) -> Result<Vec<Span>, Crashed> {
-        let (scope, index) = (self.version.scope, self.version.scope.index);
+        let scope = self.version.scope;
+        let index = self.version.scope.index;
         let continues = |one: &usize, next: &usize| {
             let [one, next] = [one, next].map(|at| self.insertions[*at][0]);
             matches!(matching, Matching::Values)
@@ -231,11 +232,13 @@ impl<'a> Elements<'a> {
     }
 
     pub(super) fn span(&self, position: usize, length: u16, matching: Matching<'_>) -> Result<Span, Crashed> {
-        let (scope, op) = (self.version.scope, self.insertions[position][0]);
+        let scope = self.version.scope;
+        let op = self.insertions[position][0];
         let name = if matches!(matching, Matching::Values) {
             Name::Values(self.prefix(position + usize::from(length))?.unwrap_or_default())
         } else if matching.is_rewritten(scope, scope.change(op)) {
-            let (id, siblings) = (scope.edit_id(op), self.of_edit(scope.edit_id(op)));
+            let id = scope.edit_id(op);
+            let siblings = self.of_edit(scope.edit_id(op));
             Name::Edit { id, rank: siblings.partition_point(|(_, at)| *at < position), count: siblings.len() }
         } else {
             let (counter, actor) = scope.index.id(op);
@@ -246,7 +249,8 @@ impl<'a> Elements<'a> {
 
     /// The present position of each element of a span.
     pub(super) fn find(&self, span: &Span) -> Result<Vec<Option<usize>>, Crashed> {
-        let (index, offsets) = (self.version.scope.index, 0..usize::from(span.length));
+        let index = self.version.scope.index;
+        let offsets = 0..usize::from(span.length);
         Ok(match span.name {
             Name::Operation(counter, actor) => offsets
                 .map(|offset| self.position(index.op_by_id((counter + offset as u64, actor))?))

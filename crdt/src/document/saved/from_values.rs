@@ -38,7 +38,8 @@ impl SavedEdit {
     /// texts have their real values.
     pub(crate) fn between(change: ChangeHash, [from, to]: [Json; 2], tag: &str) -> Option<Self> {
         let commit = Commit { actor: Rewrite::TRIAL.actor, time_seconds: 0, message: None };
-        let (intent, mut document) = (Tag::parse(Some(tag)).intent, Document::new());
+        let intent = Tag::parse(Some(tag)).intent;
+        let mut document = Document::new();
         let first =
             document.edit(commit, &Edit::Put { value: from, base: None }).ok()?.changes.pop()?.chunk.hash;
         let commit = Commit { message: Some(tag).filter(|_| intent != Intent::Set), ..commit };

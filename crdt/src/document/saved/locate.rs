@@ -150,7 +150,8 @@ impl<'a> Locator<'a> {
     }
 
     fn document(&mut self) -> Result<Write, Crashed> {
-        let (root, index) = (self.present.root(), self.present.scope.index);
+        let root = self.present.root();
+        let index = self.present.scope.index;
         let is_untouched = || match self.rule {
             Rule::History(later) => !index.changes_by_actor().any(|changes| later.any_stands(changes)),
             _ => true,
@@ -212,7 +213,9 @@ impl<'a> Locator<'a> {
     }
 
     fn operation(&mut self, operation: &Operation) -> Result<(), Crashed> {
-        let (mut found, mut missing, steps) = (self.root(), Vec::new(), self.steps.len());
+        let mut found = self.root();
+        let mut missing = Vec::new();
+        let steps = self.steps.len();
         let makers = [None].into_iter().chain(operation.parents.iter().map(|(_, maker)| *maker));
         for (key, maker) in operation.keys().zip(makers) {
             let child = match (key, self.object(&found, maker)) {
@@ -275,7 +278,8 @@ impl<'a> Locator<'a> {
 
     /// The object at a place, unless it has replaced the one that `maker` made.
     fn object(&self, found: &Found, maker: Option<EditId>) -> Option<Node> {
-        let (scope, node) = (self.present.scope, &found.entry.as_ref()?.node);
+        let scope = self.present.scope;
+        let node = &found.entry.as_ref()?.node;
         let is_same = |op: OpRef| match self.rule {
             Rule::History(later) => !later.stands(scope.change(op)),
             _ => Some(scope.edit_id(op)) == maker,
@@ -295,7 +299,8 @@ impl<'a> Locator<'a> {
 
     /// Returns true if an undo meets a later write at this place. Increments are not writes.
     fn is_rewritten(&self, places: &[Place]) -> bool {
-        let (Rule::History(later), scope) = (self.rule, self.present.scope) else { return false };
+        let Rule::History(later) = self.rule else { return false };
+        let scope = self.present.scope;
         later.version.ops_after(places).any(|op| !scope.adds(op) && later.stands(scope.change(op)))
     }
 
@@ -313,7 +318,8 @@ impl<'a> Locator<'a> {
 
     /// Returns true if the edit may replace or remove a value.
     fn may_replace(&self, entry: &Entry, seen: &Seen) -> Result<bool, Crashed> {
-        let (scope, index) = (self.present.scope, self.present.scope.index);
+        let scope = self.present.scope;
+        let index = self.present.scope.index;
         // Without a digest, only a value that the document has had from its first change is known to be untouched.
         let is_original = |op| index.rank(scope.change(op)).0 == 1 && index.edits(op).next().is_none();
         let is_equal = match seen.value {

@@ -81,7 +81,8 @@ impl Document {
         matching: Matching<'_>,
     ) -> Result<SavedEdit, ReadError> {
         let last = *changes.last().ok_or(ReadError::Crash)?;
-        let (node, is_inverse) = (self.index.node(last), from.includes(last));
+        let node = self.index.node(last);
+        let is_inverse = from.includes(last);
         let intent = if is_inverse { Intent::Add } else { node.intent };
         let body = self.with_view(None, |view| {
             let mut recorder = Recorder {
@@ -157,7 +158,8 @@ impl Recorder<'_> {
     }
 
     fn map(&mut self, old: &[ObjId], new: &[ObjId]) -> Result<(), Crashed> {
-        let (scope, index) = (self.from.scope, self.from.scope.index);
+        let scope = self.from.scope;
+        let index = self.from.scope.index;
         let mut fields = BTreeMap::<&str, Vec<OpRef>>::new();
         for map in BTreeSet::from_iter(old.iter().chain(new).filter_map(|id| scope.object(id))) {
             for ((_, key), ops) in self.touched.range((map, 0)..=(map, NONE)) {
@@ -182,7 +184,8 @@ impl Recorder<'_> {
 
     /// The amount of a lone increment that certainly counts. Reading a counter would visit all its increments.
     fn plain_increment(&self, ops: &[OpRef]) -> Option<i64> {
-        let (index, &[op]) = (self.from.scope.index, ops) else { return None };
+        let index = self.from.scope.index;
+        let &[op] = ops else { return None };
         let by = (index.op(op).effect == Effect::Increment).then(|| index.op(op).content.cast_signed())?;
         let counts = !index.may_be_repeat(index.op(op).change) && !index.is_raced(index.op(op).link);
         if self.is_inverse { counts.then(|| by.wrapping_neg()) } else { Some(by) }
@@ -249,7 +252,9 @@ impl Recorder<'_> {
     }
 
     fn sequence(&mut self, old: &Elements<'_>, new: &Elements<'_>) -> Result<Vec<Hunk>, Crashed> {
-        let (index, mut hunks, mut done) = (self.from.scope.index, Vec::new(), (0, 0));
+        let index = self.from.scope.index;
+        let mut hunks = Vec::new();
+        let mut done = (0, 0);
         for (from, insertions) in old.insertions.iter().enumerate() {
             let to = match new.insertions.get(done.1) == Some(insertions) {
                 true => Some(done.1),
@@ -282,7 +287,8 @@ impl Recorder<'_> {
         if removed.is_empty() && inserted.is_empty() {
             return Ok(None);
         }
-        let (span, mut changes) = (|at| old.span(at, 1, self.matching), BTreeSet::new());
+        let span = |at| old.span(at, 1, self.matching);
+        let mut changes = BTreeSet::new();
         let anchors = (0..removed.start)
             .rev()
             .filter(|at| changes.insert(self.from.scope.change(old.insertions[*at][0])));

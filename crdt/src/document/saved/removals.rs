@@ -14,7 +14,8 @@ pub(super) struct Removals<'a> {
 
 impl<'a> Removals<'a> {
     pub(super) fn after(version: &Scope<'a>) -> Self {
-        let (index, mut edits) = (version.index, BTreeMap::<_, Vec<_>>::new());
+        let index = version.index;
+        let mut edits = BTreeMap::<_, Vec<_>>::new();
         let later = index
             .changes_by_actor()
             .flat_map(|changes| changes.iter().rev().take_while(|change| !version.includes(**change)));
@@ -33,7 +34,8 @@ impl<'a> Removals<'a> {
 
     /// The undos of `removers`, and those of the edits that removed the restored elements again.
     pub(super) fn restorers(&self, mut removers: Vec<EditId>) -> BTreeSet<EditId> {
-        let (index, mut found) = (self.index, BTreeSet::new());
+        let index = self.index;
+        let mut found = BTreeSet::new();
         while let Some(remover) = removers.pop() {
             let undos = (0..)
                 .map(|earlier| remover.undo(earlier))

@@ -44,7 +44,8 @@ fn edits_that_release_0_3_saved_follow_the_same_rule() {
         {"t":{"$text":"hi"}} | {"t":{"$text":"hip"}} | ~op | {"t":{"$text":"hi!"}} | {"t":{"$text":"hip!"}} |
         {"t":{"$text":"80"}} | {"t":{"$text":"90"}} | ~set | {"t":{"$text":"81"}} | - | {"t":{"$text":"90"}}"#;
     for row in rows.lines().skip(1) {
-        let (cells, mut document) = (Vec::from_iter(row.split('|').map(str::trim)), Document::new());
+        let cells = Vec::from_iter(row.split('|').map(str::trim));
+        let mut document = Document::new();
         let edit =
             SavedEdit::between(ChangeHash([7; 32]), [json(cells[0]), json(cells[1])], cells[2]).unwrap();
         cells[3].split(' ').for_each(|version| drop(make(&mut document, &put(version))));
@@ -70,7 +71,8 @@ fn an_edit_is_repeated_on_a_version_that_lacks_an_earlier_one() {
         {} | {"t":{"$text":"X"}} | {"t":{"$text":"X é"}} | {"t":{"$text":" é"}} | Shifted
         {"t":{"$text":"a b"}} | {"t":{"$text":"a X b"}} | {"t":{"$text":"c"}} | {"t":{"$text":"c"}} | Partial"#;
     for row in rows.lines().skip(1) {
-        let (cells, mut ancestor) = (Vec::from_iter(row.split('|').map(str::trim)), Document::new());
+        let cells = Vec::from_iter(row.split('|').map(str::trim));
+        let mut ancestor = Document::new();
         make(&mut ancestor, &put(cells[0]));
         let mut full = ancestor.clone();
         let [missing, change] = [1, 2].map(|cell| make(&mut full, &put(cells[cell])).chunk);
@@ -110,7 +112,8 @@ fn edits_that_release_0_4_saved_can_be_written() {
         std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/saved_edits-0.4.0.cbor")).unwrap();
     // Once matched by history, and once by values.
     for saved in minicbor::decode::<[[SavedEdit; 4]; 2]>(&fixture).unwrap() {
-        let (mut direct, mut again) = (start.clone(), start.clone());
+        let mut direct = start.clone();
+        let mut again = start.clone();
         for (edit, saved) in edits.iter().zip(saved) {
             make(&mut direct, edit);
             assert_eq!(write(&mut again, &saved, OnClash::Refuse), direct.read(None, None).ok());

@@ -122,7 +122,8 @@ impl Document {
         edit: &SavedEdit,
         how: Rewrite,
     ) -> Result<Vec<LocalChange>, EditError> {
-        let (message, mut changes) = (edit.message(how), Vec::new());
+        let message = edit.message(how);
+        let mut changes = Vec::new();
         let commit = Commit { actor: how.actor, time_seconds: how.time_seconds, message: Some(&message) };
         self.write_whole_lines(how.whole_lines);
         self.write_changes(located, commit, how.deletion, &mut changes)

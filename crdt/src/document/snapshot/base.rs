@@ -105,7 +105,8 @@ impl Snapshot {
     /// Returns true if every reference leads to an operation of the right kind with a lower counter, so that following
     /// references ends.
     fn has_valid_ops(&self) -> bool {
-        let (ops, mut depths) = (Vec::from_iter(self.ops()), Vec::new());
+        let ops = Vec::from_iter(self.ops());
+        let mut depths = Vec::new();
         ops.iter().enumerate().all(|(own, op)| {
             let earlier = |at: &u32| ops[..own].get(*at as usize).filter(|other| other.counter < op.counter);
             let (kind, depth) = match op.holder.map(|holder| (earlier(&holder), holder)) {
@@ -152,7 +153,8 @@ impl Base {
         if snapshot.changes.is_empty() || !snapshot.has_valid_changes() || !snapshot.has_valid_ops() {
             return None;
         }
-        let (floor, totals) = (snapshot.floor(), snapshot.base_totals());
+        let floor = snapshot.floor();
+        let totals = snapshot.base_totals();
         let is_head = |id: &ChangeId| {
             floor.tips.get(&id.actor).is_some_and(|tip| tip.seq == id.seq && floor.heads.contains(&tip.hash))
         };

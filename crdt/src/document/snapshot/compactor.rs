@@ -88,13 +88,17 @@ impl Compactor {
         recent: usize,
         upcoming: impl Iterator<Item = &'a [ChangeHash]>,
     ) -> Option<Snapshot> {
-        let (index, mut ops, mut bytes) = (&self.index, 0, 0);
-        let (branch, mut has_branches) = (BRANCH_FACTOR * (recent + 1), false);
+        let index = &self.index;
+        let mut ops = 0;
+        let mut bytes = 0;
+        let branch = BRANCH_FACTOR * (recent + 1);
+        let mut has_branches = false;
         let recent = if self.has_concurrency { recent * BRANCH_FACTOR / 2 } else { recent };
         // Count fewer changes as recent if they are large. If all added changes fit, the rest come from the base
         // snapshot.
         let within_limits = self.added.iter().rev().take(recent).take_while(|(chunk, change)| {
-            (ops, bytes) = (ops + chunk.ops, bytes + change.len());
+            ops += chunk.ops;
+            bytes += change.len();
             ops <= RECENT_OPS_MAX && bytes <= RECENT_BYTES_MAX
         });
         let within_limits = within_limits.count();
@@ -136,7 +140,8 @@ impl Compactor {
             return Some(self.index.ops_of(change).map(|op| self.actions[op as usize].clone()).collect());
         };
         let (chunk, bytes) = &self.added[added];
-        let (mut operations, mut actions) = (chunk.operations(bytes).ok()?, Vec::new());
+        let mut operations = chunk.operations(bytes).ok()?;
+        let mut actions = Vec::new();
         while let Some(op) = operations.next().ok()? {
             actions.push(match op.action {
                 Action::MakeMap => KeptAction::Make(Kind::Map),

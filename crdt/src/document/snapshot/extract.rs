@@ -51,7 +51,8 @@ pub(super) fn snapshot(
         pruned,
     };
     // For each change, the nearest kept ones in its past, itself included.
-    let (mut nearest, mut changes) = (Vec::<Rc<[ChangeRef]>>::new(), Vec::new());
+    let mut nearest = Vec::<Rc<[ChangeRef]>>::new();
+    let mut changes = Vec::new();
     for change in 0..index.changes() as ChangeRef {
         let below = match index.dependencies(change) {
             [only] => nearest[*only as usize].clone(),
@@ -128,7 +129,8 @@ fn needed_changes(scope: &Scope<'_>, horizon: &Clock, pruned: &Pruned) -> BTreeS
         index.deletions().partition(|change| index.covers(horizon, *change));
     let deletions = scope.latest(within.into_iter().collect()).into_iter().chain(outside);
     let mut kept: BTreeSet<ChangeRef> = deletions.chain(DeletionConflict::deciding_changes(scope)).collect();
-    let (mut values, has_settlements) = (BTreeSet::new(), index.settlements().next().is_some());
+    let mut values = BTreeSet::new();
+    let has_settlements = index.settlements().next().is_some();
     for (op, keep) in (0..).zip(&pruned.keep).filter(|(_, keep)| **keep != Keep::Nothing) {
         kept.insert(scope.change(op));
         let is_needed = |edit: &ChangeRef| *keep == Keep::Whole && !pruned.old_edits.contains(&(op, *edit));
@@ -145,8 +147,10 @@ fn needed_changes(scope: &Scope<'_>, horizon: &Clock, pruned: &Pruned) -> BTreeS
 
 impl Extraction<'_> {
     fn op(&self, op: OpRef, action: KeptAction) -> Option<KeptOp> {
-        let (index, pruned) = (self.scope.index, self.pruned);
-        let (found, is_stub) = (index.op(op), pruned.keep[op as usize] == Keep::Stub);
+        let index = self.scope.index;
+        let pruned = self.pruned;
+        let found = index.op(op);
+        let is_stub = pruned.keep[op as usize] == Keep::Stub;
         let holder = index.object(found.object);
         let has_races = !is_stub && matches!(found.effect, Effect::Make | Effect::Counter);
         Some(KeptOp {

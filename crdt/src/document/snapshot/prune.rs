@@ -152,7 +152,8 @@ impl Pruner<'_> {
     /// a conflict may list them: the value is removed or has a rival, or a removed value at its place may be its copy.
     /// `ops` are the operations at that place.
     fn mark_old_edits(&mut self, value: OpRef, ops: &[OpRef], bound: &Bound) {
-        let (index, scope) = (self.index, &self.scope);
+        let index = self.index;
+        let scope = &self.scope;
         let edits: BTreeSet<_> =
             scope.last_edits(value).filter(|edit| index.covers(&bound.horizon, *edit)).collect();
         let may_supersede =
@@ -211,7 +212,9 @@ impl Pruner<'_> {
 
     /// The chains of edits whose versions `conflicts` may list for the removed or hidden objects among `ops`.
     fn lost_edits(&self, ops: &[OpRef]) -> Vec<[Rc<Clock>; 2]> {
-        let (index, scope, mut chains) = (self.index, &self.scope, Vec::new());
+        let index = self.index;
+        let scope = &self.scope;
+        let mut chains = Vec::new();
         let objects = Vec::from_iter(ops.iter().copied().filter(|op| self.effect(*op) == Effect::Make));
         for &value in objects.iter().filter(|op| self.kept(**op) == Keep::Whole) {
             let is_dead_copy = |op: &OpRef| !self.is_live(*op) && scope.are_copies(value, *op);
@@ -259,7 +262,8 @@ impl Pruner<'_> {
 
     /// Returns true if an operation has expired, and records the removal that expired it.
     fn expire(&mut self, op: OpRef, bound: &Bound) -> bool {
-        let (index, scope) = (self.index, &self.scope);
+        let index = self.index;
+        let scope = &self.scope;
         if !self.effect(op).is_value() {
             return self.covers(&bound.horizon, op);
         }
@@ -285,7 +289,8 @@ impl Pruner<'_> {
     /// Reduces `unseen`, the expired operations that some value had not seen, to those that can affect the merge rules:
     /// possible copies of a value, each actor's first write after a value or copy, and its last write and last removal.
     fn retain_needed(&self, ops: &[OpRef], mut values: Vec<OpRef>, unseen: &mut Vec<OpRef>) {
-        let (index, scope) = (self.index, &self.scope);
+        let index = self.index;
+        let scope = &self.scope;
         if values.len() > COMPARED_MAX {
             values.retain(|op| self.is_live(*op) || self.effect(*op) != Effect::Scalar);
         }
@@ -349,7 +354,8 @@ impl Pruner<'_> {
         while let Some(op) = pending.pop() {
             // An operation needs the insertion of its element, the counters that it increments, and the removal that
             // keeps it hidden. If it is kept whole, it also needs the value that it replaced and all its own removals.
-            let (found, mut needed) = (index.op(op), Vec::new());
+            let found = index.op(op);
+            let mut needed = Vec::new();
             needed.extend((index.object(found.object).kind != Kind::Map).then_some(found.key));
             needed.extend(
                 paired_with(self.predecessor_pairs, op).filter(|_| found.effect == Effect::Increment),

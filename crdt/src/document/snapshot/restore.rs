@@ -65,7 +65,8 @@ struct SyntheticChange {
 
 /// Builds the automerge document of a snapshot. Returns `None` if the snapshot is inconsistent.
 pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
-    let (mut aliases, mut built) = (Aliases::default(), Vec::new());
+    let mut aliases = Aliases::default();
+    let mut built = Vec::new();
     // For each kept change, the hash of its latest synthetic change.
     let mut last_hashes = vec![None; snapshot.changes.len()];
     let highest = snapshot.changes.iter().map(|change| change.max_op).max();
@@ -95,7 +96,9 @@ pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
     }
     aliases.hashes =
         snapshot.changes.iter().zip(last_hashes).filter_map(|(kept, end)| Some((kept.hash, end?))).collect();
-    let (mut automerge, mut batch, mut ops) = (bridge::empty(), Vec::new(), 0);
+    let mut automerge = bridge::empty();
+    let mut batch = Vec::new();
+    let mut ops = 0;
     for change in built {
         ops += change.len() as u64;
         batch.push(change);
@@ -115,7 +118,8 @@ fn synthetic_changes(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Sy
         .changes
         .iter()
         .flat_map(|change| change.ops.iter().map(|op| (u64::from(op.counter), change.actor)));
-    let (ids, mut synthetic_changes) = (ids.collect::<Vec<_>>(), Vec::<SyntheticChange>::new());
+    let ids = ids.collect::<Vec<_>>();
+    let mut synthetic_changes = Vec::<SyntheticChange>::new();
     for (change, kept) in snapshot.changes.iter().enumerate() {
         let first = synthetic_changes.len();
         for op in kept
@@ -123,7 +127,8 @@ fn synthetic_changes(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Sy
             .iter()
             .filter(|op| !matches!(op.action, KeptAction::Delete) || !op.predecessors.is_empty())
         {
-            let (start, operation) = (u64::from(op.counter), operation(op, &ids)?);
+            let start = u64::from(op.counter);
+            let operation = operation(op, &ids)?;
             // Pruning can give an insertion a new anchor that is concurrent with its change. Split the change there if
             // necessary, so that sorting by first counter applies the anchor first.
             let follows = |synthetic: &SyntheticChange| {

@@ -96,17 +96,17 @@ impl Pair {
         };
         let mut forged =
             ExpandedChange { hash: None, ..Change::from_bytes(change.bytes).expect("a change").decode() };
-        let (Some(op), id) =
-            (forged.operations.first_mut(), OpId(counter, bridge::actor_id(commit(author).actor)))
-        else {
+        let Some(op) = forged.operations.first_mut() else {
             return;
         };
+        let id = OpId(counter, bridge::actor_id(commit(author).actor));
         match part {
             0 => op.obj = ObjectId::Id(id),
             1 => op.key = Key::Seq(ElementId::Id(id)),
             _ => op.pred = vec![id].into(),
         }
-        let (bytes, mut pair) = (Change::from(forged).raw_bytes().to_vec(), self.clone());
+        let bytes = Change::from(forged).raw_bytes().to_vec();
+        let mut pair = self.clone();
         pair.trim(0);
         let (Some(mut compactor), Ok(chunk)) =
             (pair.snapshot.as_ref().and_then(Compactor::resume), ChangeChunk::parse(&bytes))
@@ -125,7 +125,8 @@ impl Pair {
     #[track_caller]
     fn compare(&self) {
         let all = BlameRange { skip: 0, limit: usize::MAX, weight: usize::MAX };
-        let (whole, trimmed) = (&self.whole, &self.trimmed);
+        let whole = &self.whole;
+        let trimmed = &self.trimmed;
         assert_eq!((trimmed.heads(), trimmed.changes()), (whole.heads(), whole.changes()));
         assert_eq!(trimmed.tips(), whole.tips());
         assert_eq!(trimmed.read(None, None), whole.read(None, None));
@@ -221,7 +222,8 @@ fn sync_all(pairs: &mut [Pair]) {
 }
 
 fn run(creators: usize, steps: &[Step]) -> Vec<Pair> {
-    let (mut pairs, mut actors) = (vec![Pair::default(); 3], [0, 1, 2]);
+    let mut pairs = vec![Pair::default(); 3];
+    let mut actors = [0, 1, 2];
     let start = [Step::Edit(creators, set("", START)), Step::SyncAll];
     for step in start.iter().chain(steps).chain(&[
         Step::SyncAll,
@@ -380,7 +382,8 @@ fn a_replay_keeps_what_the_next_change_of_a_retired_actor_has_not_seen() {
     pair.trim(0);
     let mut behind = pair.clone();
     behind.edit(1, &set("/b", "1"));
-    let (late, base) = (behind.log.pop().expect("a change"), pair.snapshot.clone().expect("a snapshot"));
+    let late = behind.log.pop().expect("a change");
+    let base = pair.snapshot.clone().expect("a snapshot");
     assert!(base.retired.contains_key(&late.chunk.actor));
     pair.edit(4, &set("/a", "5"));
     let mut compactor = Compactor::resume(&base).expect("it restores");

@@ -37,9 +37,11 @@ pub(super) fn runs(index: &Index, changes: &[ChangeRef]) -> Vec<Vec<ChangeRef>> 
                     || (op.effect == Effect::Delete && index.object(op.object).kind != Kind::Map)
             })
     };
-    let (mut runs, mut open) = (Vec::<Vec<ChangeRef>>::new(), std::collections::BTreeMap::<_, usize>::new());
+    let mut runs = Vec::<Vec<ChangeRef>>::new();
+    let mut open = std::collections::BTreeMap::<_, usize>::new();
     for &change in changes {
-        let (actor, may_chain) = (index.node(change).actor, !is_alone(change));
+        let actor = index.node(change).actor;
+        let may_chain = !is_alone(change);
         let follows = |run: &usize| {
             may_chain && runs[*run].last().is_some_and(|last| index.dependencies(change) == [*last])
         };
@@ -64,7 +66,8 @@ impl<'a> Planner<'a> {
 
     /// The heads of everything that had not seen a run, with and without it.
     fn versions(&mut self, run: &[ChangeRef]) -> Result<[Vec<ChangeHash>; 2], ReadError> {
-        let (scope, index) = (&self.scope, self.scope.index);
+        let scope = &self.scope;
+        let index = self.scope.index;
         for changes in &mut self.unaware {
             *changes = &changes[..changes.partition_point(|change| !scope.has_seen(*change, run[0]))];
         }
@@ -83,7 +86,8 @@ impl<'a> Planner<'a> {
 
     /// Reverses a run. Later runs must have been reversed before.
     pub(super) fn reverse(&mut self, run: &[ChangeRef]) -> Result<Reversed, EditError> {
-        let (heads, mut reversed) = (self.versions(run)?, Reversed::default());
+        let heads = self.versions(run)?;
+        let mut reversed = Reversed::default();
         for (edit, mut located) in self.inverses(run, &heads)? {
             reversed.skipped.append(&mut located.clashes);
             if located.writes() {
@@ -98,7 +102,8 @@ impl<'a> Planner<'a> {
         run: &[ChangeRef],
         heads: &[Vec<ChangeHash>; 2],
     ) -> Result<Vec<(SavedEdit, Located)>, ReadError> {
-        let (copy, index) = (&self.copy, &self.copy.index);
+        let copy = &self.copy;
+        let index = &self.copy.index;
         let [with, mut without] = heads.each_ref().map(|heads| Scope::new(index, Some(heads)));
         without.is_deleted |= heads[1].is_empty();
         let is_cancelled = |change: ChangeRef| {

@@ -148,8 +148,8 @@ impl<'a> Planner<'a> {
         let mut done = (0, 0);
         for Hunk { old, new } in hunks.into_iter().chain([last]) {
             (done.0..old.start).zip(done.1..).for_each(|(from, to)| self.edit(from, to));
-            let (mut replaceable, mut insert_after) =
-                (old.clone().filter(|from| !moved.contains(from)), old.start);
+            let mut replaceable = old.clone().filter(|from| !moved.contains(from));
+            let mut insert_after = old.start;
             // Pair old and new elements in order, unless the old ones are all plain scalars and the lengths differ:
             // then there is no way to know which replaced which.
             let are_plain_scalars = self.old[old.clone()]

@@ -46,7 +46,8 @@ impl Writer<'_, '_> {
         let Some(base) = self.base else {
             return Ok(Drift { positions: (0..length).map(Some).collect(), declared: Vec::new(), length });
         };
-        let (mut by_insertion, mut declared) = (BTreeMap::new(), Vec::new());
+        let mut by_insertion = BTreeMap::new();
+        let mut declared = Vec::new();
         for (position, ops) in self.view().insertions(current)?.into_iter().enumerate() {
             if ops.iter().all(|op| base.is_declarative(*op) && !base.includes(base.change(*op))) {
                 declared.push(position);

@@ -134,7 +134,8 @@ fn words(old: &[char], new: &[char], hunk: &Hunk) -> Vec<Hunk> {
             .filter(|at| *at == range.start || *at == range.end || is_boundary(text, *at))
             .collect()
     };
-    let (old_cuts, new_cuts) = (cuts(old, &hunk.old), cuts(new, &hunk.new));
+    let old_cuts = cuts(old, &hunk.old);
+    let new_cuts = cuts(new, &hunk.new);
     let [old, new] = [(old, &old_cuts), (new, &new_cuts)]
         .map(|(text, cuts)| cuts.windows(2).map(|cut| &text[cut[0]..cut[1]]).collect::<Vec<_>>());
     let hunks = diff::hunks(&old, &new, SEQUENCE_DIFF_EDITS_MAX).into_iter();

@@ -113,7 +113,8 @@ fn count_and_rate_are_limited_per_author() {
     let named =
         |author, n: usize| sign(author, Version { name: format!("n{n}").parse().unwrap(), ..good.clone() });
     for (source, slack) in [(Source::Local, 1), (Source::Gossip, 2)] {
-        let (mut table, most) = (Table::default(), NAMES_PER_AUTHOR_MAX * slack);
+        let mut table = Table::default();
+        let most = NAMES_PER_AUTHOR_MAX * slack;
         (0..most).for_each(|n| table.insert(at(0), named(1, n), source).unwrap());
         assert_eq!(table.insert(at(0), named(1, most), source), Err(Rejection::TooManyNames));
         let key = ("n0".parse().unwrap(), named(1, 0).author());
@@ -127,7 +128,8 @@ fn count_and_rate_are_limited_per_author() {
 
 #[test]
 fn messages_match_the_documented_vectors() {
-    let (mut table, space) = (Table::default(), SpaceId([1; 32]));
+    let mut table = Table::default();
+    let space = SpaceId([1; 32]);
     put(&mut table, at(1_699_999_990), 1, 60);
     let envelope = put(&mut table, at(1_700_000_000), 1, 30).into_envelope();
     let digest = Notice::EntryDigest { space, digest: Box::new(table.digest()), is_reply: true };

@@ -26,7 +26,8 @@ fn reconcile(mine: &Items, theirs: &Items) -> (Reconciliation, usize) {
 /// Runs a reconciliation. Returns it with its number of rounds and the total bytes of requests and responses.
 fn reconcile_measured(mine: &Items, theirs: &Items) -> (Reconciliation, usize, f64) {
     let mut run = Reconciliation::new(mine, 99);
-    let (mut rounds, mut bytes) = (0, 0);
+    let mut rounds = 0;
+    let mut bytes = 0;
     while let Some(ranges) = run.next_ranges() {
         let answers = answer_ranges(theirs, 99, &ranges);
         let asked = Request::Reconcile { space: SpaceId([1; 32]), salt: 99, ranges };
@@ -146,7 +147,8 @@ fn a_small_difference_in_a_large_set_costs_few_bytes() {
 
 #[test]
 fn an_empty_requester_receives_long_item_lists() {
-    let (none, many) = (items(std::iter::empty()), items((0..5_000).map(|n| (n, 1))));
+    let none = items(std::iter::empty());
+    let many = items((0..5_000).map(|n| (n, 1)));
     let (run, rounds, _) = reconcile_measured(&none, &many);
     assert_eq!((run.wants.len(), rounds), (5_000, 4));
     let (run, rounds, _) = reconcile_measured(&many, &none);
@@ -187,9 +189,11 @@ fn a_request_costs_only_the_items_in_its_ranges() {
     let mine = items((0..20_000).map(|n| (n, 1)));
     let theirs = items((0..20_000).map(|n| (n, if n % 10 == 3 { 2 } else { 1 })));
     let mut run = Reconciliation::new(&mine, 99);
-    let (mut request_ranges, mut looked_at) = (0, 0);
+    let mut request_ranges = 0;
+    let mut looked_at = 0;
     while let Some(ranges) = run.next_ranges() {
-        (request_ranges, looked_at) = (request_ranges + 1, looked_at + items_asked(&theirs, &ranges));
+        request_ranges += 1;
+        looked_at += items_asked(&theirs, &ranges);
         run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
     }
     assert_eq!(run.wants.len(), 2_000);

@@ -60,7 +60,8 @@ impl DocumentHistory {
 
     /// These changes and everything they depend on.
     pub(crate) fn ancestors(&self, roots: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
-        let (mut to_visit, mut found) = (Vec::from_iter(roots), BTreeSet::new());
+        let mut to_visit = Vec::from_iter(roots);
+        let mut found = BTreeSet::new();
         while let Some(hash) = to_visit.pop() {
             if let Some(node) = self.nodes.get(&hash).filter(|_| found.insert(hash)) {
                 to_visit.extend(&node.dependencies);
@@ -71,7 +72,8 @@ impl DocumentHistory {
 
     /// These changes and everything that depends on them.
     pub(crate) fn descendants(&self, roots: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
-        let (mut to_visit, mut found) = (Vec::from_iter(roots), BTreeSet::new());
+        let mut to_visit = Vec::from_iter(roots);
+        let mut found = BTreeSet::new();
         let mut dependents = if to_visit.is_empty() { BTreeMap::new() } else { self.dependents() };
         while let Some(hash) = to_visit.pop() {
             found.insert(hash);

@@ -237,7 +237,8 @@ impl DocumentHistory {
     /// Queues prefix rows for the changes since the last save and a new summary, and evicts old changes from memory.
     fn archive(&mut self, space: SpaceIndex, name: &DocumentName) {
         let seqs: BTreeMap<Actor, u64> = self.actors().collect();
-        let (mut kept_from, mut rows) = (BTreeMap::new(), Vec::<Row>::new());
+        let mut kept_from = BTreeMap::new();
+        let mut rows = Vec::<Row>::new();
         for (&actor, &last) in &seqs {
             let saved = self.archive.seqs.get(&actor).copied().unwrap_or(0);
             let prefixes: Vec<u8> = self
@@ -253,7 +254,9 @@ impl DocumentHistory {
             // Keep each actor's last few changes in memory, because concurrent changes mostly depend on recent ones.
             kept_from.insert(actor, saved.max(last.saturating_sub(cache::interval() / 8)));
         }
-        (self.by_actor, self.bytes, self.floor) = (BTreeMap::new(), 0, None);
+        self.by_actor = BTreeMap::new();
+        self.bytes = 0;
+        self.floor = None;
         for (hash, node) in std::mem::take(&mut self.nodes) {
             let is_in_base = self.pruned.get(&node.actor).is_some_and(|last| node.seq <= *last);
             if node.seq >= kept_from[&node.actor] || is_in_base || self.view_heads.contains(&hash) {
@@ -274,7 +277,8 @@ impl DocumentHistory {
         };
         rows.push(cache::seal(Cache::Summary.key(space, name, &[]), &summary));
         self.archive.unsaved.extend(rows);
-        (self.archive.seqs, self.archive.changes) = (seqs, self.changes);
+        self.archive.seqs = seqs;
+        self.archive.changes = self.changes;
         self.archive.absent.clear();
     }
 

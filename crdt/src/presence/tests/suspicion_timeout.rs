@@ -213,7 +213,8 @@ fn all_members_are_stored_again_after_an_uncertain_commit() {
 #[test]
 fn a_loss_is_not_reported_again_after_three_unrefuted_reports() {
     for (reporters, last_counter, is_reported) in [(2, 7, true), (3, 7, false), (3, 8, true)] {
-        let (mut presence, member) = (presence(9), who(9).key());
+        let mut presence = presence(9);
+        let member = who(9).key();
         presence.on_peer_up(at(0), member);
         presence.on_beacon(at(0), &mut rng(), heard(9, 7));
         for reporter in 2..2 + reporters {
@@ -228,7 +229,8 @@ fn a_loss_is_not_reported_again_after_three_unrefuted_reports() {
 
 #[test]
 fn a_late_acknowledgement_withdraws_the_prompt_for_a_heartbeat() {
-    let (mut presence, member) = (presence(2), who(2).key());
+    let mut presence = presence(2);
+    let member = who(2).key();
     presence.on_beacon(at(0), &mut rng(), heard(2, 7));
     presence.on_unanswered(at(100), member);
     assert!(presence.beacon_due(at(1_000)));

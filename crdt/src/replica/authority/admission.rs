@@ -83,7 +83,8 @@ impl Core {
         self.peers.add_seeds(step.now.monotonic, ticket.addresses.clone());
         match self.spaces.get_mut(&space) {
             None => {
-                let (genesis, key) = (ticket.genesis.clone(), ticket.epoch_key.clone());
+                let genesis = ticket.genesis.clone();
+                let key = ticket.epoch_key.clone();
                 self.add_space(step, genesis, key, Some(ticket))?;
             }
             Some(space_state)
@@ -113,7 +114,8 @@ impl Core {
         let body = StatementBody::Invite(Invite { invite_key: secret.key(), role, prefix, uses, expires });
         let id = self.issue(step, space, body)?;
         let space_state = self.space(space)?;
-        let (genesis, key) = (space_state.charter.genesis().clone(), space_state.key.initial().clone());
+        let genesis = space_state.charter.genesis().clone();
+        let key = space_state.key.initial().clone();
         let mut addresses = self.peers.announced_addresses();
         // Relays serve only members, but the ticket holder can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);
@@ -183,7 +185,8 @@ impl Core {
     /// Leaves a space without checking that another node has a copy.
     pub(crate) fn leave_space(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), Refusal> {
         let space = self.space(id)?;
-        let (index, topic) = (space.index, space.topic);
+        let index = space.index;
+        let topic = space.topic;
         let is_member = space.charter.is_member(self.identity.key());
         let open = step.unsigned.keys().filter(|(space, _)| *space == id).cloned().collect::<Vec<_>>();
         for (space, document) in open {

@@ -57,7 +57,8 @@ impl Space {
         if cut.is_some_and(|cut| cut <= seq) {
             return Ok(false);
         }
-        let (mut replaced, mut replaced_bytes) = (Vec::new(), 0);
+        let mut replaced = Vec::new();
+        let mut replaced_bytes = 0;
         walk_prefix(&step.transaction, Table::Forks, &self.index.actor_rows(document, actor), |key, row| {
             replaced.push(key.to_vec());
             replaced_bytes += row.len() as u64;
@@ -126,7 +127,9 @@ pub(crate) fn note_forked_delta(
     from: AuthorKey,
     delta: &VerifiedDelta,
 ) {
-    let (own, document, actor) = (writer.own_key(), &delta.delta().document, delta.delta().actor);
+    let own = writer.own_key();
+    let document = &delta.delta().document;
+    let actor = delta.delta().actor;
     if !writer.space().forks.affects(document) {
         return;
     }

@@ -175,7 +175,9 @@ impl GossipKey {
     }
 
     fn replace(&mut self, covers: [u8; 32], key: EpochKey) {
-        (self.current, self.covers, self.is_stored) = (key.into_rotated(), Some(covers), false);
+        self.current = key.into_rotated();
+        self.covers = Some(covers);
+        self.is_stored = false;
         self.sent.clear();
     }
 }

@@ -161,8 +161,10 @@ impl Core {
             return Ok(Inserted::Known);
         };
         let own = self.identity.key();
-        let (revision, titles) = (space.charter.revision(), space.charter.titles_of(own));
-        let (fingerprint, evaluations) = (space.charter.fingerprint(), space.charter.evaluations());
+        let revision = space.charter.revision();
+        let titles = space.charter.titles_of(own);
+        let fingerprint = space.charter.fingerprint();
+        let evaluations = space.charter.evaluations();
         let inserted = Arc::make_mut(&mut space.charter).insert(statement).map_err(|error| match error {
             InsertError::Full(_) => StatementFault::Full,
             InsertError::ForeignSpace(_) => StatementFault::Full,

@@ -32,7 +32,8 @@ impl Entries {
         space: &Space,
         put: Put,
     ) -> Result<(), Refusal> {
-        let (id, own) = (space.id, identity.key());
+        let id = space.id;
+        let own = identity.key();
         let table = &mut self.0.entry(id).or_default().table;
         let version = Signed::sign(identity, id, table.next_version(step.now.wall, own, put));
         let payload = ExtendedFrame::Entry(version.envelope().clone()).seal(space.key.current());

@@ -39,7 +39,8 @@ impl Core {
         start: Start,
     ) -> Result<(), StoreError> {
         let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
-        let (key, store) = ((space.index, document.clone()), &step.transaction);
+        let key = (space.index, document.clone());
+        let store = &step.transaction;
         let incarnation = |actor| match self.screener.incarnation(actor) {
             Some(known) => Ok(Some(known)),
             None => self.stored_incarnation(step, space_id, actor),

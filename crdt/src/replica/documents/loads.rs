@@ -91,7 +91,8 @@ impl Core {
         if self.space(*id)?.index != key.0 {
             return Ok(());
         }
-        let (name, now) = (&key.1, step.now.monotonic);
+        let name = &key.1;
+        let now = step.now.monotonic;
         self.sign_pending(step, *id, name)?;
         match finished {
             Finished::History(record, loaded) => {

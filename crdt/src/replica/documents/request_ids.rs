@@ -120,7 +120,8 @@ impl RequestIds {
     /// Removes the expired IDs in one page. After the last page, schedules the next scan for the earliest remaining
     /// expiry, if any.
     fn expire_page(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        let (now, time) = (step.now, self.clocks.time(step.now));
+        let now = step.now;
+        let time = self.clocks.time(step.now);
         let after = std::mem::take(&mut self.cursor);
         let range = KeyRange { start: Bound::Excluded(after.as_slice()), end: Bound::Unbounded };
         let rows = step.transaction.rows(Table::Requests, range, EXPIRY_PAGE_ROWS)?;

@@ -146,7 +146,8 @@ impl Core {
         incarnation: &VerifiedIncarnation,
         change: Vec<u8>,
     ) -> Result<(), Refusal> {
-        let (id, actor) = (incarnation.space(), incarnation.actor());
+        let id = incarnation.space();
+        let actor = incarnation.actor();
         let delta = VerifiedDelta::sign(&self.identity, id, document, actor, vec![change]);
         let delta = delta.map_err(|_| Refusal::Internal)?;
         let screened = ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone()));
@@ -207,7 +208,8 @@ impl Core {
         let waits = history.is_some_and(|history| history.waits(sent.actor));
         let last = if waits { extend_pending_delta(known, step, space.index, sent, new) } else { None };
         let (first_seq, mut stored) = last.unwrap_or_else(|| {
-            let (changes, signature) = (new.to_vec(), sent.signature.0);
+            let changes = new.to_vec();
+            let signature = sent.signature.0;
             (next, DeltaRecord { arrival: self.arrival, changes, signature, admitted: 0 })
         });
         stored.admitted = seq + 1 - first_seq;

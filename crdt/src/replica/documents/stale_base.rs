@@ -206,7 +206,8 @@ impl Core {
 
     /// Returns a spare actor that can write on `version`, or a new one.
     fn spare_actor(&mut self, write: &Write, version: &Document) -> Result<SpareActor, Refusal> {
-        let (space, tips) = (self.space(write.space)?, version.tips());
+        let space = self.space(write.space)?;
+        let tips = version.tips();
         // Compare with the stored history. The view lacks quarantined changes, and ignoring one would be a fork.
         let is_free = |spare: &&SpareActor| {
             let actor = spare.incarnation.actor();

@@ -65,7 +65,8 @@ impl Core {
 
     fn validate_batch(&mut self, step: &mut Step<'_>) {
         step.attempt(|step| self.documents.validation_queue().refill(&step.transaction, step.commit));
-        let (mut validated, mut builds) = (0, 0);
+        let mut validated = 0;
+        let mut builds = 0;
         for _ in 0..STEP_DOCUMENTS_MAX {
             let has_budget = validated < STEP_CHANGES_MAX && builds < STEP_BUILDS_MAX;
             let queue = self.documents.validation_queue();

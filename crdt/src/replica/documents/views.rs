@@ -73,11 +73,14 @@ impl Core {
         let key = self.document_key(space, document)?;
         let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
         let is_long = Size { changes: history.changes(), bytes: history.change_bytes() }.is_long();
-        let (heads, is_slow, effort) = (history.view_heads(), takes_long(history), self.loads.effort(&key));
+        let heads = history.view_heads();
+        let is_slow = takes_long(history);
+        let effort = self.loads.effort(&key);
         if self.documents.view(&key).is_none() {
             self.documents.insert_view(key.clone(), WriterView::new());
         }
-        let (view, mut poison) = (self.documents.view(&key).ok_or(Refusal::Internal)?, Vec::new());
+        let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
+        let mut poison = Vec::new();
         if heads != view.heads() {
             let builds_from_scratch = view.starts_anew() || view.heads().is_empty();
             if builds_from_scratch || is_long {
@@ -91,8 +94,8 @@ impl Core {
                 effort == Effort::Brief && is_slow && builds_from_scratch && !source.has_snapshot()?;
             let has_no_rebuilds_left = effort == Effort::Brief
                 && step.rebuilds.get(&key).is_some_and(|count| *count >= REBUILDS_MAX);
-            let (effort, snapshot_changes) =
-                (if has_no_rebuilds_left { Effort::CatchUp } else { effort }, view.extent().changes);
+            let effort = if has_no_rebuilds_left { Effort::CatchUp } else { effort };
+            let snapshot_changes = view.extent().changes;
             if !needs_background_build && !is_long {
                 poison = view.refresh(source.store, key.0, document)?;
             } else if !needs_background_build && let Some(refreshed) = view.refresh_recent(source, effort)? {

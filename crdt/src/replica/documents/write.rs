@@ -137,7 +137,8 @@ impl Core {
         space: SpaceId,
         document: &DocumentName,
     ) -> Result<(), Refusal> {
-        let (charter, own) = (&self.space(space)?.charter, self.identity.key());
+        let charter = &self.space(space)?.charter;
+        let own = self.identity.key();
         if charter.may_write(own, document) {
             return Ok(());
         }
@@ -213,7 +214,8 @@ impl Core {
             self.edit(step, write, annotation)?.map_err(|error| self.edit_failed(step, write, error))?;
         let objects = self.loaded_view(write.space, &write.document)?.objects();
         let (Made::Regular(_, edited, _) | Made::Concurrent(_, edited, _)) = &made;
-        let (changed, created) = (!edited.changes.is_empty(), edited.created);
+        let changed = !edited.changes.is_empty();
+        let created = edited.created;
         self.spaces.require_mut(write.space)?.own.iter_mut().for_each(|own| own.writes += u64::from(changed));
         let next_base = match made {
             Made::Regular(actor, edited, next_base) => {

@@ -210,13 +210,16 @@ impl<'a> DocumentWriter<'a> {
         write: impl FnOnce(&mut Document, &mut Rewrite) -> Vec<LocalChange>,
     ) -> Result<Written, WriteError> {
         self.build_for_write(step, name)?;
-        let (actor, is_new) = (self.core.own_actor(step, self.id)?, self.history(name)?.shown().changes == 0);
+        let actor = self.core.own_actor(step, self.id)?;
+        let is_new = self.history(name)?.shown().changes == 0;
         let mut how =
             Rewrite { serial: self.space().next_serial(is_new), ..self.space().rewrite_as(actor, step.now) };
         let document = self.core.loaded_view(self.id, name)?.document_mut().ok_or(Refusal::Internal)?;
-        let (existed, changes) = (document.exists(), write(document, &mut how));
-        let (changed, created, is_damaged) =
-            (!changes.is_empty(), !existed && document.exists(), document.is_damaged());
+        let existed = document.exists();
+        let changes = write(document, &mut how);
+        let changed = !changes.is_empty();
+        let created = !existed && document.exists();
+        let is_damaged = document.is_damaged();
         if let Some((own, next)) = self.space_mut().own.as_mut().zip(how.serial) {
             own.writes = next.number;
         }

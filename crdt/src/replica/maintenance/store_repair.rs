@@ -65,7 +65,8 @@ impl Core {
             step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());
         }
         for statement in space.charter.statements() {
-            let (key, known) = (space.index.statement(statement.id()), statement.to_bytes());
+            let key = space.index.statement(statement.id());
+            let known = statement.to_bytes();
             if step.transaction.value(Table::Statements, &key)?.as_ref() != Some(&known) {
                 find("statement", format!("statement {} was not as this node knows it", statement.id()));
                 step.transaction.put_bytes(Table::Statements, key, known);
@@ -141,7 +142,8 @@ impl Core {
         index: SpaceIndex,
         document: &DocumentName,
     ) -> Result<(Authors, Vec<Finding>), Refusal> {
-        let (mut authors, mut findings) = (Authors::new(id, index), Vec::new());
+        let mut authors = Authors::new(id, index);
+        let mut findings = Vec::new();
         for actor in actors(&step.transaction, index, document)? {
             let stored = self.space(id)?.stored_incarnation(&step.transaction, actor).ok().flatten();
             let known = match stored {

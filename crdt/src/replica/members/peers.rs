@@ -208,7 +208,9 @@ impl Peers {
 
     /// Updates every member in the connection policy, and returns the number of spaces of each.
     fn want_all(&mut self, step: &Step<'_>, spaces: &Spaces) -> BTreeMap<AuthorKey, usize> {
-        let (now, mut counts, mut present) = (step.now.monotonic, BTreeMap::new(), BTreeSet::new());
+        let now = step.now.monotonic;
+        let mut counts = BTreeMap::new();
+        let mut present = BTreeSet::new();
         let mut staying = BTreeSet::new();
         for (member, sighting) in spaces.values().flat_map(|space| space.presence.members()) {
             staying.extend((sighting.state != State::Left).then_some(member));

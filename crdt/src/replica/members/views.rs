@@ -90,7 +90,8 @@ impl Membership<'_> {
         relayed: Vec<Hearsay>,
     ) {
         let Some(space_state) = self.spaces.get_mut(&space) else { return };
-        let (now, mut changes) = (step.now.monotonic, Vec::new());
+        let now = step.now.monotonic;
+        let mut changes = Vec::new();
         for heartbeat in relayed {
             let author = heartbeat.beacon.author;
             changes.extend(space_state.presence.on_relayed_heartbeat(now, peer, heartbeat));

@@ -49,7 +49,8 @@ impl Space {
 
     /// The number of a delta's first changes that the ledger lists.
     fn pruned_prefix(&self, store: &dyn StoreRead, delta: &VerifiedDelta) -> Result<usize, StoreError> {
-        let (sent, Some(ledger)) = (delta.delta(), &self.retention.ledger) else { return Ok(0) };
+        let sent = delta.delta();
+        let Some(ledger) = &self.retention.ledger else { return Ok(0) };
         let count = delta
             .chunks()
             .iter()
@@ -68,7 +69,8 @@ impl Space {
 
     /// Returns true if a first change must wait for a baseline, which may drop the document that has its name here.
     fn awaits_baseline(&self, from: AuthorKey, delta: &VerifiedDelta) -> bool {
-        let (retention, first) = (&self.retention, delta.chunks().first());
+        let retention = &self.retention;
+        let first = delta.chunks().first();
         let Some(height) = first.and_then(|first| Serial::of(first.message.as_deref())?.baseline) else {
             return false;
         };
@@ -120,7 +122,8 @@ pub(crate) fn without_pruned(
     if !space.retention.is_enabled() {
         return Ok(Ok(delta));
     }
-    let (name, actor) = (delta.delta().document.clone(), delta.delta().actor);
+    let name = delta.delta().document.clone();
+    let actor = delta.delta().actor;
     let mut is_erased = false;
     if space.retention.terms.erasures.last(&name).is_some() {
         let incarnation = match unstored {

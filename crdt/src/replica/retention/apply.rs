@@ -48,10 +48,11 @@ impl Space {
         name: &DocumentName,
         prune: &Prune,
     ) -> Result<Frontier, StoreError> {
-        let (index, rows) = (self.index, self.index.document_rows(name));
+        let index = self.index;
+        let rows = self.index.document_rows(name);
         let source = Source { store: &step.transaction, space: index, name };
-        let (old, mut new) =
-            (source.frontier()?, prune.base.as_ref().map(|base| base.tips()).unwrap_or_default());
+        let old = source.frontier()?;
+        let mut new = prune.base.as_ref().map(|base| base.tips()).unwrap_or_default();
         let dropped = |actor: Actor| prune.dropped.get(&actor).map_or(0, |tip| tip.seq);
         for (&actor, &tip) in &old {
             let last = match prune.rejected.get(&actor).map(|first| first - 1) {
@@ -62,13 +63,14 @@ impl Space {
             };
             new.extend(last.filter(|last| last.seq > dropped(actor)).map(|last| (actor, last)));
         }
-        let (mut removed, mut shortened) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut shortened = Vec::new();
         for actor in BTreeSet::from_iter(prune.dropped.keys().chain(prune.rejected.keys()).copied()) {
-            let (first_kept, end) =
-                (dropped(actor) + 1, prune.rejected.get(&actor).copied().unwrap_or(u64::MAX));
+            let first_kept = dropped(actor) + 1;
+            let end = prune.rejected.get(&actor).copied().unwrap_or(u64::MAX);
             walk_prefix(source.store, Table::Deltas, &index.actor_rows(name, actor), |key, row| {
-                let (first, mut delta) =
-                    (delta_key(key).map_or(0, |key| key.1), record::<DeltaRecord>(row, "delta record")?);
+                let first = delta_key(key).map_or(0, |key| key.1);
+                let mut delta = record::<DeltaRecord>(row, "delta record")?;
                 let (from, until) = (first.max(first_kept), (delta.last_admitted(first) + 1).min(end));
                 if (from, until) != (first, delta.last_admitted(first) + 1) || from >= until {
                     removed.push((Table::Deltas, key.to_vec()));
@@ -238,8 +240,9 @@ fn record_pruned(
     let history = writer.history(name)?;
     match old.filter(|old| old.heads == history.view_heads()) {
         Some(old) => {
-            let (changes, bytes, pending) =
-                (history.changes(), Some(history.change_bytes()), history.pending_bytes());
+            let changes = history.changes();
+            let bytes = Some(history.change_bytes());
+            let pending = history.pending_bytes();
             let old = DocumentRecord { changes: 0, ..old };
             writer.space_mut().amend_record(
                 step,

@@ -163,7 +163,8 @@ impl Space {
 
     /// A document's value at the changes that its erasure lists; `None` if it is deleted.
     fn erased_value(&self, store: &dyn StoreRead, name: &DocumentName) -> Result<Option<Json>, Refusal> {
-        let (source, erasures) = (Source { store, space: self.index, name }, &self.retention.terms.erasures);
+        let source = Source { store, space: self.index, name };
+        let erasures = &self.retention.terms.erasures;
         let tips = source
             .shorten(source.shown_frontier()?, |chunk| Ok(chunk.seq <= erasures.listed(name, chunk.actor)))?;
         if tips.is_empty() {
@@ -184,7 +185,8 @@ pub(super) fn erase_page(
     page: &Page,
 ) -> Result<Page, StoreError> {
     let own = writer.own_key();
-    let (space, mut names) = (writer.space_mut(), Vec::new());
+    let space = writer.space_mut();
+    let mut names = Vec::new();
     let erasures = space.retention.terms.erasures.clone();
     let mut next = page.next((&step.transaction, space.index), Names::All(&Manifest::new()), |source| {
         let is_erased = erasures.last(source.name).is_some_and(|erasure| released.contains(&erasure));
@@ -217,10 +219,11 @@ pub(super) fn erase_document(
         return Ok(());
     }
     writer.flush(step, name)?;
-    let (space, store) = (writer.space(), &step.transaction);
+    let space = writer.space();
+    let store = &step.transaction;
     let Some(erasure) = space.unapplied_erasure(store, name)? else { return Ok(()) };
-    let (source, is_own) =
-        (Source { store, space: space.index, name }, space.retention.state.own.contains(&erasure));
+    let source = Source { store, space: space.index, name };
+    let is_own = space.retention.state.own.contains(&erasure);
     let value = if is_own { space.erased_value(store, name)? } else { None };
     let mut prune = space.rules(step.now, writer.own_key(), None, Deleted::Drop).erase(source)?;
     match space.retention.terms.erasures.coverage(name, &source.frontier()?, space.retention.height()) {

@@ -67,7 +67,9 @@ impl Expiry {
 /// Returns the expired documents of the next page, unless the pass must wait.
 fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<DocumentName>, StoreError> {
     let Space { retention, freshness, kept_out, charter, index, .. } = space;
-    let (now, store, expiry) = (step.now.monotonic, &step.transaction, &mut retention.expiry);
+    let now = step.now.monotonic;
+    let store = &step.transaction;
+    let expiry = &mut retention.expiry;
     if freshness.is_awaited() || retention.progress == Progress::Unfinished || !retention.rivals.is_empty() {
         // The check may be old by the time that this ends.
         expiry.began = now;
@@ -108,11 +110,13 @@ fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<D
 
 /// Continues the pass by one page, if that is due.
 pub(super) fn expire(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
-    let (own, space) = (writer.own_key(), writer.space_mut());
+    let own = writer.own_key();
+    let space = writer.space_mut();
     if space.retention.expiry.due.take().is_none() {
         return Ok(());
     }
-    let (id, mut is_loading) = (space.id, false);
+    let id = space.id;
+    let mut is_loading = false;
     let annotation = Annotation::default().with_message(EXPIRED_MESSAGE).unwrap_or_default();
     let has_skipped = next_page(space, step, own).and_then(|mut names| {
         // The change feed does not show this step's changes yet.

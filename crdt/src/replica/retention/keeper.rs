@@ -85,7 +85,8 @@ impl Keeper {
         rank: u32,
     ) -> BTreeMap<String, u64> {
         let clock = self.clock(now);
-        (self.record.clock, self.read_at) = (clock, now);
+        self.record.clock = clock;
+        self.read_at = now;
         let shortest = policy.expiry().map(|(_, age)| age).chain(policy.period()).min().unwrap_or_default();
         self.check_at = now + (shortest / 16).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
 
@@ -101,12 +102,14 @@ impl Keeper {
     }
 
     pub(super) fn clear_mark(&mut self, now: Moment) {
-        (self.record.mark, self.check_at) = (None, now);
+        self.record.mark = None;
+        self.check_at = now;
     }
 
     /// Records the members that have not confirmed the mark.
     pub(super) fn wait_for(&mut self, now: Moment, members: BTreeSet<AuthorKey>) {
-        let (clock, since) = (self.clock(now), &self.record.waiting);
+        let clock = self.clock(now);
+        let since = &self.record.waiting;
         self.record.waiting =
             members.into_iter().map(|key| (key, since.get(&key).copied().unwrap_or(clock))).collect();
     }

@@ -132,7 +132,8 @@ impl Retention {
     /// Accepts the receipts that waited for a complete session with a peer.
     pub(crate) fn on_session(&mut self, step: &mut Step<'_>, index: SpaceIndex, peer: AuthorKey) {
         let Some(link) = self.links.get_mut(&peer) else { return };
-        (link.retry_at, link.retry_delay) = (None, Duration::ZERO);
+        link.retry_at = None;
+        link.retry_delay = Duration::ZERO;
         for (author, receipt) in std::mem::take(&mut link.held_back) {
             if self.receipts.accept(step, index, receipt) {
                 self.schedule.wake();
@@ -170,8 +171,8 @@ impl Retention {
                 RetentionResponse::Status { space, summary: self.summary(), headers, receipts, next }
             }
             RetentionRequest::Blobs(ids, bytes_max) => {
-                let (mut blobs, mut left) =
-                    (Vec::new(), bytes_max.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64));
+                let mut blobs = Vec::new();
+                let mut left = bytes_max.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64);
                 for id in ids {
                     let Some(blob) = id.read(store, index)? else { continue };
                     if blob.len() as u64 > left && !blobs.is_empty() {

@@ -45,7 +45,8 @@ impl Receipts {
     }
 
     fn insert(&mut self, receipt: Signed<Receipt>) {
-        (self.cursor, self.digest) = (self.cursor + 1, self.digest.wrapping_add(term(&receipt)));
+        self.cursor += 1;
+        self.digest = self.digest.wrapping_add(term(&receipt));
         if let Some((_, old)) = self.by_author.insert(receipt.author(), (self.cursor, receipt)) {
             self.digest = self.digest.wrapping_sub(term(&old));
         }
@@ -113,7 +114,8 @@ impl Receipts {
         let is_wanted = |(at, _): &&(u64, _)| *at > cursor && their_digest != self.digest;
         let mut newer = Vec::from_iter(self.by_author.values().filter(is_wanted));
         newer.sort_unstable_by_key(|(at, _)| *at);
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         for (at, receipt) in newer {
             page.push(receipt.envelope().clone());
             bytes += receipt.envelope().body.len() + 128;

@@ -93,11 +93,12 @@ impl Usage {
             let Some(record) = record else { continue };
             let bytes = record.stored_bytes();
             if record.deleted {
-                (self.deleted, self.deleted_documents) =
-                    (apply(self.deleted, bytes), apply(self.deleted_documents, 1));
+                self.deleted = apply(self.deleted, bytes);
+                self.deleted_documents = apply(self.deleted_documents, 1);
             } else {
                 let live = bytes / record.changes.max(1);
-                (self.live, self.history) = (apply(self.live, live), apply(self.history, bytes - live));
+                self.live = apply(self.live, live);
+                self.history = apply(self.history, bytes - live);
             }
         }
     }
@@ -129,7 +130,8 @@ impl Retention {
         let mut groups = BTreeMap::<_, (Vec<AuthorKey>, Affected)>::new();
         for (holder, summary) in self.overdue_summaries(own) {
             let (holders, affected) = groups.entry(summary.id).or_default();
-            (affected.changes, affected.documents) = (summary.changes, summary.documents);
+            affected.changes = summary.changes;
+            affected.documents = summary.documents;
             holders.push(holder);
             if holder == own {
                 self.overdue.describe(affected);
@@ -188,7 +190,8 @@ impl Space {
                 keeper.waiting(now, policy.grace()).map(|(key, left)| (key, Some(left))).collect()
             }
             None => {
-                let (receipts, absent) = (&retention.receipts, retention.absent());
+                let receipts = &retention.receipts;
+                let absent = retention.absent();
                 let marks =
                     Vec::from_iter(status.keepers.iter().filter_map(|keeper| receipts.of(*keeper)?.mark));
                 let is_behind = |key: &AuthorKey| {

@@ -60,7 +60,8 @@ impl Schedule {
     }
 
     pub(super) fn restart(&mut self) {
-        (self.is_dirty, self.has_new_terms) = (true, true);
+        self.is_dirty = true;
+        self.has_new_terms = true;
         self.retry = RetryTimer::default();
     }
 }
@@ -142,7 +143,8 @@ impl Space {
     /// Returns true if every member that is not absent has installed the baseline, and so no longer builds on the
     /// deletions in it.
     fn all_have_installed(&self, own: AuthorKey, mark: u64) -> bool {
-        let (retention, absent) = (&self.retention, self.retention.absent());
+        let retention = &self.retention;
+        let absent = self.retention.absent();
         self.other_nodes().all(|key| {
             key == own
                 || absent.contains(&key.into())
@@ -152,7 +154,8 @@ impl Space {
 
     /// Chooses the next work, if any is due.
     fn next_stage(&mut self, now: Now, own: AuthorKey, is_cut_due: bool) -> Stage {
-        let (released, retention) = (self.retention.released_erasures(&self.charter), &self.retention);
+        let released = self.retention.released_erasures(&self.charter);
+        let retention = &self.retention;
         if let Some(header) =
             retention.installed.as_ref().filter(|_| retention.progress == Progress::Unfinished)
         {
@@ -197,11 +200,10 @@ impl Space {
         {
             return None;
         }
-        (retention.schedule.sign_at, retention.schedule.needs_repair) = (None, false);
-        let (mark, rival) = (
-            retention.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign),
-            retention.rivals.first(),
-        );
+        retention.schedule.sign_at = None;
+        retention.schedule.needs_repair = false;
+        let mark = retention.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign);
+        let rival = retention.rivals.first();
         let installed = retention.ledger.clone().unwrap_or_default();
         let mut ledger = (*installed).clone();
         rival.inspect(|rival| ledger.merge(&rival.baseline.ledger));
@@ -312,8 +314,8 @@ impl Space {
         now: Moment,
         connected: impl Iterator<Item = AuthorKey>,
     ) -> BTreeSet<AuthorKey> {
-        let (summary, Retention { schedule, links, work, .. }) =
-            (self.retention.summary(), &mut self.retention);
+        let summary = self.retention.summary();
+        let Retention { schedule, links, work, .. } = &mut self.retention;
         let mut peers = BTreeSet::from_iter(
             links.iter_mut().filter_map(|(peer, link)| link.take_retry(now).then_some(*peer)),
         );
@@ -321,7 +323,8 @@ impl Space {
             summary != schedule.announced || (schedule.missed_header && matches!(work.stage, Stage::Idle));
         if schedule.has_news && schedule.announce_at <= now {
             let members = u32::try_from(self.presence.member_count()).unwrap_or(u32::MAX);
-            (schedule.announced, schedule.announce_at) = (summary, now + ANNOUNCE_PAUSE * members);
+            schedule.announced = summary;
+            schedule.announce_at = now + ANNOUNCE_PAUSE * members;
             schedule.has_news = false;
             schedule.missed_header &= !matches!(work.stage, Stage::Idle);
             peers.extend(connected.filter(|peer| self.charter.is_member(*peer)));
@@ -351,7 +354,8 @@ fn tend(
     step: &mut Step<'_>,
     blob_source: &mut Option<AuthorKey>,
 ) -> Result<(), StoreError> {
-    let (now, own) = (step.now.monotonic, writer.own_key());
+    let now = step.now.monotonic;
+    let own = writer.own_key();
     let retention = &mut writer.space_mut().retention;
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
     let is_dirty = is_dirty | retention.schedule.retry.take_due(now);
@@ -384,9 +388,11 @@ fn tend(
 
 /// Runs a keeper's periodic check if it is due. The result is true if it is time to cut.
 fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Option<bool> {
-    let (now, own) = (step.now.monotonic, writer.own_key());
+    let now = step.now.monotonic;
+    let own = writer.own_key();
     let (space, mut node) = writer.space_and_node();
-    let (key, rank) = (Kind::Keeper.key(space.index, &[]), space.retention.rank(own));
+    let key = Kind::Keeper.key(space.index, &[]);
+    let rank = space.retention.rank(own);
     let Retention { keeper, expiry, terms, schedule, receipts, .. } = &mut space.retention;
     if std::mem::take(&mut schedule.has_new_terms) {
         receipts.retain(step, space.index, |key| space.charter.is_member(key));

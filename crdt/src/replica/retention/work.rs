@@ -164,7 +164,8 @@ impl Retention {
         };
         if may_interrupt && self.is_over(quota) {
             // The new baseline may fit once the blobs of the old one are removed.
-            (self.work, self.schedule.missed_header) = (Stage::Collect(BTreeSet::new(), None).into(), true);
+            self.work = Stage::Collect(BTreeSet::new(), None).into();
+            self.schedule.missed_header = true;
         } else if may_interrupt {
             self.work = Stage::Open(header).into();
         } else {

@@ -310,7 +310,8 @@ impl Space {
         old: Option<&DocumentRecord>,
         new: Option<&DocumentRecord>,
     ) {
-        let (catalog, key) = (Catalog(self.index), self.index.document(name.as_str()));
+        let catalog = Catalog(self.index);
+        let key = self.index.document(name.as_str());
         match new {
             Some(new) => step.transaction.put(Table::Documents, key, new),
             None => step.transaction.remove(Table::Documents, key),

@@ -258,7 +258,8 @@ impl Comparing {
 
     /// Asks the shell to connect to the member. Returns false if the comparison should not wait for a connection.
     fn reach(&mut self, step: &mut Step<'_>, context: &mut CompareContext<'_>) -> bool {
-        let (now, peer) = (step.now.monotonic, self.params.peer);
+        let now = step.now.monotonic;
+        let peer = self.params.peer;
         let sighting =
             context.sessions.spaces().get(&self.params.space).and_then(|space| space.presence.member(peer));
         // A live member is briefly suspect whenever a neighbour closes its connection to it.

@@ -210,7 +210,8 @@ impl Core {
     }
 
     fn greet(&mut self, step: &mut Step<'_>, peer: AuthorKey, greetings: &[Greeting]) -> Response {
-        let (tagged, mut sessions) = (tagged(greetings), self.sessions());
+        let tagged = tagged(greetings);
+        let mut sessions = self.sessions();
         let mut common = sessions.recognise(peer, &tagged);
         sessions.on_hello(peer, &tagged, &common);
         common.retain(|space, _| self.spaces.shared_with(peer, *space).is_some());
@@ -226,7 +227,8 @@ impl Core {
                 }
             }
         }
-        let (own, is_leaf) = (self.identity.key(), self.peers.policy().is_leaf());
+        let own = self.identity.key();
+        let is_leaf = self.peers.policy().is_leaf();
         let spaces = common.iter().filter_map(|(space, theirs)| Some((self.spaces.get(space)?, theirs)));
         let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space), is_leaf);
         let differing = spaces.filter(|(space, theirs)| {

@@ -338,7 +338,8 @@ impl Core {
         }
         let requested = goals.len();
         // Items for which a delta arrived, and documents whose history grew.
-        let (mut received, mut grown) = (BTreeSet::new(), BTreeSet::new());
+        let mut received = BTreeSet::new();
+        let mut grown = BTreeSet::new();
         for delta in deltas {
             if let ScreenedDelta::Verified(delta, _) = &delta {
                 step.count(Counted::FetchedBytes, delta.bytes() as u64);

@@ -238,7 +238,9 @@ pub(crate) fn busy(over: OverBudget) -> Response {
 fn statements(space: &Space, tips: &[StatementId], after: u64) -> (Response, usize) {
     let tips = tips.get(..STATEMENT_TIPS_TOLD_MAX).unwrap_or(tips);
     let lacking = tips.iter().filter(|tip| space.charter.statement(**tip).is_none()).copied().collect();
-    let (mut statements, mut bytes, mut more) = (Vec::new(), 0, false);
+    let mut statements = Vec::new();
+    let mut bytes = 0;
+    let mut more = false;
     for statement in space.charter.beyond(tips).skip(usize::try_from(after).unwrap_or(usize::MAX)) {
         let encoded = statement.to_bytes();
         if bytes + encoded.len() > EXCHANGE_CHUNK_BYTES {

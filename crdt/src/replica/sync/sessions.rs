@@ -479,7 +479,8 @@ impl<'a> Sessions<'a> {
     /// Sets the number of spaces of which a peer is a member.
     pub(crate) fn set_memberships(&mut self, key: AuthorKey, count: usize) {
         if let Some(peer) = self.state.peers.get_mut(&key) {
-            (peer.member, peer.discovery.memberships) = (count > 0, count);
+            peer.member = count > 0;
+            peer.discovery.memberships = count;
         }
     }
 

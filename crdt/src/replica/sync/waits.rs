@@ -232,7 +232,8 @@ impl Waits {
         policy: &ConnectPolicy,
         from: usize,
     ) -> Option<Departure> {
-        let (mut kept, mut departure) = (0, None);
+        let mut kept = 0;
+        let mut departure = None;
         self.waiters.retain_mut(|waiter| {
             let status = if kept < from || departure.is_some() {
                 Status::Waiting

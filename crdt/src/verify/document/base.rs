@@ -9,9 +9,10 @@ use crate::store::{StoreError, StoreRead, Table};
 impl DocumentCheck<'_> {
     /// Starts the history from the base, if the document has one.
     pub(super) fn base(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        let (index, name) = (self.space.index, self.name.clone());
-        let (source, key) =
-            (Source { store, space: index, name: &name }, Kind::Base.of_document(index, &name));
+        let index = self.space.index;
+        let name = self.name.clone();
+        let source = Source { store, space: index, name: &name };
+        let key = Kind::Base.of_document(index, &name);
         let Some(row) = store.value(Table::Meta, &key)? else { return Ok(()) };
         let outline = codec::decode::<Outline>(&row, "outline").ok();
         let base = outline.as_ref().map(|outline| source.read_base(&outline.parts)).transpose()?.flatten();

@@ -15,7 +15,8 @@ impl DocumentCheck<'_> {
         store: &dyn StoreRead,
         meta: MetaRecord,
     ) -> Result<Option<Checked>, StoreError> {
-        let (authors, name) = (self.space, self.name.clone());
+        let authors = self.space;
+        let name = self.name.clone();
         let source = Source { store, space: authors.index, name: &name };
         if source.record()?.is_none_or(|record| record.changes < cache::interval())
             || source.has_rows(Table::Forks)?
@@ -23,8 +24,10 @@ impl DocumentCheck<'_> {
             return Ok(None);
         }
         self.base(store)?;
-        let (prefix, mut tips, mut is_valid, mut quarantined) =
-            (authors.index.document_rows(&name), source.pruned().unwrap_or_default(), true, 0);
+        let prefix = authors.index.document_rows(&name);
+        let mut tips = source.pruned().unwrap_or_default();
+        let mut is_valid = true;
+        let mut quarantined = 0;
         walk_prefix(store, Table::Deltas, &prefix, |key, value| {
             match verify_delta_row(authors, &name, key, value) {
                 Ok(ValidDelta { stored, delta, .. }) => {
@@ -34,8 +37,8 @@ impl DocumentCheck<'_> {
                     );
                     is_valid &= stored.pending_bytes() == 0
                         && delta.delta().first_seq == last.map_or(1, |last| last.seq + 1);
-                    (self.result.deltas, self.result.arrival) =
-                        (self.result.deltas + 1, self.result.arrival.max(stored.arrival));
+                    self.result.deltas += 1;
+                    self.result.arrival = self.result.arrival.max(stored.arrival);
                 }
                 Err(_) => is_valid = false,
             }
@@ -58,7 +61,8 @@ impl DocumentCheck<'_> {
         else {
             return Ok(None);
         };
-        (self.result.changes, self.history) = (history.changes(), history);
+        self.result.changes = history.changes();
+        self.history = history;
         self.record(store, meta)?;
         if !self.result.wrong.findings.is_empty() || self.history.excluded().len() != quarantined {
             return Ok(None);

@@ -130,7 +130,8 @@ impl BuiltView {
         source: Source<'_>,
         effort: Effort,
     ) -> Result<Option<Refreshed>, StoreError> {
-        let (goal, before) = (Goal::new(source, source.shown_frontier()?, effort)?, self.before);
+        let goal = Goal::new(source, source.shown_frontier()?, effort)?;
+        let before = self.before;
         // Take the view out, because a failed catch-up leaves rejections in it that are not final.
         let mut view = std::mem::replace(self, Self { before, ..Self::empty() });
         // Rebuild when a new snapshot is due, unless this is a view of the past or only a catch-up is allowed.
@@ -166,7 +167,8 @@ impl BuiltView {
 
     /// Replays from the newest snapshot to which all later changes can be applied.
     fn rebuild(goal: &Goal<'_>) -> Result<Option<(Self, Refreshed)>, StoreError> {
-        let (source, mut offer) = (goal.source, SnapshotOffer::new(goal.source, goal.base.clone()));
+        let source = goal.source;
+        let mut offer = SnapshotOffer::new(goal.source, goal.base.clone());
         let mut candidates = source.snapshots_before(u64::MAX);
         loop {
             let stored = candidates.next().transpose()?;
@@ -258,7 +260,8 @@ impl BuiltView {
 
     /// Applies new changes. Returns true if the view then holds exactly the visible history, all of it valid.
     fn catch_up(&mut self, goal: &Goal<'_>) -> Result<bool, StoreError> {
-        let (Source { store, space, name }, held) = (goal.source, self.document.held());
+        let Source { store, space, name } = goal.source;
+        let held = self.document.held();
         let reached = Extent { changes: held.changes, bytes: held.bytes, kept_bytes: 0 };
         if goal.exceeds_effort(reached) {
             return Ok(false);

@@ -33,13 +33,16 @@ pub fn preview_readmission(
         document.existing_value(None).map_err(|error| StoreError::Corrupt(error.to_string()))
     };
     let selected = BTreeSet::from_iter(changes.iter().map(|hidden| hidden.change));
-    let (hidden, mut document) = (Hidden::all(source)?, reader.present(space, name)?);
-    let (before, mut done) = (value(&document)?, BTreeSet::new());
+    let hidden = Hidden::all(source)?;
+    let mut document = reader.present(space, name)?;
+    let before = value(&document)?;
+    let mut done = BTreeSet::new();
     if changes.iter().any(|hidden| !hidden.is_overdue) {
         document = with_quarantined(source, &hidden, changes, &mut done)?;
     }
     let records = Vec::from_iter(hidden.into_iter().filter_map(|hidden| hidden.edit));
-    let (on_clash, mut how) = (if is_forced { OnClash::Overwrite } else { OnClash::Refuse }, Rewrite::TRIAL);
+    let on_clash = if is_forced { OnClash::Overwrite } else { OnClash::Refuse };
+    let mut how = Rewrite::TRIAL;
     let edits = OverdueEdits::new(&records, &ShownEdits::read(source)?);
     done.extend(edits.write(&mut document, Choice::Named(&selected, on_clash), &mut how, usize::MAX).done);
     Ok(Preview { values: [before, value(&document)?], remaining: &selected - &done })
@@ -58,7 +61,8 @@ fn with_quarantined(
         )
     });
     let missing = &BTreeSet::from_iter(hidden.iter().map(|hidden| hidden.change)) - &late;
-    let (mut full, Source { store, space, name }) = (source.origin()?, source);
+    let mut full = source.origin()?;
+    let Source { store, space, name } = source;
     let changes = changes_up_to(store, space, name, &source.frontier()?, &seqs(&full.tips()), &|hash| {
         full.can_follow(hash)
     })?;

@@ -168,7 +168,8 @@ pub(crate) fn quarantine_rows(
     index: SpaceIndex,
     document: &DocumentName,
 ) -> Result<BTreeMap<ChangeHash, QuarantineRecord>, StoreError> {
-    let (prefix, mut rows) = (index.document_rows(document), BTreeMap::new());
+    let prefix = index.document_rows(document);
+    let mut rows = BTreeMap::new();
     walk_prefix(store, Table::Quarantine, &prefix, |key, row| {
         let row = record(row, "quarantine record").unwrap_or_else(|_| unreadable());
         rows.extend(ChangeHash::from_slice(&key[prefix.len()..]).map(|hash| (hash, row)));

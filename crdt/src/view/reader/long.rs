@@ -48,9 +48,12 @@ impl Reader {
         now: WallTime,
         has_old_members: bool,
     ) -> Result<Vec<LongDocument>, ReadFault> {
-        let (store, space, mut found) = (self.store(), self.space(space)?.index, Vec::new());
+        let store = self.store();
+        let space = self.space(space)?.index;
+        let mut found = Vec::new();
         Summary::each(store, space, |name, summary| {
-            let (source, held) = (Source { store, space, name: &name }, summary.held);
+            let source = Source { store, space, name: &name };
+            let held = summary.held;
             if source.record()?.is_none_or(|record| record.deleted) {
                 return Ok(());
             }
@@ -88,14 +91,15 @@ impl Reader {
         // The remaining changes of a pruned history do not load without its base.
         let is_pruned = source.outline()?.is_some();
         let ((mut exported, tips), poison) = self.view(space, name, |view, record| {
-            let (document, is_whole) = (view.document(), view.is_complete() || is_pruned);
+            let document = view.document();
+            let is_whole = view.is_complete() || is_pruned;
             let bytes = is_whole.then(|| document.to_automerge_file());
             let tips = (!is_whole && document.held().bytes <= DOCUMENT_BYTES_MAX).then(|| document.tips());
             (ExportedHistory { bytes, heads: document.heads(), deleted: record.deleted }, tips)
         })?;
         if let Some(tips) = tips {
-            let (mut stream, bytes) =
-                (Stream::new(source, &Frontier::new(), &tips)?, exported.bytes.insert(Vec::new()));
+            let mut stream = Stream::new(source, &Frontier::new(), &tips)?;
+            let bytes = exported.bytes.insert(Vec::new());
             while let Some(group) = stream.next_group()? {
                 group.iter().for_each(|change| bytes.extend_from_slice(&change.bytes));
             }

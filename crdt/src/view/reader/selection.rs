@@ -122,9 +122,12 @@ impl Reader {
         witness: &mut Witness<'_>,
     ) -> Result<Option<Undoable>, ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
-        let (tips, selects_own) = (source.shown_frontier()?, filter.is_author(own));
+        let tips = source.shown_frontier()?;
+        let selects_own = filter.is_author(own);
         let filter = &filter.with_merged_puts(source, &tips)?;
-        let (mut undos, mut has_match, mut edits) = (Vec::new(), false, BTreeSet::new());
+        let mut undos = Vec::new();
+        let mut has_match = false;
+        let mut edits = BTreeSet::new();
         // Selecting a change selects its repeats, unless another author may have made them.
         let edit_of = |change: &ChangeChunk| {
             Some(Origin::parse(change.message.as_deref()).filter(|_| filter.authors.is_none())?.id)
@@ -200,8 +203,8 @@ fn each_change(
     tips: &Frontier,
     mut visit: impl FnMut(&ChangeChunk, &Annotation) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let (mut stream, mut annotations) =
-        (Stream::new(source, &source.pruned()?, tips)?, Annotations::default());
+    let mut stream = Stream::new(source, &source.pruned()?, tips)?;
+    let mut annotations = Annotations::default();
     while let Some(group) = stream.next_group()? {
         group.iter().try_for_each(|change| visit(&change.chunk, &annotations.next(&change.chunk)))?;
     }

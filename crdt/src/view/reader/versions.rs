@@ -42,7 +42,8 @@ impl Reader {
         name: &DocumentName,
         heads: &[ChangeHash],
     ) -> Result<Option<Document>, ReadFault> {
-        let (Some(source), mut counter) = (self.long_source(space, name)?, 0) else { return Ok(None) };
+        let Some(source) = self.long_source(space, name)? else { return Ok(None) };
+        let mut counter = 0;
         for head in heads {
             let Some(chunk) = source.find(&head.to_string())?.and_then(|mut found| found.pop()) else {
                 return Ok(None);
@@ -74,7 +75,8 @@ impl Reader {
         // The changes that are shown (`None`), or quarantined only by a removal or a fork (`Some(true)`).
         let valid =
             source.shorten(source.frontier()?, |chunk| Ok(is_overruled(chunk.hash)? != Some(false)))?;
-        let (mut stream, mut found) = (Stream::new(source, &source.shown_frontier()?, &valid)?, Vec::new());
+        let mut stream = Stream::new(source, &source.shown_frontier()?, &valid)?;
+        let mut found = Vec::new();
         while let Some(group) = stream.next_group()? {
             for chunk in group.into_iter().map(|change| change.chunk) {
                 let hash = chunk.hash.to_string();
@@ -139,7 +141,8 @@ fn version_within(
 fn tips_at(source: Source<'_>, time_seconds: i64) -> Result<Frontier, StoreError> {
     let snapshot = source.snapshot(|snapshot| snapshot.latest_time <= time_seconds)?;
     let mut tips = snapshot.map_or_else(|| source.pruned(), |snapshot| Ok(snapshot.floor().tips))?;
-    let (mut stream, mut later) = (Stream::new(source, &tips, &source.shown_frontier()?)?, BTreeSet::new());
+    let mut stream = Stream::new(source, &tips, &source.shown_frontier()?)?;
+    let mut later = BTreeSet::new();
     loop {
         let is_later = |chunk: &ChangeChunk, later: &BTreeSet<ChangeHash>| {
             chunk.time > time_seconds || chunk.dependencies.iter().any(|hash| later.contains(hash))

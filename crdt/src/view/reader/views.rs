@@ -1,6 +1,6 @@
 //! Builds documents for readers: from a snapshot for the present, and from further back for the past.
 
-use std::sync::{Mutex};
+use std::sync::Mutex;
 
 use super::{ReadFault, Reader, Shared};
 use crate::document::Poison;
@@ -83,7 +83,8 @@ impl Reader {
         look: impl FnOnce(&BuiltView, &DocumentRecord) -> T,
     ) -> Result<(T, Vec<Poison>), ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
-        let (key, mut record) = ((source.space, name.clone()), self.document(space, name)?);
+        let key = (source.space, name.clone());
+        let mut record = self.document(space, name)?;
         let is_long = Size { changes: record.changes, bytes: record.bytes.unwrap_or(0) }.is_long();
         let views = if reach != Reach::Present && is_long { &self.past } else { &self.views };
         let shared = shared(&mut lock(views), &key);
@@ -104,7 +105,8 @@ impl Reader {
             if view.document().heads() == record.heads || !poison.is_empty() {
                 break;
             }
-            let (was_built, commit) = (view.document().changes() > 0, record.commit);
+            let was_built = view.document().changes() > 0;
+            let commit = record.commit;
             let offer;
             Refreshed { poison, offer } = refresh(&mut view, source, is_long)?;
             if let Some(offer) = offer {
@@ -118,7 +120,8 @@ impl Reader {
             if !is_long && was_built && is_stuck && source.has_rows(Table::Forks)? {
                 // The refresh failed to reach the record's heads, and a newer commit does not explain that. The view
                 // may hold a fork's branch that has since been replaced, so start over.
-                (*view, poison) = (BuiltView::empty(), Vec::new());
+                *view = BuiltView::empty();
+                poison = Vec::new();
             }
         }
         let output = look(&view, &record);

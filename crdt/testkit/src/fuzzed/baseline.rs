@@ -31,7 +31,8 @@ static STORES: LazyLock<(SpaceId, [WriteBatch; 2])> = LazyLock::new(|| {
 });
 
 fn restored() -> (Mesh, SpaceId) {
-    let (mut mesh, (space, stores)) = (Mesh::new(2, 1), &*STORES);
+    let mut mesh = Mesh::new(2, 1);
+    let (space, stores) = &*STORES;
     for (index, rows) in stores.iter().enumerate() {
         mesh.nodes[index].commit(rows);
         // Each restart draws other nonces.
@@ -42,7 +43,8 @@ fn restored() -> (Mesh, SpaceId) {
 
 /// The honest blobs, each after the byte that selects its place.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let ((mut mesh, space), mut seeds) = (restored(), Vec::new());
+    let (mut mesh, space) = restored();
+    let mut seeds = Vec::new();
     mesh.forge_baseline(0, space, |honest| {
         let page = encode(&[("other", [minicbor::bytes::ByteArray::from([0; 32])])]);
         seeds.extend(

@@ -59,7 +59,8 @@ static BEGINNING: LazyLock<Beginning> = LazyLock::new(|| {
         }
         rows
     };
-    let (first, twin) = (mesh.nodes[0].store(), mesh.nodes[2].store());
+    let first = mesh.nodes[0].store();
+    let twin = mesh.nodes[2].store();
     Beginning { rows: rows(first), twin_rows: rows(twin), space, statements: statements(&mesh.nodes[0]) }
 });
 
@@ -115,7 +116,8 @@ impl<'b> Life<'b> {
     fn begin(bytes: &'b [u8]) -> Self {
         let mut rows = MemoryStore::new(StoreId([1; 16]));
         rows.commit(&BEGINNING.rows).expect("memory");
-        let (store, now) = (FlakyStore::over(rows), 20_000_000);
+        let store = FlakyStore::over(rows);
+        let now = 20_000_000;
         let replica = open(store.clone(), 1, 9, now);
         let reader = Reader::new(replica.store_reader(), READER_BYTES);
         let key = EpochKey::from_bytes(EPOCH);

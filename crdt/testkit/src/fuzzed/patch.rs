@@ -36,7 +36,8 @@ fn edit(kind: u8, pointer: Pointer, value: Json) -> Option<Edit> {
         (4, value) => Edit::Insert { pointer, value },
         (5, Json::Integer(by)) => Edit::Increment { pointer, by },
         (5, Json::String(insert)) => {
-            let (at, delete) = (usize::from(kind >> 3) % 6, usize::from(kind >> 6));
+            let at = usize::from(kind >> 3) % 6;
+            let delete = usize::from(kind >> 6);
             Edit::Splice { pointer, at, delete, insert }
         }
         (5, _) => Edit::Unset { pointer },

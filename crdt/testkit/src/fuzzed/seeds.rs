@@ -124,7 +124,8 @@ fn statements() -> Vec<Vec<u8>> {
     mesh.run(std::time::Duration::from_secs(1));
     mesh.erase(0, space, "d");
     mesh.revoke(0, space, 1).expect("the founder may");
-    let (member, successor) = (super::author().key(), mesh.nodes[1].key);
+    let member = super::author().key();
+    let successor = mesh.nodes[1].key;
     let mut found = Vec::new();
     for amendment in [
         Amendment::Revoke(Revoke { member, scope: None, frontier: None }),
@@ -193,7 +194,8 @@ fn exchanged() -> Vec<Vec<u8>> {
 
 /// A gossip key and a fork proof, spelled out as in `docs/internals/protocol.md`.
 fn notices() -> [Vec<u8>; 2] {
-    let (delta, bytes) = (encode(messages::delta().delta()), ByteArray::from([9; 32]));
+    let delta = encode(messages::delta().delta());
+    let bytes = ByteArray::from([9; 32]);
     let proof = ForkProof::new(messages::incarnation().certificate().clone(), delta.clone(), delta);
     let key = encode_message(&(32, (super::SPACE, bytes, bytes)));
     let read = Event::asked(&super::SCREENER.0, super::author().key(), 0, &key);
@@ -221,7 +223,8 @@ fn contents() -> Vec<Vec<u8>> {
         },
         Edit::Remove,
     ];
-    let (mut document, actor) = (Document::new(), CERTIFICATE.actor());
+    let mut document = Document::new();
+    let actor = CERTIFICATE.actor();
     let commit = Commit { actor, time_seconds: 1_700_000_000, message: None };
     let mut contents = Vec::new();
     for edit in edits {

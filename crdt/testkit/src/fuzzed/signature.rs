@@ -16,7 +16,8 @@ pub(super) fn signature(bytes: &[u8]) {
     fn part<const N: usize>(bytes: &[u8], start: usize) -> [u8; N] {
         std::array::from_fn(|at| bytes.get(start + at).copied().unwrap_or(0))
     }
-    let ([flags], message) = (part(bytes, 0), bytes.get(161..).unwrap_or_default());
+    let [flags] = part(bytes, 0);
+    let message = bytes.get(161..).unwrap_or_default();
     let [secret, nonce] = [1, 33].map(|start| Scalar::from_bytes_mod_order(part(bytes, start)));
     // Three bits each add a point of small order to the key and to the nonce. Two more apply the mask.
     let point = |scalar, torsion: u8| {
@@ -26,7 +27,8 @@ pub(super) fn signature(bytes: &[u8]) {
         let mask: [u8; 32] = if flags & bit == 0 { [0; 32] } else { part(bytes, start) };
         std::array::from_fn(|at| value[at] ^ mask[at])
     };
-    let (key, r) = (masked(0x40, point(secret, flags), 65), masked(0x40, point(nonce, flags >> 3), 97));
+    let key = masked(0x40, point(secret, flags), 65);
+    let r = masked(0x40, point(nonce, flags >> 3), 97);
     let hash = Scalar::from_bytes_mod_order_wide(&Sha512::digest([&r, &key, message].concat()).into());
     let signature = part(&[r, masked(0x80, (nonce + hash * secret).to_bytes(), 129)].concat(), 0);
     let strict = VerifyingKey::from_bytes(&key)

@@ -29,7 +29,8 @@ fn signature(document: &DocumentName, actor: Actor, seq: u64, hash: &[u8; 32]) -
 /// Builds the author's delta of these changes, signed over the last. Returns `None` if the last is not a valid chunk.
 pub fn delta_of(changes: Vec<Vec<u8>>) -> Option<Delta> {
     let last = ChangeChunk::parse(changes.last()?).ok()?;
-    let (document, actor) = (DocumentName::new("fuzzed").expect("a name"), CERTIFICATE.actor());
+    let document = DocumentName::new("fuzzed").expect("a name");
+    let actor = CERTIFICATE.actor();
     let signature = signature(&document, actor, last.seq, &last.hash.0);
     let first_seq = (last.seq + 1).saturating_sub(changes.len() as u64);
     let changes = changes.into_iter().map(ByteVec::from).collect();
@@ -53,7 +54,8 @@ pub fn frame(frame: Frame) {
             let actor = CERTIFICATE.actor();
             let signature = signature(&found.document, actor, found.seq, &found.hash.0);
             let announcement = Announcement { actor, signature, ..found };
-            let (seq, incarnation) = (announcement.seq, Some(CERTIFICATE.certificate().clone()));
+            let seq = announcement.seq;
+            let incarnation = Some(CERTIFICATE.certificate().clone());
             let verdict = screened(&Frame::Announcement { incarnation, announcement });
             let passes = matches!(verdict, ScreenedFrame::Announcement(ScreenedAnnouncement::Verified(..)));
             assert_eq!(passes, (1..=SEQUENCE_MAX).contains(&seq), "{verdict:?}");

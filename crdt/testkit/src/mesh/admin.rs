@@ -70,13 +70,15 @@ impl Mesh {
     }
 
     pub fn erase(&mut self, admin: usize, space: SpaceId, name: &str) -> Plan {
-        let (erased, key) = (Erased::Document(DocumentName::new(name).unwrap()), self.nodes[admin].key);
+        let erased = Erased::Document(DocumentName::new(name).unwrap());
+        let key = self.nodes[admin].key;
         self.administer(admin, space, |planner| planner.erase(&erased, key)).unwrap()
     }
 
     /// Restores all hidden changes that can be, and returns their number.
     pub fn readmit_all(&mut self, index: usize, space: SpaceId) -> usize {
-        let (mut restored, mut after) = (0, None);
+        let mut restored = 0;
+        let mut after = None;
         while let Some(name) = self.nodes[index].reader.next_quarantined(space, "", after.as_ref()).unwrap() {
             let hidden = |mesh: &Self| mesh.nodes[index].reader.hidden(space, &name, |_| true).unwrap();
             let before = hidden(self);

@@ -185,7 +185,8 @@ impl Mesh {
         (edit, annotation): (Edit, Annotation),
         request_id: Option<&str>,
     ) -> Result<Written, Refusal> {
-        let (document, request_id) = (DocumentName::new(name).unwrap(), request_id.map(str::to_owned));
+        let document = DocumentName::new(name).unwrap();
+        let request_id = request_id.map(str::to_owned);
         let write = Box::new(Write { space, document, edit, condition: Condition::default(), request_id });
         self.tickets += 1;
         self.nodes[index].inbox.push(Event::Write { ticket: RequestTicket(self.tickets), write, annotation });

@@ -224,7 +224,9 @@ impl Mesh {
         self.flights.retain(|_, flight| flight.to != index);
         self.held.retain(|(node, _), _| *node != index);
         let old = &self.nodes[index];
-        let (seed, starts, store) = (old.seed, old.starts + 1, old.store.clone());
+        let seed = old.seed;
+        let starts = old.starts + 1;
+        let store = old.store.clone();
         self.nodes[index] = Node::open(seed, starts, Some((store, self.now)), space_bytes_max, version);
     }
 }

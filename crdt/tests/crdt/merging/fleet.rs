@@ -111,15 +111,16 @@ impl Fleet {
 
     /// Undoes changes as the service does, in the unit with this ID. Returns the places that were left alone.
     pub(super) fn undo(&mut self, node: usize, name: &str, filter: &ChangeFilter, unit: &str) -> Vec<String> {
-        let (reader, own) = (&self.mesh.nodes[node].reader, self.mesh.nodes[node].key);
+        let reader = &self.mesh.nodes[node].reader;
+        let own = self.mesh.nodes[node].key;
         let selected = reader.undoable(
             self.space,
             &name.parse().unwrap(),
             (filter, own),
             &mut reader.witness(self.space).unwrap(),
         );
-        let (document, annotation) =
-            (self.document(node, name), Annotation::default().with_unit(unit).unwrap());
+        let document = self.document(node, name);
+        let annotation = Annotation::default().with_unit(unit).unwrap();
         let undo = document.undo(&selected.unwrap().expect("a change matches"), Some(&annotation)).unwrap();
         if undo.value != document.existing_value(None).unwrap() {
             let edit =

@@ -111,7 +111,9 @@ fn every_row_holds_whichever_node_wins_ties_after_equal_puts_and_with_a_third_no
 
 #[test]
 fn every_row_holds_if_one_side_is_a_put_from_a_stale_base() {
-    let (mut mesh, mut mismatches, mut tried) = (Mesh::new(1, 1), Vec::new(), 0);
+    let mut mesh = Mesh::new(1, 1);
+    let mut mismatches = Vec::new();
+    let mut tried = 0;
     mesh.restart_as(0, starling_crdt::feature::VERSION);
     let space = mesh.create_space(0);
     for row in rows() {
@@ -121,7 +123,8 @@ fn every_row_holds_if_one_side_is_a_put_from_a_stale_base() {
                 continue;
             }
             tried += 1;
-            let (name, mut client) = (format!("d{tried}"), Node::new(1));
+            let name = format!("d{tried}");
+            let mut client = Node::new(1);
             client.put(&json(start));
             client.run(stale);
             let base = mesh.put(0, space, &name, start).heads;

@@ -51,12 +51,14 @@ fn a_clashing_edit_shows_both_values_and_can_be_forced_as_previewed() {
         rm | inc /n 2; insert /l/- 5 | add 2 to /n, but the document is now deleted | | {"l":[5],"n":#2}
         rm; inc /n 1 | inc /n 2 | add 2 to /n, but the document is now {"n":#1} | | {"n":#3}"#;
     for (rank, row) in counters(rows).lines().skip(1).enumerate() {
-        let (name, cells) = (format!("d{rank}"), Vec::from_iter(row.split('|').map(str::trim)));
+        let name = format!("d{rank}");
+        let cells = Vec::from_iter(row.split('|').map(str::trim));
         diverge(&mut fleet, &name, [cells[0], cells[1]]);
         fleet.heal();
         let listed = fleet.quarantined(1, &name).concat();
         assert!(listed.contains(cells[2]), "{row}: {listed}");
-        let (reader, document) = (&fleet.mesh.nodes[1].reader, name.parse().unwrap());
+        let reader = &fleet.mesh.nodes[1].reader;
+        let document = name.parse().unwrap();
         let hidden = reader.hidden(fleet.space, &document, |_| true).unwrap();
         let [plain, forced] = [false, true]
             .map(|force| preview_readmission(reader, (fleet.space, &document), &hidden, force).unwrap());
@@ -277,7 +279,8 @@ fn edits_of_an_erased_document_wait_for_a_person() {
 
 #[test]
 fn any_chain_of_edits_returns_whole_if_the_keeper_wrote_elsewhere() {
-    let (mut fleet, mut expected) = (Fleet::with_keepers(2, &[0]), Vec::new());
+    let mut fleet = Fleet::with_keepers(2, &[0]);
+    let mut expected = Vec::new();
     let names = Vec::from_iter((0..super::random::seeds(16)).map(|seed| format!("d{seed}")));
     names.iter().for_each(|name| _ = fleet.run(0, name, &counters(START)));
     fleet.split();
@@ -382,7 +385,9 @@ fn random_overdue_edits_give_what_a_direct_merge_would_or_stay_listed() {
         fleet.wait_for_prune();
         fleet.heal();
     }
-    let ([direct, pruned], mut wrong, mut compared) = (&fleets, Vec::new(), 0);
+    let [direct, pruned] = &fleets;
+    let mut wrong = Vec::new();
+    let mut compared = 0;
     for (story, name) in stories.iter().zip((0..).map(|seed| format!("d{seed}"))) {
         if pruned.quarantined(1, &name).is_empty() {
             compared += 1;

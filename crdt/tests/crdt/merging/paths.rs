@@ -98,10 +98,11 @@ fn every_row_holds_with_one_side_overdue_or_its_edit_stays_listed() {
     fleet.heal();
     let readmitted = fleet.mesh.readmit_all(1, fleet.space);
     fleet.wait(1);
-    let (mut mismatches, mut needless) = (Vec::new(), Vec::new());
+    let mut mismatches = Vec::new();
+    let mut needless = Vec::new();
     for (name, row) in cases() {
-        let (listed, mismatch) =
-            (fleet.quarantined(1, &name), row.mismatch(&fleet.document(0, &name), &fleet.shown(&name)));
+        let listed = fleet.quarantined(1, &name);
+        let mismatch = row.mismatch(&fleet.document(0, &name), &fleet.shown(&name));
         // The present value stays, with those of the overdue edits that are not listed.
         let stays = || {
             let value = fleet.value(0, &name);

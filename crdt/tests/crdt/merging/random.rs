@@ -45,7 +45,9 @@ enum Kind {
 
 impl Mutation {
     fn draw(draws: &mut Draws, document: &Json, kinds: &[Kind]) -> Self {
-        let (kind, mut path, mut value) = (kinds[draws.below(kinds.len())], Vec::new(), document.clone());
+        let kind = kinds[draws.below(kinds.len())];
+        let mut path = Vec::new();
+        let mut value = document.clone();
         loop {
             let mut inner = parts(&value);
             inner.retain(|(name, _)| name != "name");
@@ -62,7 +64,8 @@ impl Mutation {
     }
 
     fn apply(&self, value: &Json, depth: usize) -> Json {
-        let (mut inner, fresh) = (parts(value), self.fresh);
+        let mut inner = parts(value);
+        let fresh = self.fresh;
         let Some(at) = inner.iter().position(|(name, _)| Some(name) == self.path.get(depth)) else {
             return value.clone();
         };
@@ -178,7 +181,8 @@ fn revise(draws: &mut Draws, value: &Json, counts: Range<usize>) -> Json {
 
 /// Puts four versions on nodes that are apart. Returns the versions and a node after healing.
 fn roll_out(draws: &mut Draws, skips: fn(&mut Draws) -> bool) -> (Vec<Json>, Node) {
-    let (mut nodes, mut versions) = (start(draws), vec![json(SHOP)]);
+    let mut nodes = start(draws);
+    let mut versions = vec![json(SHOP)];
     for step in 0..4 {
         versions.push(revise(draws, &versions[step], 1..4));
         nodes
@@ -224,9 +228,12 @@ fn explicit_operations_each_count_among_puts_and_partial_syncs() {
         let start =
             json(&format!(r#"{{"shop":{SHOP},"log":[],"tally":{{"$text":""}},"sold":{{"$counter":0}}}}"#));
         nodes.iter_mut().for_each(|node| node.put(&start));
-        let (mut version, mut count, mut past) = (json(SHOP), 0, Vec::new());
+        let mut version = json(SHOP);
+        let mut count = 0;
+        let mut past = Vec::new();
         for _ in 0..24 {
-            let (log, node) = (nodes[draws.below(3)].log.clone(), &mut nodes[draws.below(3)]);
+            let log = nodes[draws.below(3)].log.clone();
+            let node = &mut nodes[draws.below(3)];
             match draws.below(6) {
                 0 | 1 => node.receive(&log),
                 2 => {
@@ -305,12 +312,17 @@ fn no_rewrite_is_lost_silently_among_partial_syncs() {
         nodes[0].put(&text(&Vec::from_iter((0..5).map(|line| format!("line{line} old\n")))));
         heal(&mut nodes);
         // Each node edits a line of its own, and all rewrite the first. A word is owed until a writer rejects it.
-        let (mut owed, mut steps) = (Vec::<String>::new(), Vec::new());
-        let (mut has_spliced, mut is_gap_accepted) = (false, false);
+        let mut owed = Vec::<String>::new();
+        let mut steps = Vec::new();
+        let mut has_spliced = false;
+        let mut is_gap_accepted = false;
         for step in 0..16 {
-            let (from, rank) = (draws.below(nodes.len()), draws.below(nodes.len()));
-            let (log, node) = (nodes[from].log.clone(), &mut nodes[rank]);
-            let (mut shown, choice) = (lines(node), if step < 3 { 0 } else { draws.below(12) });
+            let from = draws.below(nodes.len());
+            let rank = draws.below(nodes.len());
+            let log = nodes[from].log.clone();
+            let node = &mut nodes[rank];
+            let mut shown = lines(node);
+            let choice = if step < 3 { 0 } else { draws.below(12) };
             match choice {
                 0 => {
                     owed.retain(|word| !shown[0].contains(word));
@@ -339,7 +351,8 @@ fn no_rewrite_is_lost_silently_among_partial_syncs() {
             steps.push(format!("{rank}: {choice} from {from} {:?}", lines(node).concat()));
         }
         heal(&mut nodes);
-        let (shown, listed) = (lines(&nodes[0]).remove(0), listed(&nodes[0]));
+        let shown = lines(&nodes[0]).remove(0);
+        let listed = listed(&nodes[0]);
         let context = format!("{shown:?} {listed} after {steps:#?}");
         let words = shown.matches('w').count();
         // A splice deletes a loser explicitly, which does not clash with a concurrent rewrite of it.

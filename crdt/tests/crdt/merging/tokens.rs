@@ -39,7 +39,8 @@ fn mutate(value: &mut Json, draws: &mut Draws, token: i64) {
             }
         }
         Json::List(items) => {
-            let (at, has_records) = (draws.below(items.len() + 1), items.iter().any(|item| item.depth() > 0));
+            let at = draws.below(items.len() + 1);
+            let has_records = items.iter().any(|item| item.depth() > 0);
             match (items.get_mut(at), draws.below(4)) {
                 (Some(_), 0) => drop(items.remove(at)),
                 (Some(inner), _) => mutate(inner, draws, token),
@@ -68,14 +69,16 @@ impl Ledger {
         let current = shown_document(mesh, node, space, &self.name);
         self.versions[node].push(current.clone());
         let earlier = self.versions[node][draws.below(self.versions[node].len())].clone();
-        let (token, conflicts) = (self.log.len() as i64 + 1, current.conflicts().unwrap());
+        let token = self.log.len() as i64 + 1;
+        let conflicts = current.conflicts().unwrap();
         let value = |document: &Document| document.existing_value(None).unwrap();
         let mut mutated = |base: &Document| {
             let mut wanted = value(base).unwrap_or_else(|| json(START));
             mutate(&mut wanted, draws, token);
             wanted
         };
-        let (on_current, on_earlier) = (mutated(&current), mutated(&earlier));
+        let on_current = mutated(&current);
+        let on_earlier = mutated(&earlier);
         let (base, wanted, edit) = match (draws.below(16), conflicts.get(draws.below(conflicts.len() + 1))) {
             (0, _) if value(&current).is_some() => (&current, None, Edit::Remove),
             (1, _) if value(&earlier).is_some() => {
@@ -119,7 +122,8 @@ impl Ledger {
 
     /// Releases the tokens that a write replaces: those that it removes from its base, and the hidden ones there.
     fn replace(&mut self, base: &Document, wanted: Option<&Json>) {
-        let (read, empty) = (base.read(None, None).unwrap(), json("{}"));
+        let read = base.read(None, None).unwrap();
+        let empty = json("{}");
         let mut replaced = &tokens(&read) - &wanted.map(tokens).unwrap_or_default();
         // Positions shift, so a write to a list counts for all of it.
         let outside_lists = |pointer: &Pointer| {
@@ -141,7 +145,8 @@ impl Ledger {
 
     fn check(&self, mesh: &Mesh, space: SpaceId) {
         let document = shown_document(mesh, 0, space, &self.name);
-        let (shown, conflicts) = (document.read(None, None).unwrap(), document.conflicts().unwrap());
+        let shown = document.read(None, None).unwrap();
+        let conflicts = document.conflicts().unwrap();
         let mut witness = mesh.nodes[0].reader.witness(space).unwrap();
         let mut listed = BTreeSet::new();
         for value in conflicts.iter().flat_map(|conflict| &conflict.values) {

@@ -82,7 +82,8 @@ fn unit(number: usize) -> String {
 
 /// Returns the places that the undos left alone.
 fn play(fleet: &mut Fleet, name: &str, steps: &str) -> Vec<String> {
-    let (mut skipped, mut number) = (Vec::new(), 0);
+    let mut skipped = Vec::new();
+    let mut number = 0;
     for step in steps.split("; ") {
         fleet.wait(1);
         let Some((node, text)) = step.split_once(' ').map(|(node, text)| (node.parse().unwrap(), text))
@@ -111,9 +112,11 @@ fn play(fleet: &mut Fleet, name: &str, steps: &str) -> Vec<String> {
 
 #[test]
 fn each_story_ends_as_told_and_a_prune_changes_nothing() {
-    let (mut fleet, mut wrong) = (Fleet::new(3), Vec::new());
+    let mut fleet = Fleet::new(3);
+    let mut wrong = Vec::new();
     for (rank, story) in counters(STORIES).lines().skip(1).enumerate() {
-        let (name, cells) = (format!("d{rank}"), Vec::from_iter(story.split('|').map(str::trim)));
+        let name = format!("d{rank}");
+        let cells = Vec::from_iter(story.split('|').map(str::trim));
         fleet.run(0, &name, &format!("put {}", cells[0]));
         let mut places = play(&mut fleet, &name, cells[1]);
         places.extend(
@@ -186,7 +189,9 @@ fn an_undo_of_more_changes_than_one_write_takes_is_exact_across_a_snapshot() {
 fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them() {
     let mut fleet = Fleet::new(3);
     for seed in 0..super::random::seeds(16) {
-        let (name, mut draws, mut twin) = (format!("d{seed}"), Draws(seed), Node::new(1));
+        let name = format!("d{seed}");
+        let mut draws = Draws(seed);
+        let mut twin = Node::new(1);
         let fields = String::from_iter((0..12).map(|rank| format!(r#","f{rank}":{{"a":0}}"#)));
         let numbers = Vec::from_iter(0..24);
         let start = counters(&format!(
@@ -241,7 +246,9 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
 fn undoing_any_chain_of_edits_in_parts_and_undoing_that_passes_through_its_values() {
     let mut fleet = Fleet::new(2);
     for seed in 0..super::random::seeds(16) {
-        let (name, mut draws, mut values) = (format!("d{seed}"), Draws(seed), Vec::new());
+        let name = format!("d{seed}");
+        let mut draws = Draws(seed);
+        let mut values = Vec::new();
         let mut story = Vec::new();
         for part in 0..3 {
             values.push(fleet.shown(&name));

@@ -97,7 +97,8 @@ fn an_erasure_survives_a_kill_before_the_value_is_written_again() {
         .for_each(|number| _ = mesh.put(1, space, &format!("people/{number}"), r#"{"phone":"555-0100"}"#));
     (0..100).for_each(|number| _ = mesh.put(1, space, &format!("people/{number}"), "{}"));
     wait(&mut mesh, 1);
-    let (erased, key) = (Erased::Prefix("people/".into()), mesh.nodes[0].key);
+    let erased = Erased::Prefix("people/".into());
+    let key = mesh.nodes[0].key;
     mesh.administer(0, space, |planner| planner.erase(&erased, key)).unwrap();
     assert!(holds(&mesh, 0, "555-0100"));
     mesh.restart(0);
@@ -112,7 +113,8 @@ fn an_erasure_survives_a_kill_before_the_value_is_written_again() {
 fn a_signer_can_tell_that_an_erasure_covers_more_than_it_asked_for() {
     let (mut mesh, space) = fleet(1, 1, &[]);
     ["a/1", "a/2"].into_iter().for_each(|name| _ = mesh.put(0, space, name, "{}"));
-    let (identity, prefix) = (mesh.nodes[0].identity(), Erased::Prefix("a/".to_owned()));
+    let identity = mesh.nodes[0].identity();
+    let prefix = Erased::Prefix("a/".to_owned());
     let plan = mesh.administer(0, space, |planner| planner.erase(&prefix, identity.key())).unwrap();
     let signed = Vec::from_iter(plan.drafts.into_iter().map(|draft| draft.sign(&identity).unwrap()));
     assert!(prefix.permits(&signed, &plan.erased));
@@ -184,7 +186,8 @@ fn the_node_that_revokes_the_erasing_one_writes_the_value_instead() {
         mesh.put(1, space, "config", CLEAN);
         wait(&mut mesh, 1);
         (0..3).for_each(|index| isolate(&mut mesh, index));
-        let (record, erased) = (mesh.nodes[1].reader.space(space).unwrap(), Erased::Document(name("config")));
+        let record = mesh.nodes[1].reader.space(space).unwrap();
+        let erased = Erased::Document(name("config"));
         // Node 0's key stands for an offline admin key.
         let admin = mesh.nodes[0].identity();
         let planner = Planner::new(mesh.nodes[1].store(), &record, admin.key(), mesh.clock().wall).unwrap();
@@ -218,7 +221,8 @@ fn finishing_an_erasure_without_its_latest_changes_is_reported() {
         mesh.put(1, space, "config/own", "{}");
         wait(&mut mesh, 1);
         (0..3).for_each(|index| isolate(&mut mesh, index));
-        let (record, erased) = (mesh.nodes[1].reader.space(space).unwrap(), Erased::Prefix("config".into()));
+        let record = mesh.nodes[1].reader.space(space).unwrap();
+        let erased = Erased::Prefix("config".into());
         let admin = mesh.nodes[0].identity();
         let planner = Planner::new(mesh.nodes[1].store(), &record, admin.key(), mesh.clock().wall).unwrap();
         let drafts = planner.erase(&erased, mesh.nodes[1].key).unwrap().drafts;

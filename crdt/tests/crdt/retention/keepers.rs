@@ -228,7 +228,8 @@ fn a_serial_number_that_is_used_twice_loses_no_document() {
 fn a_second_keeper_does_not_expire_what_the_first_does() {
     let (mut mesh, space) = fleet(2, 2, &[]);
     mesh.put(0, space, "sales/1", "{}");
-    let (keepers, hour) = (vec![mesh.nodes[0].key, mesh.nodes[1].key], Duration::from_secs(3_600));
+    let keepers = vec![mesh.nodes[0].key, mesh.nodes[1].key];
+    let hour = Duration::from_secs(3_600);
     let expiry = vec![(Prefix::new("sales/").unwrap(), Duration::from_secs(PERIOD))];
     let policy = RetentionPolicy::new(hour, hour, keepers, expiry).unwrap();
     mesh.administer(0, space, |planner| planner.retention(policy)).unwrap();

@@ -72,8 +72,8 @@ impl Client {
         name: &str,
         query: &BlameQuery,
     ) -> Result<FullBlamePage, ClientError> {
-        let (skip, limit) =
-            (query.skip.map(|skip| skip.to_string()), query.limit.map(|limit| limit.to_string()));
+        let skip = query.skip.map(|skip| skip.to_string());
+        let limit = query.limit.map(|limit| limit.to_string());
         let parameters = [
             ("pointer", query.pointer.as_deref()),
             ("at", query.at.as_deref()),

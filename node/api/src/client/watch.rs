@@ -115,7 +115,9 @@ impl<'client> Watch<'client> {
 
     /// Continues after another position. The watch keeps what it knows of expiring entries.
     pub fn seek(&mut self, position: Position) {
-        (self.position, self.open, self.synced) = (Some(position), None, None);
+        self.position = Some(position);
+        self.open = None;
+        self.synced = None;
     }
 
     /// Waits for the next event.
@@ -232,13 +234,16 @@ impl<'client> Watch<'client> {
         };
         let last = self.position.as_ref().map(|position| position.0.as_str());
         let is_from_now = last.is_none() && query.since.is_none() && !query.initial;
-        let (mut entries, mut present) = (query.entries, query.entries && is_from_now);
-        let (mut replaces, mut waiting) = (true, query.waiting);
+        let mut entries = query.entries;
+        let mut present = query.entries && is_from_now;
+        let mut replaces = true;
+        let mut waiting = query.waiting;
         let (response, connection) = loop {
             match self.client.open_watch(&path(entries, present, replaces, waiting), last).await {
                 // A 0.1 node has no entries, and a 0.2 node does not list the present ones.
                 Err(error) if entries && error.is_unknown_parameter("entries") => {
-                    (entries, present) = (false, false)
+                    entries = false;
+                    present = false;
                 }
                 Err(error) if present && error.is_unknown_parameter("present") => present = false,
                 Err(error) if replaces && error.is_unknown_parameter("replaces") => replaces = false,

@@ -123,7 +123,8 @@ fn item(items: &[Value], index: i64) -> Option<&Value> {
 
 /// The items of a slice (RFC 9535, 2.3.4.2.2).
 fn sliced<'a>(slice: &Slice, items: &'a [Value]) -> impl Iterator<Item = &'a Value> + use<'a> {
-    let (length, step) = (items.len() as i64, slice.step);
+    let length = items.len() as i64;
+    let step = slice.step;
     let (lowest, highest) = if step < 0 { (-1, length - 1) } else { (0, length) };
     let (first, last) = if step < 0 { (highest, lowest) } else { (lowest, highest) };
     let bound = |index| from_start(index, items).clamp(lowest, highest);

@@ -123,7 +123,8 @@ impl<'a> Parser<'a> {
 
     /// Returns the next expression and its offset.
     fn primary(&mut self) -> Parsed<(usize, Primary)> {
-        let (first, start) = (self.skip_blanks().chars().next(), self.at);
+        let first = self.skip_blanks().chars().next();
+        let start = self.at;
         let literal = |value| Primary::Term(Term::Literal(value));
         let primary = match first {
             Some('(') => Primary::Test(self.bracketed(")", Self::any)?),
@@ -247,7 +248,8 @@ impl<'a> Parser<'a> {
 
     fn index(&mut self) -> Parsed<Option<i64>> {
         self.skip_blanks();
-        let (start, digits) = (self.at, self.take_while(|digit| matches!(digit, '-' | '0'..='9')));
+        let start = self.at;
+        let digits = self.take_while(|digit| matches!(digit, '-' | '0'..='9'));
         match digits.parse::<i64>() {
             Ok(index) if index.unsigned_abs() <= INDEX_MAX && index.to_string() == digits => Ok(Some(index)),
             _ if digits.is_empty() => Ok(None),
@@ -265,7 +267,8 @@ impl<'a> Parser<'a> {
 
     /// Parses a string in either kind of quotes, by rewriting it as a JSON string.
     fn string(&mut self) -> Parsed<String> {
-        let (start, mut json) = (self.at, String::from('"'));
+        let start = self.at;
+        let mut json = String::from('"');
         let mut characters = self.rest().chars();
         let quote = characters.next();
         loop {
@@ -298,7 +301,8 @@ impl<'a> Parser<'a> {
         if self.depth == DEPTH_MAX {
             return refuse(start, format!("brackets can be nested {DEPTH_MAX} deep at most"));
         }
-        (self.at, self.depth) = (start + 1, self.depth + 1);
+        self.at = start + 1;
+        self.depth += 1;
         let parsed = inside(self)?;
         self.depth -= 1;
         if self.token(closing) {

@@ -86,7 +86,8 @@ fn parse(pattern: &str) -> Result<Option<Hir>, PatternError> {
 
 /// Escapes `&` and `~`. In a class the library reads `&&` and `~~` as operators, and I-Regexp as characters.
 fn without_set_operators(pattern: &str) -> String {
-    let (mut escaped, mut is_escaped) = (String::new(), false);
+    let mut escaped = String::new();
+    let mut is_escaped = false;
     for character in pattern.chars() {
         if matches!(character, '&' | '~') && !is_escaped {
             escaped.push('\\');

@@ -171,7 +171,8 @@ fn mutated_filters_are_refused_or_evaluated_without_a_panic() {
         r"match(@.é, '[a-z]{1,3}(\\p{L}|.)*') && search(@.é, @.é)",
         "value(@.a[-1]) == true && @.a[*] && $.a",
     ];
-    let (value, mut state) = (json!({"a": [1, null, "x"], "é": "a(", "c": {"$counter": 2}}), 1_u64);
+    let value = json!({"a": [1, null, "x"], "é": "a(", "c": {"$counter": 2}});
+    let mut state = 1_u64;
     let mut below = |bound: usize| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize % bound
@@ -182,7 +183,8 @@ fn mutated_filters_are_refused_or_evaluated_without_a_panic() {
     for _ in 0..rounds {
         let mut text = Vec::from_iter(SEEDS[below(SEEDS.len())].chars());
         for _ in 0..=below(3) {
-            let (at, from) = (below(text.len()), below(pool.len()));
+            let at = below(text.len());
+            let from = below(pool.len());
             let piece = pool[from..].iter().take(below(6)).copied();
             text.splice(at..(at + below(4)).min(text.len()), piece);
         }

@@ -437,7 +437,8 @@ async fn a_backup_that_breaks_off_is_a_lost_connection() {
         let answer = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\nabc\r\n";
         stream.write_all(answer).await.expect("sent");
     });
-    let (client, mut taken) = (Client::new(socket_in(directory.path())), Vec::new());
+    let client = Client::new(socket_in(directory.path()));
+    let mut taken = Vec::new();
     let backup = client.backup(|bytes| {
         taken.extend_from_slice(bytes);
         Ok::<(), Infallible>(())

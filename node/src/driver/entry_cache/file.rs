@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn the_stored_bytes_are_fixed_and_a_damaged_file_counts_as_missing() {
-        let (directory, file) = (tempfile::tempdir().expect("a directory"), EntryFile::default());
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = EntryFile::default();
         let path = directory.path().join(ENTRIES_FILE);
         let envelope = [&[0x83, 0x58, 32][..], &[2; 32], &[0x41, 7, 0x58, 64], &[3; 64]].concat();
         let bytes =

@@ -136,7 +136,8 @@ fn maintenance(to: &mut Writer) {
         .answers_as(200, "The backup. It contains the spaces' secret keys.", BACKUP_MEDIA_TYPE, json!({}))
         .refuses(&[INBOX]);
     to.operation(route::BACKUP, "get", operation);
-    let (body, verification) = (to.schema::<Verify>(), to.schema::<Verification>());
+    let body = to.schema::<Verify>();
+    let verification = to.schema::<Verification>();
     let operation = Operation::new("verify", "Verify the store, and optionally repair it.")
         .optional_body(body)
         .answers(200, "The remaining problems, and any that were repaired.", verification)
@@ -160,7 +161,9 @@ fn maintenance(to: &mut Writer) {
 }
 
 fn tokens(to: &mut Writer) {
-    let (body, token, list) = (to.schema::<CreateToken>(), to.schema::<Token>(), to.schema::<TokenList>());
+    let body = to.schema::<CreateToken>();
+    let token = to.schema::<Token>();
+    let list = to.schema::<TokenList>();
     let operation = Operation::new("list_tokens", "List API tokens.")
         .answers(200, "The tokens, without secrets.", list)
         .refuses(&[INBOX]);
@@ -177,7 +180,8 @@ fn tokens(to: &mut Writer) {
 }
 
 fn spaces(to: &mut Writer) {
-    let (list, space) = (to.schema::<SpaceList>(), to.schema::<Space>());
+    let list = to.schema::<SpaceList>();
+    let space = to.schema::<Space>();
     let operation =
         Operation::new("list_spaces", "List spaces.").answers(200, "Sorted by name.", list).refuses(&[INBOX]);
     to.operation(route::SPACES, "get", operation);
@@ -191,7 +195,8 @@ fn spaces(to: &mut Writer) {
         .answers(200, "The space.", space)
         .refuses(&[SPACE, INBOX]);
     to.operation(route::SPACE, "get", operation);
-    let (query, left) = (to.query::<LeaveQuery>(), to.schema::<SpaceLeft>());
+    let query = to.query::<LeaveQuery>();
+    let left = to.schema::<SpaceLeft>();
     let operation = Operation::new("leave_space", "Leave a space and delete its data from this node.")
         .parameters(query)
         .answers(200, "The space, and the members that confirmed having a copy.", left)
@@ -203,13 +208,15 @@ fn spaces(to: &mut Writer) {
         .answers(200, "Sorted by name.", members)
         .refuses(&[SPACE, INBOX]);
     to.operation(route::MEMBERS, "get", operation);
-    let (body, invite) = (to.schema::<CreateInvite>(), to.schema::<Invite>());
+    let body = to.schema::<CreateInvite>();
+    let invite = to.schema::<Invite>();
     let operation = Operation::new("invite", "Create an invite ticket.")
         .body(body)
         .answers(201, "The ticket, which is a secret.", invite)
         .refuses(&[SPACE, BODY, INBOX, &[Code::NotAllowed, Code::WithoutEffect, Code::LimitReached]]);
     to.operation(route::INVITES, "post", operation);
-    let (body, waited) = (to.schema::<Wait>(), to.schema::<FullWaited>());
+    let body = to.schema::<Wait>();
+    let waited = to.schema::<FullWaited>();
     let operation =
         Operation::new("wait", "Wait until enough nodes, including this one, have this node's current data.")
             .parameters(to.query::<WaitQuery>())
@@ -218,7 +225,8 @@ fn spaces(to: &mut Writer) {
             .answers(202, "The timeout passed first, or overdue edits are held.", waited)
             .refuses(&[SPACE, BODY, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
     to.operation(route::WAIT, "post", operation);
-    let (body, compared) = (to.schema::<Compare>(), to.schema::<ComparedList>());
+    let body = to.schema::<Compare>();
+    let compared = to.schema::<ComparedList>();
     let operation = Operation::new("compare", "Compare this node's data with other members'.")
         .parameters(to.query::<CompareQuery>())
         .body(body)
@@ -231,7 +239,8 @@ fn spaces(to: &mut Writer) {
             &[Code::UnknownPeer, Code::AmbiguousPeer],
         ]);
     to.operation(route::COMPARE, "post", operation);
-    let (body, joined) = (to.schema::<Join>(), to.schema::<Joined>());
+    let body = to.schema::<Join>();
+    let joined = to.schema::<Joined>();
     let operation = Operation::new("join", "Join a space with a ticket.")
         .body(body)
         .answers(200, "The node is a member.", joined.clone())
@@ -245,7 +254,8 @@ fn spaces(to: &mut Writer) {
 }
 
 fn documents(to: &mut Writer) {
-    let (query, list) = (to.query::<ListingQuery>(), to.schema::<Listing>());
+    let query = to.query::<ListingQuery>();
+    let list = to.schema::<Listing>();
     let operation = Operation::new("list_documents", "List documents, sorted by name.")
         .parameters(query)
         .answers(200, "A page; pass `next` as `after`.", list)
@@ -267,7 +277,8 @@ fn documents(to: &mut Writer) {
         .answers(200, "The winning value comes first.", conflicts)
         .refuses(&[SPACE, READ, INBOX]);
     to.operation(route::CONFLICTS, "get", operation);
-    let (query, groups) = (to.query::<TargetsQuery>(), to.schema::<Vec<TargetGroup>>());
+    let query = to.query::<TargetsQuery>();
+    let groups = to.schema::<Vec<TargetGroup>>();
     let operation = Operation::new("list_targets", "List addresses for Prometheus's HTTP service discovery.")
         .parameters(query)
         .answers(200, "One group for each document or entry that has an `address`.", groups)
@@ -276,7 +287,8 @@ fn documents(to: &mut Writer) {
 }
 
 fn past(to: &mut Writer) {
-    let (query, page) = (to.query::<ChangesQuery>(), to.schema::<ChangesPage>());
+    let query = to.query::<ChangesQuery>();
+    let page = to.schema::<ChangesPage>();
     let history = |id, summary| {
         Operation::new(id, summary)
             .parameters(query.clone())
@@ -291,19 +303,22 @@ fn past(to: &mut Writer) {
     to.operation(route::HISTORY, "get", operation);
     let operation = history("space_history", "List the changes to all documents.");
     to.operation(route::SPACE_HISTORY, "get", operation);
-    let (query, page) = (to.query::<BlameQuery>(), to.schema::<FullBlamePage>());
+    let query = to.query::<BlameQuery>();
+    let page = to.schema::<FullBlamePage>();
     let operation = Operation::new("blame", "Show who wrote each value of a document.")
         .parameters(query)
         .answers(200, "In document order; pass `next` as `skip` and `heads` as `at`.", page)
         .refuses(&[SPACE, READ, INBOX, STATE, &[Code::BadPointer, Code::UnknownPointer]]);
     to.operation(route::BLAME, "get", operation);
-    let (query, diff) = (to.query::<DiffQuery>(), to.schema::<Diff>());
+    let query = to.query::<DiffQuery>();
+    let diff = to.schema::<Diff>();
     let operation = Operation::new("diff", "Compare two versions of a document.")
         .parameters(query)
         .answers(200, "A JSON Patch that includes the previous values.", diff)
         .refuses(&[SPACE, READ, STATE]);
     to.operation(route::DIFF, "get", operation);
-    let (query, page) = (to.query::<ConflictsQuery>(), to.schema::<ConflictsPage>());
+    let query = to.query::<ConflictsQuery>();
+    let page = to.schema::<ConflictsPage>();
     let operation = Operation::new("list_space_conflicts", "List the conflicts in a space.")
         .parameters(query)
         .answers(200, "Sorted by document name; pass `next` as `after`.", page)
@@ -313,13 +328,15 @@ fn past(to: &mut Writer) {
 }
 
 fn evidence(to: &mut Writer) {
-    let (query, page) = (to.query::<QuarantineQuery>(), to.schema::<QuarantinePage>());
+    let query = to.query::<QuarantineQuery>();
+    let page = to.schema::<QuarantinePage>();
     let operation = Operation::new("list_quarantine", "List quarantined changes and the reasons.")
         .parameters(query)
         .answers(200, "Sorted by document name; pass `next` as `after`.", page)
         .refuses(&[SPACE, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
     to.operation(route::QUARANTINE, "get", operation);
-    let (query, page) = (to.query::<ForksQuery>(), to.schema::<ForksPage>());
+    let query = to.query::<ForksQuery>();
+    let page = to.schema::<ForksPage>();
     let operation = Operation::new(
         "list_forks",
         "List forks (two changes signed with one sequence number) and their proofs.",
@@ -332,7 +349,8 @@ fn evidence(to: &mut Writer) {
 
 /// Builds the parameters, responses and errors that all single-document writes share.
 fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operation {
-    let (mut query, written) = (to.query::<WriteQuery>(), to.schema::<WriteResponse>());
+    let mut query = to.query::<WriteQuery>();
+    let written = to.schema::<WriteResponse>();
     query.extend(to.query::<AnnotationQuery>());
     // Only a put accepts a base.
     query.retain(|parameter| id == PUT || parameter["name"] != "base");
@@ -392,7 +410,8 @@ fn writes(to: &mut Writer) {
 }
 
 fn undo(to: &mut Writer) {
-    let (annotation, page) = (to.query::<AnnotationQuery>(), to.schema::<DiffPage>());
+    let annotation = to.query::<AnnotationQuery>();
+    let page = to.schema::<DiffPage>();
     let paged = |id, summary| {
         Operation::new(id, summary)
             .answers(200, "Sorted by document name; pass `next` as `after`.", page.clone())
@@ -414,7 +433,8 @@ fn undo(to: &mut Writer) {
 }
 
 fn streams(to: &mut Writer) {
-    let (line, result) = (to.schema::<BatchLine>(), to.schema::<BatchResult>());
+    let line = to.schema::<BatchLine>();
+    let result = to.schema::<BatchResult>();
     let query = [to.query::<BatchQuery>(), to.query::<AnnotationQuery>(), vec![always()]].concat();
     let operation = Operation::new("batch", "Apply many independent writes, one per line.")
         .parameters(query)
@@ -426,7 +446,8 @@ fn streams(to: &mut Writer) {
         .answers_as(200, "One result per line, in order.", Media::Ndjson.name(), result)
         .refuses(&[SPACE, &[Code::BadRequest, Code::Busy]]);
     to.operation(route::BATCH, "post", operation);
-    let (query, event) = (to.query::<FeedQuery>(), to.schema::<Change>());
+    let query = to.query::<FeedQuery>();
+    let event = to.schema::<Change>();
     let operation =
         Operation::new("watch", "Watch a space, or a pattern such as `shop-*`, as Server-Sent Events; `id` is a position to resume from.")
             .parameters(query)
@@ -457,7 +478,8 @@ fn peers(to: &mut Writer) {
         .answers(200, "Connected ones first.", list)
         .refuses(&[INBOX]);
     to.operation(route::PEERS, "get", operation);
-    let (body, added) = (to.schema::<AddPeer>(), to.schema::<PeerAdded>());
+    let body = to.schema::<AddPeer>();
+    let added = to.schema::<PeerAdded>();
     let operation = Operation::new("add_peer", "Add an address that the node keeps dialling.")
         .body(body)
         .answers(202, "It is being dialled.", added)

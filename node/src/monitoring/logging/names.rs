@@ -115,7 +115,8 @@ impl NamedField {
 
     fn add_to(&self, line: &mut String, style: Style) {
         // Members choose their names. Quoting keeps a name from posing as another field.
-        let (field, name) = (self.field, serde_json::Value::from(self.name.as_str()));
+        let field = self.field;
+        let name = serde_json::Value::from(self.name.as_str());
         let end = line.trim_end_matches('\n').len();
         match style {
             Style::Json => line.insert_str(end - "}".len(), &format!(r#","{field}_name":{name}"#)),

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_new_lines_and_recovers() {
-        let (queue, before) = (LogQueue::default(), dropped_lines());
+        let queue = LogQueue::default();
+        let before = dropped_lines();
         let line = |number: u8| vec![number; QUEUED_BYTES_MAX / 4];
         (0..6).for_each(|number| (&queue).write_all(&line(number)).unwrap());
         assert_eq!(dropped_lines() - before, 2);

@@ -232,7 +232,8 @@ pub fn reference() -> String {
          | --- | --- | --- | --- | --- | --- |\n",
     );
     for Figure { name, kind, unit, labels, meaning, worry } in FIGURES {
-        let (kind, labels) = (kind.name(), labels.join(", "));
+        let kind = kind.name();
+        let labels = labels.join(", ");
         writeln!(text, "| `{name}` | {kind} | {unit} | {labels} | {meaning} | {worry} |")
             .expect("writing to a string does not fail");
     }

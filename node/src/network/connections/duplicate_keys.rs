@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn only_two_live_instances_of_one_key_are_a_duplicate() {
-        let (start, id) = (Instant::now(), ConnectionId::new_unchecked);
+        let start = Instant::now();
+        let id = ConnectionId::new_unchecked;
         let at = |seconds| start + Duration::from_secs(seconds);
         let (first, second) = (with_instance("s/1"), with_instance("s/1"));
         for (key, agent, is_duplicate) in

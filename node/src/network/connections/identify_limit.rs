@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn identify_messages_are_rate_limited() {
-        let (one, two) = (ConnectionId::new_unchecked(1), ConnectionId::new_unchecked(2));
+        let one = ConnectionId::new_unchecked(1);
+        let two = ConnectionId::new_unchecked(2);
         let mut introductions = IdentifyLimiter::default();
         introductions.connected(one);
         let start = Instant::now();

@@ -183,7 +183,8 @@ mod tests {
 
     #[test]
     fn protocols_may_dial_members_only() {
-        let (members, member) = (Members::default(), starling_crdt::id::AuthorKey([1; 32]));
+        let members = Members::default();
+        let member = starling_crdt::id::AuthorKey([1; 32]);
         members.replace(&[member]);
         let mut places = ConnectionLimiter::new(&ConnectionLimits::default(), PeerId::random(), members);
         places.permit(ConnectionId::new_unchecked(1));
@@ -204,7 +205,8 @@ mod tests {
         let endpoint =
             ConnectedPoint::Listener { local_addr: address.clone(), send_back_addr: address.clone() };
         for number in 0..10 {
-            let (peer_id, connection_id) = (PeerId::random(), ConnectionId::new_unchecked(number));
+            let peer_id = PeerId::random();
+            let connection_id = ConnectionId::new_unchecked(number);
             let admitted =
                 places.handle_established_inbound_connection(connection_id, peer_id, &address, &address);
             assert!(admitted.is_ok(), "{number}");

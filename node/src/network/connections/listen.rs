@@ -110,7 +110,8 @@ impl Listeners {
         let probes = Vec::from_iter(addresses.iter().map(probe));
         let mut has_hope =
             addresses.is_empty() || probes.iter().any(|probe| probe.as_ref().is_err_and(is_absent));
-        let (mut all, mut failures) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut failures = Vec::new();
         for (address, probe) in addresses.into_iter().zip(probes) {
             let is_unsupported =
                 probe.as_ref().err().and_then(Errno::from_io_error) == Some(Errno::AFNOSUPPORT);

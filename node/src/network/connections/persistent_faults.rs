@@ -46,7 +46,8 @@ impl PersistenceTracker {
             return false;
         }
         let episode = self.episodes.entry(peer).or_insert(Episode { began: now, last: now, occurrences: 0 });
-        (episode.last, episode.occurrences) = (now, episode.occurrences.saturating_add(1));
+        episode.last = now;
+        episode.occurrences = episode.occurrences.saturating_add(1);
         episode.occurrences >= OCCURRENCES_MIN
             && now.saturating_duration_since(episode.began) >= self.time_min
     }
@@ -65,7 +66,8 @@ mod tests {
     fn a_condition_is_persistent_only_after_twice_the_timeout() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let (ship, dock) = (AuthorKey([1; 32]), AuthorKey([2; 32]));
+        let ship = AuthorKey([1; 32]);
+        let dock = AuthorKey([2; 32]);
         let mut refused = PersistenceTracker::new(Patience::SHORT);
         assert_eq!(
             [0, 4, 8, 9].map(|seconds| refused.record(ship, at(seconds))),

@@ -28,7 +28,9 @@ pub(crate) async fn sweep_seeds<F: Future<Output = Vec<String>>>(
     seeds: &[String],
     member_addresses: impl Fn() -> F,
 ) {
-    let (mut pause, mut dialled, mut queue) = (PAUSE.delay(0), BTreeSet::new(), VecDeque::new());
+    let mut pause = PAUSE.delay(0);
+    let mut dialled = BTreeSet::new();
+    let mut queue = VecDeque::new();
     loop {
         sleep(pause).await;
         pause = PAUSE.after(pause);

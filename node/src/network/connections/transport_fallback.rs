@@ -65,7 +65,8 @@ impl Detours {
     /// Starts a detour around the transport of the peer's last connection.
     pub(crate) fn on_stalled(&mut self, peer: AuthorKey, now: Instant) {
         if let Some(route) = self.0.get_mut(&peer) {
-            let (stalled, instead) = (route.dialled.clone(), route.others.clone());
+            let stalled = route.dialled.clone();
+            let instead = route.others.clone();
             route.detour = Some(Detour { stalled, instead, until: now + DETOUR_TIME });
         }
     }
@@ -103,7 +104,9 @@ mod tests {
     fn a_stall_puts_the_other_transports_first_for_an_hour() {
         let all =
             |texts: &[&str]| Vec::from_iter(texts.iter().map(|text| text.parse::<Multiaddr>().expect(text)));
-        let (peer, now, mut detours) = (AuthorKey([1; 32]), Instant::now(), Detours::default());
+        let peer = AuthorKey([1; 32]);
+        let now = Instant::now();
+        let mut detours = Detours::default();
         let tcp = all(&["/dns/hub/tcp/1"]);
         let announced =
             all(&["/ip4/10.0.0.1/tcp/1", "/ip4/10.0.0.1/udp/2/quic-v1", "/dns/web/tcp/443/tls/ws"]);

@@ -53,7 +53,8 @@ pub(crate) struct Agenda {
 impl Agenda {
     /// Adds a subscribed topic.
     pub(crate) fn add_topic(&mut self, topic: Topic, now: Instant) {
-        let (register_at, search_at) = (now + REGISTER_DELAY, now + SEARCH_FIRST);
+        let register_at = now + REGISTER_DELAY;
+        let search_at = now + SEARCH_FIRST;
         let times =
             TopicSchedule { last_registered: None, register_at, search_at, search_interval: SEARCH_FIRST };
         self.topics.entry(topic).or_insert(times);

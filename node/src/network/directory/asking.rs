@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn announced_addresses_replace_earlier_ones() {
-        let (mut directory, peer) = (directory(PeerId::random(), true), PeerId::random());
+        let mut directory = directory(PeerId::random(), true);
+        let peer = PeerId::random();
         for port in 1..100 {
             directory.set_addresses(&peer, &addresses(0..30, port));
         }

@@ -99,7 +99,8 @@ impl RecordStore for Registrations {
     }
 
     fn add_provider(&mut self, mut record: ProviderRecord) -> Result<()> {
-        let (record_key, peer) = (record.key.to_vec(), record.provider);
+        let record_key = record.key.to_vec();
+        let peer = record.provider;
         if record_key.len() != REGISTRATION_KEY_BYTES {
             return Err(Error::ValueTooLarge);
         }
@@ -186,7 +187,8 @@ mod tests {
     #[test]
     fn one_peer_registers_for_as_many_spaces_as_a_node_can_have() {
         let mut held = Registrations::new(PeerId::random());
-        let (one, two) = (PeerId::random(), PeerId::random());
+        let one = PeerId::random();
+        let two = PeerId::random();
         for record_key in 0..TOPICS_MAX as u16 {
             held.add_provider(record(record_key, one, true)).expect("room");
         }
@@ -215,7 +217,8 @@ mod tests {
     #[test]
     fn flooding_keys_do_not_crowd_out_other_peers() {
         let mut held = Registrations::new(PeerId::random());
-        let (early, late) = (PeerId::random(), PeerId::random());
+        let early = PeerId::random();
+        let late = PeerId::random();
         held.add_provider(record(0, early, true)).expect("room");
         for _ in 0..=REGISTRATIONS_MAX / TOPICS_MAX {
             let flooding = PeerId::random();

@@ -215,7 +215,8 @@ mod tests {
 
     /// A hub that is connected to each of its shops.
     fn hub(shops: u8) -> Topics {
-        let (mut topics, shops) = (Topics::default(), (1..=shops).map(shop));
+        let mut topics = Topics::default();
+        let shops = (1..=shops).map(shop);
         let mut members = Vec::from_iter(shops.clone().map(|(topic, key)| (topic, vec![key])));
         members.push((PRICES, shops.clone().map(|(_, key)| key).collect()));
         members.iter().for_each(|(topic, _)| topics.hold(*topic));
@@ -237,7 +238,8 @@ mod tests {
 
     #[test]
     fn a_single_change_of_membership_moves_routes_and_the_announcement() {
-        let (mut topics, (site, key)) = (hub(20), shop(1));
+        let mut topics = hub(20);
+        let (site, key) = shop(1);
         topics.set_member(PRICES, key, false);
         topics.choose();
         assert_eq!(topics.chosen, Choice::default(), "one shop is no longer in the shared space");
@@ -250,7 +252,8 @@ mod tests {
 
     #[test]
     fn a_message_is_pushed_unless_both_ends_subscribe() {
-        let (mut topics, (site, key)) = (hub(9), shop(1));
+        let mut topics = hub(9);
+        let (site, key) = shop(1);
         (3..=9).for_each(|number| topics.set_subscribed(&shop(number).1, PRICES, true));
         topics.set_subscribed(&key, site, true);
         assert_eq!(
@@ -276,7 +279,8 @@ mod tests {
 
     #[test]
     fn a_small_node_uses_the_directory_while_it_reaches_no_member() {
-        let (mut topics, (site, key)) = (hub(2), shop(1));
+        let mut topics = hub(2);
+        let (site, key) = shop(1);
         topics.disconnected(&key);
         topics.choose();
         assert_eq!(topics.chosen.listed, [site].into());

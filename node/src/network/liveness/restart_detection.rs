@@ -54,7 +54,9 @@ mod tests {
     #[test]
     fn only_a_tcp_port_that_the_peer_announces_is_dialled() {
         let address = |text: &str| text.parse::<Multiaddr>().expect("a multiaddr");
-        let (peer, now, mut canaries) = (AuthorKey([1; 32]), Instant::now(), Canaries::default());
+        let peer = AuthorKey([1; 32]);
+        let now = Instant::now();
+        let mut canaries = Canaries::default();
         let quic = address("/dns/hub/udp/4710/quic-v1");
         canaries.plan(peer, &quic, &[address("/ip4/192.0.2.1/tcp/1")], now);
         assert_eq!(canaries.take_due(now + DELAY), None);

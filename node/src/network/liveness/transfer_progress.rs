@@ -69,7 +69,9 @@ mod tests {
 
     /// The seconds at which keepalives are due, and that of the last progress.
     fn run(received: impl Fn(u64) -> u64) -> (Vec<u64>, Option<u64>) {
-        let (mut transfers, peer, start) = (Transfers::default(), AuthorKey([1; 32]), Instant::now());
+        let mut transfers = Transfers::default();
+        let peer = AuthorKey([1; 32]);
+        let start = Instant::now();
         let is_due =
             |second: &u64| transfers.count(peer, received(*second), start + Duration::from_secs(*second));
         let due = (0..=30).filter(is_due).collect();

@@ -133,7 +133,10 @@ impl Relays {
         let relay = self.dialled.get_mut(peer)?;
         let is_early = relay.reserved_at.replace(now).is_some_and(|last| now < last + RENEWAL_SPACING_MIN);
         match relay.slot {
-            Slot::Requested(listener) => (relay.slot, relay.refusals) = (Slot::Reserved(listener), 0),
+            Slot::Requested(listener) => {
+                relay.slot = Slot::Reserved(listener);
+                relay.refusals = 0;
+            }
             Slot::Reserved(listener) if is_early => {
                 relay.slot = Slot::Due(now + RENEWAL_PAUSE);
                 return Some(listener);
@@ -261,8 +264,10 @@ mod tests {
 
     #[test]
     fn a_reservation_that_renews_at_once_is_given_up() {
-        let (mut relays, peer) = (Relays::new(Members::default(), Reachability::Probed), PeerId::random());
-        let (listener, now) = (ListenerId::next(), Instant::now());
+        let mut relays = Relays::new(Members::default(), Reachability::Probed);
+        let peer = PeerId::random();
+        let listener = ListenerId::next();
+        let now = Instant::now();
         relays.on_dialled(peer, Multiaddr::empty());
         relays.dialled.entry(peer).and_modify(|relay| relay.slot = Slot::Requested(listener));
         assert_eq!(relays.on_reserved(&peer, now), None);
@@ -284,8 +289,8 @@ mod tests {
             ("dns/hub", "ip4/192.168.1.3", true),
             ("dns/hub", "ip6/2001:db8::3", true),
         ] {
-            let (mut relays, peer) =
-                (Relays::new(Members::default(), Reachability::Probed), PeerId::random());
+            let mut relays = Relays::new(Members::default(), Reachability::Probed);
+            let peer = PeerId::random();
             relays.on_dialled(peer, address(relay));
             relays.awaiting_dial_back.insert(peer, false);
             relays.on_incoming(&address(from));

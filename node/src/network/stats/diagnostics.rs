@@ -111,8 +111,8 @@ impl Diagnostics {
     /// The length of the last day or of this run, whichever is shorter, and the part of `totals` that falls into it.
     pub(crate) fn recent_traffic(&self, totals: PeerBytes, now: Instant) -> (Duration, PeerBytes) {
         let (since, then) = self.state().samples.front().copied().unwrap_or((now, PeerBytes::default()));
-        let (received, sent) =
-            (totals.received.saturating_sub(then.received), totals.sent.saturating_sub(then.sent));
+        let received = totals.received.saturating_sub(then.received);
+        let sent = totals.sent.saturating_sub(then.sent);
         (now.duration_since(since), PeerBytes { received, sent })
     }
 }
@@ -123,10 +123,11 @@ mod tests {
 
     #[test]
     fn traffic_covers_the_run_and_then_the_last_day() {
-        let (diagnostics, start) = (Diagnostics::default(), Instant::now());
+        let diagnostics = Diagnostics::default();
+        let start = Instant::now();
         for minute in 0..=3 * 24 * 60 {
-            let (now, totals) =
-                (start + Duration::from_secs(minute * 60), PeerBytes { received: minute, sent: 0 });
+            let now = start + Duration::from_secs(minute * 60);
+            let totals = PeerBytes { received: minute, sent: 0 };
             diagnostics.sample_traffic(totals, now);
             let (window, bytes) = diagnostics.recent_traffic(totals, now);
             assert_eq!(window.as_secs(), bytes.received * 60);

@@ -144,14 +144,16 @@ impl ConnectionBytes {
 
 impl NewConnections {
     pub(crate) fn counted<M>(&self, peer: PeerId, address: &Multiaddr, inner: M) -> CountedMuxer<M> {
-        let (mut all, counts) = (lock(&self.0), Arc::default());
+        let mut all = lock(&self.0);
+        let counts = Arc::default();
         all.retain(|new| new.counts.strong_count() > 0);
         all.push(NewConnection { remote: (peer, without_peer(address)), counts: Arc::downgrade(&counts) });
         CountedMuxer { inner, counts, closing: None, lingers: false }
     }
 
     pub(crate) fn take(&self, peer: PeerId, address: &Multiaddr) -> ConnectionBytes {
-        let (mut all, remote) = (lock(&self.0), (peer, without_peer(address)));
+        let mut all = lock(&self.0);
+        let remote = (peer, without_peer(address));
         let at = all.iter().position(|new| new.remote == remote && new.counts.strong_count() > 0);
         ConnectionBytes(at.and_then(|at| all.remove(at).counts.upgrade()).unwrap_or_default())
     }
@@ -194,7 +196,8 @@ where
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Self::Substream, Self::Error>> {
-        let (counts, on_drop) = (self.counts.clone(), self.lingers.then_some(linger as fn(_)));
+        let counts = self.counts.clone();
+        let on_drop = self.lingers.then_some(linger as fn(_));
         let inner = ready!(self.inner().poll_outbound(cx))?;
         Poll::Ready(Ok(CountedStream { inner: Some(inner), counts, on_drop }))
     }
@@ -327,7 +330,8 @@ mod tests {
     #[test]
     fn counts_of_a_peer_are_shared_by_its_connections_and_go_with_the_last() {
         let traffic = TrafficByPeer::default();
-        let (one, two) = (traffic.counts(key(1)), traffic.counts(key(1)));
+        let one = traffic.counts(key(1));
+        let two = traffic.counts(key(1));
         one.receive(3);
         two.receive(4);
         two.send(5);

@@ -188,8 +188,9 @@ where
 
 /// Decompresses a body, within the frame size limit and the budget.
 fn decompress(compressed: &[u8], budget: &Budget) -> io::Result<Frame> {
-    let (mut decoder, mut body, mut reservation) =
-        (DeflateDecoder::new(compressed), Vec::new(), Reservation::of(budget));
+    let mut decoder = DeflateDecoder::new(compressed);
+    let mut body = Vec::new();
+    let mut reservation = Reservation::of(budget);
     loop {
         match decoder.by_ref().take(READ_STEP_BYTES as u64).read_to_end(&mut body)? {
             0 => return Ok(Frame::Whole(body, reservation)),
@@ -364,7 +365,8 @@ mod tests {
     #[test]
     fn one_connection_cannot_exhaust_the_request_budget() {
         let behaviour = FrameCodec::default();
-        let (one, two) = (behaviour.clone(), behaviour.clone());
+        let one = behaviour.clone();
+        let two = behaviour.clone();
         let wire = sent(vec![7; EXCHANGE_FRAME_BYTES_MAX]);
         let read = |connection: &FrameCodec| {
             let stream = connection.clone();

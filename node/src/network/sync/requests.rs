@@ -264,8 +264,10 @@ mod tests {
             Box::new(move |event| sender.send(event).map_err(|lost| Box::new(lost.0))),
             counters.clone(),
         );
-        let (mut requests, mut transfers) = (Requests::new(counters), Transfers::default());
-        let (peer, sent_at) = (AuthorKey([1; 32]), Instant::now());
+        let mut requests = Requests::new(counters);
+        let mut transfers = Transfers::default();
+        let peer = AuthorKey([1; 32]);
+        let sent_at = Instant::now();
         let request =
             Exchange::new([], Default::default()).send_request(&PeerId::random(), Frame::new(Vec::new()));
         requests.outbound.insert(request, OutboundRequest { peer, id: 7, sent_at });

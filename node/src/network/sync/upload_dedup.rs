@@ -64,7 +64,9 @@ mod tests {
 
     /// The second at which the second hub gets a response, if the first reports progress until `transfer_seconds`.
     fn served_after(transfer_seconds: u64, bodies: [Vec<u8>; 2]) -> Option<u64> {
-        let (mut uploads, mut transfers, start) = (Uploads::default(), Transfers::default(), Instant::now());
+        let mut uploads = Uploads::default();
+        let mut transfers = Transfers::default();
+        let start = Instant::now();
         transfers.count(HUBS[0], 0, start);
         assert_eq!(uploads.admit(HUBS[0], bodies[0].clone(), &transfers, start), bodies[0]);
         (0..1_000).step_by(5).find(|second| {

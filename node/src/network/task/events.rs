@@ -81,7 +81,8 @@ impl SwarmTask {
                 let Err(error) = reason else { return };
                 self.listeners.on_closed(listener_id, &root_cause(&error));
                 for address in addresses {
-                    let (address, reason) = (address.to_string(), root_cause(&error));
+                    let address = address.to_string();
+                    let reason = root_cause(&error);
                     self.outbox.send_essential(Event::ListenFailed { address, reason });
                 }
             }

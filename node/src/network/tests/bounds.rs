@@ -34,7 +34,8 @@ fn a_full_driver_loses_gossip_but_no_event_that_must_arrive() {
 
 #[test]
 fn one_peer_does_not_fill_the_whole_inbox() {
-    let (mut a, mut b) = (Node::new(124, TCP), Node::new(125, TCP));
+    let mut a = Node::new(124, TCP);
+    let mut b = Node::new(125, TCP);
     connect(&mut a, &mut b);
     follow(&mut a, &mut b, TOPIC);
     let share = GOSSIP_PENDING_PER_PEER_MAX as u64;

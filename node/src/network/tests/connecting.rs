@@ -15,7 +15,8 @@ fn dial_failure(node: &mut Node) -> DialFailure {
 
 #[test]
 fn dialling_an_address_without_a_key_reports_the_peer() {
-    let (mut a, mut b) = (Node::new(60, TCP), Node::new(61, QUIC));
+    let mut a = Node::new(60, TCP);
+    let mut b = Node::new(61, QUIC);
     a.dial(None, &b.address);
     let dialed = a.wait("dialed", |event| match event {
         Event::Dialed { peer, addresses } => Some((*peer, addresses.clone())),
@@ -27,7 +28,8 @@ fn dialling_an_address_without_a_key_reports_the_peer() {
 
 #[test]
 fn a_host_name_and_a_port_are_enough() {
-    let (mut a, b) = (Node::new(62, TCP), Node::new(63, TCP));
+    let mut a = Node::new(62, TCP);
+    let b = Node::new(63, TCP);
     let port = b.address.rsplit('/').next().expect("a port");
     a.dial(None, &format!("localhost:{port}"));
     a.wait_up(b.key());
@@ -35,7 +37,8 @@ fn a_host_name_and_a_port_are_enough() {
 
 #[test]
 fn without_a_transport_quic_is_tried_where_tcp_fails() {
-    let (mut a, b) = (Node::new(58, TCP), Node::new(57, QUIC));
+    let mut a = Node::new(58, TCP);
+    let b = Node::new(57, QUIC);
     let port = b.address.split('/').nth(4).expect("a port");
     let given = format!("127.0.0.1:{port}");
     a.dial(None, &given);
@@ -48,7 +51,8 @@ fn without_a_transport_quic_is_tried_where_tcp_fails() {
 
 #[test]
 fn another_key_than_the_asked_one_is_named() {
-    let (mut a, b) = (Node::new(64, TCP), Node::new(65, TCP));
+    let mut a = Node::new(64, TCP);
+    let b = Node::new(65, TCP);
     let wanted = author_of_seed(&config(66, &[]).identity_seed).expect("a key");
     a.dial(Some(wanted), &b.address);
     assert_eq!(dial_failure(&mut a), DialFailure::WrongPeer { found: Some(b.key()) });
@@ -59,7 +63,9 @@ fn another_key_than_the_asked_one_is_named() {
 
 #[test]
 fn a_stale_address_does_not_hide_the_right_one() {
-    let (mut a, b, c) = (Node::new(67, TCP), Node::new(68, TCP), Node::new(69, TCP));
+    let mut a = Node::new(67, TCP);
+    let b = Node::new(68, TCP);
+    let c = Node::new(69, TCP);
     let addresses = vec![b.address.clone(), c.address.clone()];
     a.send(Command::Dial { peer: Some(c.key()), addresses });
     a.wait_up(c.key());
@@ -69,7 +75,8 @@ fn a_stale_address_does_not_hide_the_right_one() {
 #[test]
 fn dialling_oneself_is_a_clear_failure() {
     let mut a = Node::new(70, TCP);
-    let (key, address) = (a.key(), a.address.clone());
+    let key = a.key();
+    let address = a.address.clone();
     a.dial(None, &address);
     assert_eq!(dial_failure(&mut a), DialFailure::ToSelf);
     a.dial(Some(key), &address);
@@ -100,7 +107,8 @@ fn a_failed_dial_reports_its_reason() {
 
 #[test]
 fn a_connected_peer_is_not_dialled_again() {
-    let (mut a, mut b) = (Node::new(72, TCP), Node::new(73, TCP));
+    let mut a = Node::new(72, TCP);
+    let mut b = Node::new(73, TCP);
     connect(&mut a, &mut b);
     a.dial(Some(b.key()), &b.address);
     assert_eq!(dial_failure(&mut a), DialFailure::AlreadyConnected);
@@ -110,7 +118,8 @@ fn a_connected_peer_is_not_dialled_again() {
 fn a_dial_over_the_per_peer_limit_reports_the_peer() {
     let mut settings = config(97, &[TCP]);
     settings.connections.per_peer = 1;
-    let (mut a, mut b) = (Node::with(&settings, 1_000).expect("starts"), Node::new(98, TCP));
+    let mut a = Node::with(&settings, 1_000).expect("starts");
+    let mut b = Node::new(98, TCP);
     connect(&mut a, &mut b);
     a.dial(None, &b.address);
     let found = a.wait("failed dial", |event| match event {
@@ -123,7 +132,8 @@ fn a_dial_over_the_per_peer_limit_reports_the_peer() {
 
 #[test]
 fn both_sides_dialling_at_once_are_connected_once() {
-    let (mut a, mut b) = (Node::new(74, TCP), Node::new(75, TCP));
+    let mut a = Node::new(74, TCP);
+    let mut b = Node::new(75, TCP);
     a.dial(Some(b.key()), &b.address);
     b.dial(Some(a.key()), &a.address);
     a.wait_up(b.key());
@@ -141,7 +151,8 @@ fn both_sides_dialling_at_once_are_connected_once() {
 
 #[test]
 fn a_block_closes_refuses_and_can_be_lifted() {
-    let (mut a, mut b) = (Node::new(76, TCP), Node::new(77, TCP));
+    let mut a = Node::new(76, TCP);
+    let mut b = Node::new(77, TCP);
     connect(&mut a, &mut b);
     a.send(Command::Block { peer: b.key() });
     a.wait_down(b.key());
@@ -160,7 +171,8 @@ fn a_block_closes_refuses_and_can_be_lifted() {
 
 #[test]
 fn a_closed_connection_can_be_opened_again() {
-    let (mut a, mut b) = (Node::new(78, TCP), Node::new(79, TCP));
+    let mut a = Node::new(78, TCP);
+    let mut b = Node::new(79, TCP);
     for _ in 0..3 {
         connect(&mut a, &mut b);
         b.send(Command::Disconnect { peer: a.key() });
@@ -253,7 +265,8 @@ fn a_node_with_mdns_starts_wherever_it_is() {
 
 #[test]
 fn a_stop_closes_everything_within_a_second() {
-    let (mut a, mut b) = (Node::new(90, TCP), Node::new(91, TCP));
+    let mut a = Node::new(90, TCP);
+    let mut b = Node::new(91, TCP);
     connect(&mut a, &mut b);
     let start = Instant::now();
     RUNTIME.block_on(a.handle.shutdown());

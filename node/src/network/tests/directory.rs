@@ -17,7 +17,9 @@ fn found(node: &mut Node, other: AuthorKey) -> Vec<String> {
 /// The intermediate node subscribes to nothing: it is not a member.
 #[test]
 fn two_members_find_each_other_through_a_node_both_know() {
-    let (mut one, mut two, mut between) = (Node::new(230, TCP), Node::new(231, QUIC), Node::new(232, TCP));
+    let mut one = Node::new(230, TCP);
+    let mut two = Node::new(231, QUIC);
+    let mut between = Node::new(232, TCP);
     one.send(Command::Subscribe { topic: TOPIC });
     two.send(Command::Subscribe { topic: TOPIC });
     connect(&mut one, &mut between);
@@ -25,7 +27,8 @@ fn two_members_find_each_other_through_a_node_both_know() {
     between.dial(None, &two.address.replace("ip4/127.0.0.1", "dns4/localhost"));
     between.wait_up(two.key());
     two.wait_up(between.key());
-    let (where_two, where_one) = (found(&mut one, two.key()), found(&mut two, one.key()));
+    let where_two = found(&mut one, two.key());
+    let where_one = found(&mut two, one.key());
     assert!(
         where_two.iter().all(|discovered| *discovered == two.address),
         "{where_two:?} is {} alone",
@@ -37,14 +40,17 @@ fn two_members_find_each_other_through_a_node_both_know() {
     };
     assert!(!dialled(&mut one, two.key()) && !dialled(&mut two, one.key()), "whom to dial, the core says");
     // The discovered addresses work.
-    let (peer, addresses) = (Some(two.key()), where_two);
+    let peer = Some(two.key());
+    let addresses = where_two;
     one.send(Command::Dial { peer, addresses });
     one.wait_up(two.key());
 }
 
 #[test]
 fn subscribers_of_another_topic_are_not_returned() {
-    let (mut one, mut two, mut between) = (Node::new(233, TCP), Node::new(234, TCP), Node::new(235, TCP));
+    let mut one = Node::new(233, TCP);
+    let mut two = Node::new(234, TCP);
+    let mut between = Node::new(235, TCP);
     let mut three = Node::new(236, TCP);
     for (node, topic) in [(&one, TOPIC), (&two, Topic([32; 32])), (&three, TOPIC)] {
         node.send(Command::Subscribe { topic });

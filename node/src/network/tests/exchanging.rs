@@ -6,7 +6,8 @@ use crate::network::limits::OUTBOUND_REQUESTS_PER_PEER_MAX;
 use crate::network::{Command, Event, Link, RequestFailure};
 
 fn pair(seed: u8, listen: &str) -> (Node, Node) {
-    let (mut a, mut b) = (Node::new(seed, TCP), Node::new(seed + 1, listen));
+    let mut a = Node::new(seed, TCP);
+    let mut b = Node::new(seed + 1, listen);
     connect(&mut a, &mut b);
     (a, b)
 }
@@ -128,7 +129,8 @@ fn requests_are_dropped_when_the_driver_is_full() {
 
 #[test]
 fn only_a_leaf_withholds_a_large_response_from_a_second_peer() {
-    let (body, busy) = (vec![7; 100_000], encode_message(&Response::Busy { retry_after_ms: 5_000 }));
+    let body = vec![7; 100_000];
+    let busy = encode_message(&Response::Busy { retry_after_ms: 5_000 });
     for (is_leaf, second) in [(true, &busy), (false, &body)] {
         let link = Link { is_leaf, ..Link::default() };
         let mut site = Node::on(link, &config(200, &[]), 1_000).expect("the network starts");

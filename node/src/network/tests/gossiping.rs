@@ -14,7 +14,8 @@ const CROWD: usize = 20;
 const CROWD_SEED: u8 = 150;
 
 fn pair(seed: u8, listen: &str) -> (Node, Node) {
-    let (mut a, mut b) = (Node::new(seed, TCP), Node::new(seed + 1, listen));
+    let mut a = Node::new(seed, TCP);
+    let mut b = Node::new(seed + 1, listen);
     connect(&mut a, &mut b);
     follow(&mut a, &mut b, TOPIC);
     (a, b)
@@ -138,7 +139,8 @@ fn twenty_nodes_behind_one_address_all_hear_each_of_them() {
 
 #[test]
 fn fresh_nodes_hear_each_other_without_a_heartbeat() {
-    let (mut a, mut b) = (Node::new(24, TCP), Node::new(25, TCP));
+    let mut a = Node::new(24, TCP);
+    let mut b = Node::new(25, TCP);
     a.send(Command::Subscribe { topic: TOPIC });
     b.send(Command::Subscribe { topic: TOPIC });
     let start = Instant::now();
@@ -183,7 +185,9 @@ fn measure(seed: u8, listen: &str) {
         b.send_verdict(&heard, Verdict::Accept);
     }
     latencies.sort();
-    let (p50, p99, max) = (latencies[499], latencies[989], latencies[999]);
+    let p50 = latencies[499];
+    let p99 = latencies[989];
+    let max = latencies[999];
     println!("{listen}: publish to receive, 300 bytes, 1,000 messages: p50 {p50:?} p99 {p99:?} max {max:?}");
 }
 
@@ -196,8 +200,11 @@ fn latency_on_loopback() {
 
 #[test]
 fn a_small_space_is_pushed_in_order_to_its_members_only() {
-    let (mut hub, mut shop, mut other) = (Node::new(18, TCP), Node::new(19, TCP), Node::new(20, TCP));
-    let (other_site, hub_key) = (Topic([8; 32]), hub.key());
+    let mut hub = Node::new(18, TCP);
+    let mut shop = Node::new(19, TCP);
+    let mut other = Node::new(20, TCP);
+    let other_site = Topic([8; 32]);
+    let hub_key = hub.key();
     hub.handle.set_topic_members(vec![(TOPIC, vec![shop.key()]), (other_site, vec![other.key()])]);
     // The other shop would take either topic.
     for node in [&shop, &other] {

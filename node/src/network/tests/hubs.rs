@@ -49,7 +49,8 @@ fn a_hub_forwards_to_more_leaves_than_its_mesh_holds() {
 #[test]
 fn leaves_exchange_requests_through_their_hub() {
     let (_hub, mut leaves) = star(2);
-    let (asker, asked) = (leaves[0].key(), leaves[1].key());
+    let asker = leaves[0].key();
+    let asked = leaves[1].key();
     reach(&mut leaves[0], asked);
     leaves[0].send(Command::Request { peer: asked, id: 1, body: b"hello".to_vec() });
     let received = leaves[1].wait("a request", |event| match event {

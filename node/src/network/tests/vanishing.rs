@@ -48,7 +48,8 @@ fn pass(mut from: TcpStream, mut to: TcpStream, silent: &AtomicBool) {
 
 #[test]
 fn a_host_that_vanishes_is_noticed_within_seconds_on_both_sides() {
-    let (mut a, mut b) = (Node::new(90, TCP), Node::new(91, TCP));
+    let mut a = Node::new(90, TCP);
+    let mut b = Node::new(91, TCP);
     let port = b.address.rsplit('/').next().and_then(|port| port.parse().ok()).expect("a port");
     let relay = Relay::new(port);
     a.dial(Some(b.key()), &format!("/ip4/127.0.0.1/tcp/{}", relay.port));
@@ -72,7 +73,9 @@ fn a_dead_connection_ends_long_before_its_timeout_when_the_peer_returns() {
                 Patience { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(600) };
             Node::with(&settings, 100_000).expect("the network starts")
         };
-        let (mut peer, old, restarted) = (node(seed), node(seed + 1), node(seed + 1));
+        let mut peer = node(seed);
+        let old = node(seed + 1);
+        let restarted = node(seed + 1);
         let port = peer.address.rsplit('/').next().and_then(|port| port.parse().ok()).expect("a port");
         let relay = Relay::new(port);
         old.dial(Some(peer.key()), &format!("/ip4/127.0.0.1/tcp/{}", relay.port));
@@ -85,7 +88,8 @@ fn a_dead_connection_ends_long_before_its_timeout_when_the_peer_returns() {
 
 #[test]
 fn an_idle_host_keeps_its_connection() {
-    let (mut a, mut b) = (Node::new(92, TCP), Node::new(93, TCP));
+    let mut a = Node::new(92, TCP);
+    let mut b = Node::new(93, TCP);
     super::node::connect(&mut a, &mut b);
     // Wait longer than the connection timeout, measured in ping responses.
     for _ in 0..4 {
@@ -118,7 +122,9 @@ fn redial(node: &mut Node, address: &str, mut is_done: impl FnMut(&mut Node) -> 
 #[test]
 fn a_duplicate_identity_is_reported_although_the_original_holds_every_slot() {
     let _turn = super::node::heavy_load();
-    let (mut peer, mut first, mut copy) = (limited(94, 1), limited(95, 1), limited(95, 1));
+    let mut peer = limited(94, 1);
+    let mut first = limited(95, 1);
+    let mut copy = limited(95, 1);
     super::node::connect(&mut first, &mut peer);
     redial(&mut copy, &peer.address, |copy| copy.has(|event| matches!(event, Event::RoundTrip { .. })));
     let doubled = peer.wait("duplicate", |event| match event {
@@ -132,7 +138,8 @@ fn a_duplicate_identity_is_reported_although_the_original_holds_every_slot() {
 #[test]
 fn one_process_that_keeps_redialling_is_no_duplicate_identity() {
     let _turn = super::node::heavy_load();
-    let (mut peer, mut single) = (limited(188, 1), limited(189, 2));
+    let mut peer = limited(188, 1);
+    let mut single = limited(189, 2);
     super::node::connect(&mut single, &mut peer);
     let identified = |event: &Event| matches!(event, Event::Discovered { .. }).then_some(());
     peer.wait("identification", identified);
@@ -150,7 +157,8 @@ fn one_process_that_keeps_redialling_is_no_duplicate_identity() {
 #[test]
 fn a_blocked_node_reports_that_it_is_turned_away() {
     let _turn = super::node::heavy_load();
-    let (peer, mut blocked) = (limited(186, 1), limited(187, 1));
+    let peer = limited(186, 1);
+    let mut blocked = limited(187, 1);
     peer.send(Command::Block { peer: blocked.key() });
     redial(&mut blocked, &peer.address, |node| node.has(|event| matches!(event, Event::TurnedAway { .. })));
 }

@@ -208,7 +208,9 @@ where
         if is_relayed || name_of(&address).is_none() || self.egress.proxy_to(&address).is_some() {
             return Ok(self.inner().dial(address, options)?.boxed());
         }
-        let (inner, lookup, is_own) = (self.inner.clone(), self.lookup.clone(), self.is_own.clone());
+        let inner = self.inner.clone();
+        let lookup = self.lookup.clone();
+        let is_own = self.is_own.clone();
         Ok(dial_name(inner, lookup, is_own, address, options).boxed())
     }
 

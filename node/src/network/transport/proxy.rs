@@ -182,7 +182,8 @@ mod tests {
             let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("open");
             let mut server = listener.accept().await.expect("a client").0;
             server.write_all(answer.as_bytes()).await.expect("sent");
-            let (proxy, logins) = ("till:old@proxy:1".parse::<Proxy>().expect("a proxy"), Logins::default());
+            let proxy = "till:old@proxy:1".parse::<Proxy>().expect("a proxy");
+            let logins = Logins::default();
             match proxy.tunnel(stream, "hub:1", &logins).await {
                 Ok(mut tunnel) => assert_eq!([tunnel.read_u8().await.expect("data")], expected.as_bytes()),
                 Err(error) => assert!(expected != "x" && error.to_string().contains(expected), "{error}"),

@@ -121,10 +121,13 @@ mod tests {
     fn without_dates_the_issuer_and_the_name_still_count() {
         let issue = || {
             let mut params = CertificateParams::new(["hub.example".to_owned()]).expect("a name");
-            (params.not_before, params.not_after) = (date_time_ymd(2026, 1, 1), date_time_ymd(2026, 4, 1));
+            params.not_before = date_time_ymd(2026, 1, 1);
+            params.not_after = date_time_ymd(2026, 4, 1);
             params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate").der().clone()
         };
-        let (trusted, other, mut roots) = (issue(), issue(), RootCertStore::empty());
+        let trusted = issue();
+        let other = issue();
+        let mut roots = RootCertStore::empty();
         roots.add(trusted.clone()).expect("a root");
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let strict =

@@ -170,7 +170,8 @@ impl Backend {
         count: usize,
         timeout: Duration,
     ) -> Result<Permits, ServiceError> {
-        let (mut permits, deadline) = (Permits::new(), tokio::time::Instant::now() + timeout);
+        let mut permits = Permits::new();
+        let deadline = tokio::time::Instant::now() + timeout;
         for from in self.allowances(resource) {
             let Some(from) = from else { continue };
             let acquired = tokio::time::timeout_at(deadline, from.acquire(count)).await;
@@ -236,7 +237,8 @@ mod tests {
     async fn queued_writes_count_against_their_token_after_the_caller_has_gone() {
         let node = local();
         let submit = async |caller: &Backend| {
-            let (document, condition) = ("d".parse().expect("a name"), Condition::default());
+            let document = "d".parse().expect("a name");
+            let condition = Condition::default();
             let write = Write { space: SPACE, document, edit: Edit::Remove, condition, request_id: None };
             unconstrained(caller.submit(write, &Annotation::default(), Duration::ZERO)).await.map(drop)
         };

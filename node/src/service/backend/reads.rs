@@ -248,15 +248,19 @@ mod tests {
         let threads = Builder::new_current_thread().max_blocking_threads(2).enable_time().build();
         let runtime = threads.expect("threads");
         let reader = Reader::new(Arc::new(MemoryStore::new(StoreId([1; 16]))), 0);
-        let (key, metrics, clock) = (AuthorKey([1; 32]), Metrics::new(), Clock::start());
+        let key = AuthorKey([1; 32]);
+        let metrics = Metrics::new();
+        let clock = Clock::start();
         let handle = NodeHandle::new(key, Arc::default(), Shared::default(), reader, metrics, clock);
         let node = Backend::new(handle, crate::service::Host::for_test());
         let target = |name: &str| (SpaceId([1; 32]), DocumentName::new(name).ok());
         let begun = Arc::new(AtomicUsize::new(0));
-        let (mut waiting, mut held) = (Vec::new(), Vec::new());
+        let mut waiting = Vec::new();
+        let mut held = Vec::new();
         runtime.block_on(async {
             for _ in 0..4 {
-                let (begun, (hold, until)) = (begun.clone(), mpsc::channel::<()>());
+                let begun = begun.clone();
+                let (hold, until) = mpsc::channel::<()>();
                 let mut read = Box::pin(node.inspect(target("slow"), BTreeMap::new(), move |_| {
                     begun.fetch_add(1, Ordering::Relaxed);
                     Ok(until.recv().is_err())

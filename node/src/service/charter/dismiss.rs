@@ -67,7 +67,8 @@ impl Service {
             Ok((is_admin, drafts))
         });
         let (every_node, signed) = planned.await?;
-        (dismissed.every_node, dismissed.drafts) = (every_node, signed.drafts);
+        dismissed.every_node = every_node;
+        dismissed.drafts = signed.drafts;
         Ok(dismissed)
     }
 }

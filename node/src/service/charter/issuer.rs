@@ -240,8 +240,8 @@ impl<'a> Issuer<'a> {
             uses: None,
             expires_in_s: None,
         })?;
-        let (member, prefix) =
-            (ticket.invite_identity().key(), prefix.map(Prefix::new).transpose().map_err(internal)?);
+        let member = ticket.invite_identity().key();
+        let prefix = prefix.map(Prefix::new).transpose().map_err(internal)?;
         // Only a grant on the whole space marks a key as offline. Every member reads all of it anyway.
         self.grant_offline(member, if prefix.is_some() { Role::Reader } else { role })?;
         if prefix.is_some() && role == Role::Writer {

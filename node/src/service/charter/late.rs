@@ -29,7 +29,8 @@ impl Service {
 pub fn late_changes(reader: &Reader, space: SpaceId, query: &LateQuery) -> Result<LateChanges, ServiceError> {
     let document = query.doc.as_deref().map(read::document_name).transpose()?;
     let author = query.author.as_deref().map(super::key).transpose()?;
-    let (store, space) = (reader.store().snapshot()?, reader.space(space)?);
+    let store = reader.store().snapshot()?;
+    let space = reader.space(space)?;
     let mut late = LateChanges::default();
     late_runs(&*store, space.index, &Charter::load(&*store, &space)?, document.as_ref(), |run| {
         if author.is_none_or(|author| author == run.author) {
@@ -43,8 +44,11 @@ pub fn late_changes(reader: &Reader, space: SpaceId, query: &LateQuery) -> Resul
 
 fn kept(run: &LateRun) -> KeptRun {
     let mut kept = KeptRun::default();
-    (kept.doc, kept.removal) = (run.document.to_string(), run.removal.to_string());
-    (kept.author, kept.actor) = (run.author.to_string(), run.actor.to_string());
-    (kept.first_seq, kept.changes) = (run.first_seq, run.kept);
+    kept.doc = run.document.to_string();
+    kept.removal = run.removal.to_string();
+    kept.author = run.author.to_string();
+    kept.actor = run.actor.to_string();
+    kept.first_seq = run.first_seq;
+    kept.changes = run.kept;
     kept
 }

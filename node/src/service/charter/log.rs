@@ -64,9 +64,13 @@ fn signed_by(
     kind: &str,
     summary: String,
 ) -> CharterEntry {
-    let (mut entry, issuer) = (CharterEntry::default(), roster.holder(issuer));
-    (entry.issuer, entry.issuer_name, entry.claimed_time) = (issuer.key, issuer.name, report::time(time));
-    (entry.kind, entry.summary) = (kind.to_owned(), summary);
+    let mut entry = CharterEntry::default();
+    let issuer = roster.holder(issuer);
+    entry.issuer = issuer.key;
+    entry.issuer_name = issuer.name;
+    entry.claimed_time = report::time(time);
+    entry.kind = kind.to_owned();
+    entry.summary = summary;
     entry
 }
 
@@ -75,7 +79,8 @@ fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
     let founders: Vec<_> = genesis.founders().iter().map(|key| display_name(charter, roster, *key)).collect();
     let summary = format!("created {} with admin {}", genesis.name().as_str(), founders.join(", "));
     let mut entry = signed_by(roster, genesis.founders()[0], genesis.time(), "create", summary);
-    (entry.statement, entry.stands) = (charter.space().to_string(), true);
+    entry.statement = charter.space().to_string();
+    entry.stands = true;
     entry
 }
 
@@ -123,7 +128,8 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
         _ => return None,
     };
     let mut entry = signed_by(roster, statement.issuer, statement.time, kind, summary);
-    (entry.statement, entry.stands) = (statement.id().to_string(), charter.stands(statement.id()));
+    entry.statement = statement.id().to_string();
+    entry.stands = charter.stands(statement.id());
     entry.member = member.map(|key| roster.holder(key));
     Some(entry)
 }
@@ -132,7 +138,9 @@ fn describe_policy(policy: &RetentionPolicy, who: impl Fn(AuthorKey) -> String) 
     let Some(period) = policy.period() else { return "turned retention off".to_owned() };
     let keepers = Vec::from_iter(policy.keepers().iter().copied().map(who)).join(", ");
     let rules = policy.expiry().map(|(prefix, age)| format!("; {prefix} expires after {}", exact(age)));
-    let (period, grace, rules) = (exact(period), exact(policy.grace()), String::from_iter(rules));
+    let period = exact(period);
+    let grace = exact(policy.grace());
+    let rules = String::from_iter(rules);
     format!("set retention to {period}, grace {grace}, kept by {keepers}{rules}")
 }
 
@@ -148,13 +156,20 @@ fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
 }
 
 fn invite(state: &InviteState, roster: &Roster, now: WallTime) -> InviteItem {
-    let (mut item, invite, issuer) = (InviteItem::default(), state.invite(), roster.holder(state.issuer()));
+    let mut item = InviteItem::default();
+    let invite = state.invite();
+    let issuer = roster.holder(state.issuer());
     let states =
         [(state.is_closed(), "closed"), (state.is_used_up(), "used-up"), (state.is_expired(now), "expired")];
     item.state = states.iter().find(|(holds, _)| *holds).map_or("open", |(_, word)| word).to_owned();
-    (item.invite, item.issuer, item.issuer_name) = (state.statement().to_string(), issuer.key, issuer.name);
-    (item.role, item.prefix) = (invite.role.to_string(), invite.prefix.as_ref().map(ToString::to_string));
-    (item.created, item.expires) = (report::time(state.time()), invite.expires.and_then(report::time));
-    (item.uses, item.joined) = (invite.uses, roster.holders(state.joined()));
+    item.invite = state.statement().to_string();
+    item.issuer = issuer.key;
+    item.issuer_name = issuer.name;
+    item.role = invite.role.to_string();
+    item.prefix = invite.prefix.as_ref().map(ToString::to_string);
+    item.created = report::time(state.time());
+    item.expires = invite.expires.and_then(report::time);
+    item.uses = invite.uses;
+    item.joined = roster.holders(state.joined());
     item
 }

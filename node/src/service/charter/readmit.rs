@@ -36,7 +36,8 @@ impl Service {
     /// Restores a change that a removal or a fork hides, together with the changes it depends on.
     pub async fn readmit(&self, space: &str, mut request: Readmit) -> Result<Readmit, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Admin, space, &request.doc)?;
-        let (document, text) = (name.clone(), request.change.clone());
+        let document = name.clone();
+        let text = request.change.clone();
         let holders = Holders::load(node, space).await?;
         let found = node.run_blocking(move |reader| find_quarantined(reader, space, &document, &text));
         let change = found.await?.map_err(|error| holders.add_hint(error))?;
@@ -101,7 +102,8 @@ impl Service {
             }
             Ok(names)
         });
-        let (names, mut page) = (names.await??, ReadmitPage::default());
+        let names = names.await??;
+        let mut page = ReadmitPage::default();
         let selections = Vec::from_iter(names.iter().map(|name| Selection {
             node,
             space,
@@ -151,7 +153,9 @@ struct Selection<'a> {
 
 impl Selection<'_> {
     async fn hidden(&self) -> Result<Vec<HiddenChange>, ServiceError> {
-        let (space, name, authors) = (self.space, self.name.clone(), self.authors.cloned());
+        let space = self.space;
+        let name = self.name.clone();
+        let authors = self.authors.cloned();
         let is_selected = move |hidden: &HiddenChange| {
             authors.as_ref().is_none_or(|authors| authors.contains(&hidden.author))
         };
@@ -212,8 +216,10 @@ impl Selection<'_> {
             outcome.map_or_else(|error| (None, Some(error.into_problem())), |found| (found, None));
         let remaining = count(&remaining);
         let item = |(group @ (author, cause), changes): ((AuthorKey, &'static str), u64)| {
-            let (mut item, author) = (blank.clone(), self.holders.roster.holder(author));
-            (item.author, item.author_name) = (author.key, author.name);
+            let mut item = blank.clone();
+            let author = self.holders.roster.holder(author);
+            item.author = author.key;
+            item.author_name = author.name;
             item.cause = cause.to_owned();
             item.remaining = remaining.get(&group).copied().unwrap_or(0);
             item.restored = changes.saturating_sub(item.remaining);
@@ -225,7 +231,10 @@ impl Selection<'_> {
 
     /// Like `restore` on a copy of the document. Returns the difference, if there is one.
     async fn preview(&self, hidden: &mut Vec<HiddenChange>) -> Result<Option<DocumentDiff>, ServiceError> {
-        let (space, name, selected, force) = (self.space, self.name.clone(), hidden.clone(), self.force);
+        let space = self.space;
+        let name = self.name.clone();
+        let selected = hidden.clone();
+        let force = self.force;
         let target = ReadTarget::Historical(space, Some(name.clone()));
         let preview = self.node.inspect(target, BTreeMap::new(), move |inspector| {
             inspector.preview_readmission(&name, &selected, force)

@@ -53,7 +53,9 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        let (own, freshness, dry_run) = (node.key(), node.freshness(), request.dry_run);
+        let own = node.key();
+        let freshness = node.freshness();
+        let dry_run = request.dry_run;
         let needs_sync = !request.allow_stale && !dry_run;
         let plan =
             move |planner: &Planner<'_>, roster: &Roster| plan_retention(planner, roster, &request, own);
@@ -71,7 +73,8 @@ impl Service {
             }
         }
         let ((mut change, policy), Signed { applied, drafts }) = signing.run(node, space, plan).await?;
-        (change.applied, change.drafts) = (applied, drafts);
+        change.applied = applied;
+        change.drafts = drafts;
         if dry_run {
             change.covered = node.run_blocking(move |reader| count_covered(reader, space, &policy)).await??;
         }
@@ -113,14 +116,16 @@ impl Service {
         let has_opted_in = node.charter(space).await?.has_retention_formats();
         let roster = if has_opted_in { Roster::new([]) } else { Roster::load(node, space).await? };
         let planned = signing.run_with(node, space, roster, move |planner, roster| {
-            let (plan, mut erasure) = (planner.erase(&erased, own)?, Erasure::default());
+            let plan = planner.erase(&erased, own)?;
+            let mut erasure = Erasure::default();
             if plan.documents == 0 && !request.force {
                 let hint = "check the name; if it was deleted and pruned, pass --force to erase its overdue edits \
                             and leftover bytes";
                 return Err(Problem::new(Code::UnknownDocument, "this node has no such document").with_hint(hint).into());
             }
             erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
-            (erasure.documents, erasure.changes) = (plan.documents, plan.changes);
+            erasure.documents = plan.documents;
+            erasure.changes = plan.changes;
             erasure.names =
                 request.issuer.map(|_| plan.erased.iter().map(|name| name.as_str().to_owned()).collect());
             (erasure.opts_in, erasure.outdated) = opt_in(planner, roster);
@@ -130,7 +135,8 @@ impl Service {
             Ok((erasure, plan.drafts))
         });
         let (mut erasure, Signed { applied, drafts }) = planned.await?;
-        (erasure.applied, erasure.drafts) = (applied, drafts);
+        erasure.applied = applied;
+        erasure.drafts = drafts;
         Ok(erasure)
     }
 }
@@ -187,7 +193,8 @@ fn count_covered(
 ) -> Result<BTreeMap<String, u64>, ServiceError> {
     let mut counts = BTreeMap::new();
     for prefix in policy.expiry().map(|(prefix, _)| prefix.as_str()) {
-        let (count, mut after) = (counts.entry(prefix.to_owned()).or_default(), None::<String>);
+        let count = counts.entry(prefix.to_owned()).or_default();
+        let mut after = None::<String>;
         loop {
             let page = reader.list(space, prefix, after.as_deref(), COUNT_PAGE, false)?;
             *count +=
@@ -264,20 +271,28 @@ fn refuse_outdated(members: &[Holder]) -> Result<(), ServiceError> {
 
 fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retention {
     let mut retention = Retention::default();
-    (retention.opted_in, retention.busy) = (status.has_opted_in, status.is_busy);
+    retention.opted_in = status.has_opted_in;
+    retention.busy = status.is_busy;
     retention.usage = usage(space, &status);
     retention.policy = status.policy.and_then(|policy| describe_policy(&policy, roster));
-    (retention.keepers, retention.absent) = (roster.holders(status.keepers), roster.holders(status.absent));
+    retention.keepers = roster.holders(status.keepers);
+    retention.absent = roster.holders(status.absent);
     retention.next_prune_ms = status.next_prune_in.map(report::millis);
     retention.last_prune = status.last_prune.map(|last| {
-        let (mut prune, keeper) = (Prune::default(), roster.holder(last.keeper));
-        (prune.keeper, prune.keeper_name) = (keeper.key, keeper.name);
-        (prune.height, prune.claimed_time) = (last.height, report::time(last.time));
+        let mut prune = Prune::default();
+        let keeper = roster.holder(last.keeper);
+        prune.keeper = keeper.key;
+        prune.keeper_name = keeper.name;
+        prune.height = last.height;
+        prune.claimed_time = report::time(last.time);
         prune
     });
     retention.waiting_for = Vec::from_iter(status.waiting_for.into_iter().map(|(key, grace_left)| {
-        let (mut awaited, Holder { key, name }) = (Awaited::default(), roster.holder(key));
-        (awaited.key, awaited.name, awaited.grace_left_ms) = (key, name, grace_left.map(report::millis));
+        let mut awaited = Awaited::default();
+        let Holder { key, name } = roster.holder(key);
+        awaited.key = key;
+        awaited.name = name;
+        awaited.grace_left_ms = grace_left.map(report::millis);
         awaited
     }));
     retention.erasure = status.erasure.map(|erasure| {
@@ -292,20 +307,26 @@ fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retenti
 
 fn describe_policy(policy: &RetentionPolicy, roster: &Roster) -> Option<Policy> {
     let mut described = Policy::default();
-    (described.period_s, described.grace_s) = (policy.period()?.as_secs(), policy.grace().as_secs());
+    described.period_s = policy.period()?.as_secs();
+    described.grace_s = policy.grace().as_secs();
     described.keepers = roster.holders(policy.keepers().iter().copied());
     described.expire = Vec::from_iter(policy.expiry().map(|(prefix, age)| {
         let mut rule = ExpiryRule::default();
-        (rule.prefix, rule.age_s) = (prefix.as_str().to_owned(), age.as_secs());
+        rule.prefix = prefix.as_str().to_owned();
+        rule.age_s = age.as_secs();
         rule
     }));
     Some(described)
 }
 
 pub(in crate::service) fn usage(space: SpaceId, status: &RetentionStatus) -> Usage {
-    let (mut usage, counted) = (Usage::default(), status.usage);
-    (usage.space, usage.live, usage.history) = (space.to_string(), counted.live, counted.history);
-    (usage.deleted, usage.deleted_documents) = (counted.deleted, counted.deleted_documents);
+    let mut usage = Usage::default();
+    let counted = status.usage;
+    usage.space = space.to_string();
+    usage.live = counted.live;
+    usage.history = counted.history;
+    usage.deleted = counted.deleted;
+    usage.deleted_documents = counted.deleted_documents;
     usage.quarantined = counted.quarantined;
     usage.retention_s =
         status.policy.as_ref().and_then(RetentionPolicy::period).map(|period| period.as_secs());

@@ -111,7 +111,8 @@ impl EntryAllowances {
     ) -> Result<(), ServiceError> {
         let mut spaces = self.spaces();
         spaces.retain(|_, usage| usage.names.values().any(|known| known.retained_until > now));
-        let (usage, token) = (spaces.entry(space).or_default(), credential.hash.clone());
+        let usage = spaces.entry(space).or_default();
+        let token = credential.hash.clone();
         usage.check_name(&token, name, now)?;
         usage.take_put(&token, now)?;
         // A removal or a shorter TTL does not shorten the replica's retention.
@@ -144,7 +145,8 @@ mod tests {
     /// Puts an entry with a TTL in seconds, at a time in seconds.
     fn put(all: &EntryAllowances, token: &str, name: &str, ttl: u64, at: u64) -> Result<(), Code> {
         let token = Credential::new(token.to_owned(), Token::new(token.to_owned(), Role::Writer));
-        let (name, ttl) = (name.parse().expect("a name"), Duration::from_secs(ttl));
+        let name = name.parse().expect("a name");
+        let ttl = Duration::from_secs(ttl);
         all.charge(&token.expect("valid"), SPACE, &name, ttl, Moment(at * 1_000_000))
             .map_err(|error| error.code())
     }

@@ -71,7 +71,8 @@ async fn restore(node: &Backend, space: SpaceId, mut saved: Vec<Saved>) -> bool 
     }
     let now = node.host.clock.now().wall;
     let runs_out = |version: &Saved| {
-        let (expiry, (name, ttl)) = (version.expiry()?, version.name_and_ttl()?);
+        let expiry = version.expiry()?;
+        let (name, ttl) = version.name_and_ttl()?;
         let remaining = Duration::from_millis(u64::try_from(expiry.0.saturating_sub(now.0)).unwrap_or(0));
         (remaining < ARRIVAL_MAX).then_some((version.author(), name, ttl))
     };

@@ -66,12 +66,15 @@ impl Scan<'_> {
         page.position = Some(report::position(position(self.reader)?));
         let (mut rows, next) = self.rows(query, if filter.is_some() { SCANNED_MAX } else { limit })?;
         page.next = next;
-        let (index, began, mut bytes) = (self.reader.space(self.space)?.index, Instant::now(), 0);
+        let index = self.reader.space(self.space)?.index;
+        let began = Instant::now();
+        let mut bytes = 0;
         while let Some((name, mut row)) = rows.pop_first() {
             let text = match &mut row {
                 Row::Document(name, record) if at.is_some() => {
                     let (value, heads) = inspector.value_at(name, at).map_err(ServiceError)?;
-                    (record.deleted, record.heads) = (value.is_none(), heads);
+                    record.deleted = value.is_none();
+                    record.heads = heads;
                     value.map(|value| value.to_text().into())
                 }
                 _ if !query.values && filter.is_none() => None,
@@ -108,7 +111,8 @@ impl Scan<'_> {
         query: &ListingQuery,
         rows_max: usize,
     ) -> Result<(BTreeMap<String, Row>, Option<String>), ServiceError> {
-        let (prefix, after) = (query.prefix.as_deref().unwrap_or_default(), query.after.as_deref());
+        let prefix = query.prefix.as_deref().unwrap_or_default();
+        let after = query.after.as_deref();
         let stored =
             self.reader.list(self.space, prefix, after, rows_max, query.deleted || query.at.is_some())?;
         let documents = stored.documents.into_iter();

@@ -58,7 +58,8 @@ fn troubled_members() -> Vec<MemberReport> {
 /// One space for each incident, with everything else wrong in it too.
 fn troubled_spaces() -> Vec<SpaceSnapshot> {
     let (recovery, mut long) = replica_reports();
-    let (document, statement) = (DocumentName::new(AWKWARD).expect("a name"), StatementId([3; 32]));
+    let document = DocumentName::new(AWKWARD).expect("a name");
+    let statement = StatementId([3; 32]);
     long[0].name = document.clone();
     long[0].percent_used = DOCUMENT_FILLING_PERCENT;
     let mut affected = Affected::default();

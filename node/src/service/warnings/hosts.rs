@@ -43,7 +43,8 @@ pub(crate) fn each_host<'a>(
             [State::Alive, State::Suspect, State::Away].iter().position(|state| report.state == Some(*state));
         (state.unwrap_or(usize::MAX), report.last_word.as_ref().map_or(Duration::MAX, |word| word.age))
     };
-    let (mut hosts, mut positions) = (Vec::new(), BTreeMap::new());
+    let mut hosts = Vec::new();
+    let mut positions = BTreeMap::new();
     for report in spaces.flat_map(|space| &space.members) {
         let at = *positions.entry(report.member.key).or_insert_with(|| {
             hosts.push((report, 0));
@@ -91,7 +92,8 @@ pub(super) fn partly_revoked<'a>(
     }
     let members = spaces.flat_map(|space| space.members.iter().map(move |member| (member, space)));
     let warn = |(member, space): (&MemberReport, &SpaceSnapshot)| {
-        let (key, host) = (member.member.key, name(member));
+        let key = member.member.key;
+        let host = name(member);
         let is_refused = space.recovery.report.refused.contains(&key);
         let (other, _) =
             *revoked.get(&key)?.iter().find(|(_, age)| is_refused || *age < PARTLY_REVOKED_MS)?;
@@ -175,7 +177,8 @@ pub(super) fn old_versions(hosts: &[&MemberReport], place: &str) -> Option<Warni
         };
         (!Feature::RELEASE_0_2.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
     });
-    let (names, needed) = (join_names(old)?, Feature::RELEASE_0_2.since());
+    let names = join_names(old)?;
+    let needed = Feature::RELEASE_0_2.since();
     Some(OLD_VERSION.warn(format!("members of {place} need an upgrade to {needed}: {names}")))
 }
 

@@ -162,7 +162,8 @@ impl RecoverySnapshot {
     }
 
     pub(super) fn not_synced(&self, space: &SpaceReport, scope: Scope) -> Option<Warning> {
-        let (source, name) = (self.awaits_sync.filter(|_| space.membership.is_some())?, &space.name);
+        let source = self.awaits_sync.filter(|_| space.membership.is_some())?;
+        let name = &space.name;
         let cause = match source {
             WaitReason::Restored => {
                 format!("this node was restored or copied, and has not synced {name:?} since")
@@ -255,7 +256,8 @@ impl RecoverySnapshot {
     }
 
     fn changes(&self, affected: &Affected) -> Option<String> {
-        let (count, first) = (affected.changes, affected.first_document.as_ref()?);
+        let count = affected.changes;
+        let first = affected.first_document.as_ref()?;
         let documents = match affected.documents {
             1 => format!("{:?}", first.as_str()),
             documents => format!("{documents} documents"),

@@ -134,7 +134,8 @@ fn low_disk_space_warns_and_escalates() {
 fn a_quota_is_warned_of_at_nine_tenths_and_when_it_is_used_up() {
     let mut filling = node_snapshot(vec![space(vec![member(2, "ship")])]);
     let mut warnings_at = |bytes| {
-        (filling.spaces[0].report.bytes, filling.spaces[0].report.bytes_max) = (bytes, Some(10 << 20));
+        filling.spaces[0].report.bytes = bytes;
+        filling.spaces[0].report.bytes_max = Some(10 << 20);
         messages(&filling)
     };
     assert_eq!(warnings_at(9 * (1 << 20) - 1), []);
@@ -199,7 +200,8 @@ fn large_documents_are_named_the_largest_first() {
 #[test]
 fn a_twin_is_warned_of_before_what_follows_from_it() {
     let mut twin = node_snapshot(vec![space(vec![member(1, "own"), member(2, "ship")])]);
-    (twin.status.has_twin, twin.status.peers) = (true, 0);
+    twin.status.has_twin = true;
+    twin.status.peers = 0;
     assert_eq!(codes(&twin), ["same-identity", "no-peers"]);
     assert!(messages(&twin)[0].1.contains("keep both data directories"), "{:?}", messages(&twin));
 }
@@ -256,7 +258,8 @@ fn a_pending_join_reports_the_reason() {
 #[test]
 fn a_store_under_a_new_key_needs_a_ticket_even_with_peers() {
     let mut strange = node_snapshot(vec![space(vec![member(2, "ship")])]);
-    (strange.spaces[0].report.membership, strange.spaces[0].report.has_ticket) = (None, false);
+    strange.spaces[0].report.membership = None;
+    strange.spaces[0].report.has_ticket = false;
     let warning = strange.warnings().remove(0);
     assert_eq!((warning.code.as_str(), warning.command.as_str()), ("not-joined", "starling id"));
     assert!(warning.message.contains("ask an admin for a ticket"), "{}", warning.message);
@@ -283,7 +286,8 @@ fn a_node_is_behind_if_an_old_enough_heartbeat_reports_more_changes() {
         let mut ship = member(2, "ship");
         ship.state = Some(state);
         let heartbeat = ship.last_word.as_mut().expect("a word");
-        (heartbeat.age, heartbeat.changes) = (Duration::from_secs(age), changes);
+        heartbeat.age = Duration::from_secs(age);
+        heartbeat.changes = changes;
         node_snapshot(vec![space(vec![ship, member(3, "dock")])])
     };
     let warned = behind(10, 9, State::Alive).warnings();

@@ -62,7 +62,8 @@ impl CurrentState {
         (since, until): (u64, u64),
         held_max: usize,
     ) -> Result<Self, ReadFault> {
-        let (mut state, mut held) = (Self { by_commit: BTreeMap::new(), complete_until: until }, 0);
+        let mut state = Self { by_commit: BTreeMap::new(), complete_until: until };
+        let mut held = 0;
         for &space in spaces {
             let mut after = None;
             loop {
@@ -80,7 +81,8 @@ impl CurrentState {
                     && state.by_commit.len() > 1
                     && let Some((commit, names)) = state.by_commit.pop_last()
                 {
-                    (state.complete_until, held) = (commit - 1, held - names.len());
+                    state.complete_until = commit - 1;
+                    held -= names.len();
                 }
                 after = page.next;
                 if after.is_none() {
@@ -108,14 +110,17 @@ mod tests {
 
     #[test]
     fn passes_of_any_size_give_each_existing_document_once_in_commit_order() {
-        let (spaces, mut rows, mut expected) =
-            ([SpaceId([1; 32]), SpaceId([2; 32])], WriteBatch::default(), Vec::new());
+        let spaces = [SpaceId([1; 32]), SpaceId([2; 32])];
+        let mut rows = WriteBatch::default();
+        let mut expected = Vec::new();
         for (space, index) in spaces.into_iter().zip([0, 1].map(SpaceIndex)) {
             let record = SpaceRecord { index, genesis: Vec::new(), epoch_key: [0; 32], ticket: None };
             rows.put(Table::Spaces, space.0.to_vec(), encode(&record));
             for number in 0..100_u64 {
                 let name: DocumentName = format!("{}/{number}", number % 2).parse().expect("a name");
-                let (commit, deleted, author) = (1 + number * 7 % 23, number % 5 == 0, AuthorKey([1; 32]));
+                let commit = 1 + number * 7 % 23;
+                let deleted = number % 5 == 0;
+                let author = AuthorKey([1; 32]);
                 let record = DocumentRecord {
                     heads: Vec::new(),
                     deleted,
@@ -136,7 +141,8 @@ mod tests {
         store.commit(&rows).expect("memory");
         let reader = Reader::new(store.reader(), 0);
         for held_max in [1, 7, 1_000] {
-            let (mut since, mut found) = (0, Vec::new());
+            let mut since = 0;
+            let mut found = Vec::new();
             while since < 20 {
                 let mut pass =
                     CurrentState::list(&reader, &spaces, "1/", (since, 20), held_max).expect("memory");

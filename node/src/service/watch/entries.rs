@@ -145,7 +145,8 @@ impl EntryWatch {
                 }
                 (Some(old), None) => {
                     let mut change = self.change(key, &old, position)?;
-                    (change.event.deleted, change.value) = (true, None);
+                    change.event.deleted = true;
+                    change.value = None;
                     return Ok(Some(change));
                 }
                 (None, None) => {}

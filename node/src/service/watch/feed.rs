@@ -103,14 +103,18 @@ impl Service {
         let (since, state) = query.since.as_deref().map(Positions::parse).transpose()?.unzip();
         let mut state = state.flatten();
         let mut watch = self.watch(space, query.prefix.as_deref(), state.or(since))?;
-        let (mut began, position) = (since.unwrap_or(watch.began), watch.began);
+        let mut began = since.unwrap_or(watch.began);
+        let position = watch.began;
         let is_fresh = query.initial && since.is_none();
         if is_fresh {
-            (began, state) = (Timeline::load(watch.node.store())?.position(0), Some(position));
+            began = Timeline::load(watch.node.store())?.position(0);
+            state = Some(position);
         }
         if let Some(state) = state {
-            (watch.reached, watch.opened) = (began.commit, state.commit);
-            (watch.behind, watch.is_from_start) = (true, true);
+            watch.reached = began.commit;
+            watch.opened = state.commit;
+            watch.behind = true;
+            watch.is_from_start = true;
             watch.current = Some(CurrentState::default());
         }
         let mut entries = query
@@ -175,7 +179,8 @@ impl Watch {
     /// another store, which an empty one must not replace. Otherwise, once the wait `is_long`, a space that has not
     /// admitted this node counts as one that is added later.
     fn awaited(&self, replaces_other: bool, is_long: bool) -> Option<Vec<SpaceId>> {
-        let (freshness, all) = (self.node.freshness(), self.spaces.list().unwrap_or_default());
+        let freshness = self.node.freshness();
+        let all = self.spaces.list().unwrap_or_default();
         let awaits = |space: &SpaceId| !freshness.of(*space).is_complete(replaces_other);
         let mut awaited = Vec::from_iter(all.iter().copied().filter(awaits));
         if is_long && !replaces_other && awaited.len() < all.len() {
@@ -260,7 +265,8 @@ impl Source {
         if let Some(selection) = self.selection.as_mut().filter(|_| self.must_scan) {
             selection.scan(&self.watch).await?;
             // The scan may have seen changes that the watcher has not, so they are read as part of catching up.
-            (self.must_scan, self.watch.behind) = (false, true);
+            self.must_scan = false;
+            self.watch.behind = true;
         }
         loop {
             if let Some(step) = self.ready.pop_front() {
@@ -290,7 +296,8 @@ impl Source {
             match self.marker {
                 Marker::AwaitingFirstSync { .. } if awaited.is_none() => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
-                    (self.marker, self.watch.behind) = (Marker::AwaitingEntries, true);
+                    self.marker = Marker::AwaitingEntries;
+                    self.watch.behind = true;
                     continue;
                 }
                 Marker::AwaitingEntries if self.entries.as_mut().is_none_or(EntryWatch::settle) => {
@@ -326,7 +333,8 @@ impl Source {
     /// The reasons for holding back the marker, if the watcher wants them and they have changed.
     fn new_reasons(&mut self, awaited: Option<&[SpaceId]>) -> Result<Option<Waiting>, ServiceError> {
         let Some(sent) = &mut self.waiting else { return Ok(None) };
-        let (names, mut reasons) = (self.watch.node.space_names()?, Waiting::default());
+        let names = self.watch.node.space_names()?;
+        let mut reasons = Waiting::default();
         reasons.spaces =
             awaited.into_iter().flatten().filter_map(|space| names.get(space)).cloned().collect();
         reasons.entries = awaited.is_none();

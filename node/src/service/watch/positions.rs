@@ -22,8 +22,10 @@ impl Positions {
             let Some((store, commits)) = text.split_once('.') else {
                 return Some((text.parse().ok()?, None));
             };
-            let (store, (state, commit)) = (store.parse().ok()?, commits.split_once('-')?);
-            let (state, commit) = (state.parse().ok()?, commit.parse().ok()?);
+            let store = store.parse().ok()?;
+            let (state, commit) = commits.split_once('-')?;
+            let state = state.parse().ok()?;
+            let commit = commit.parse().ok()?;
             (commit < state).then_some((Position { store, commit }, Some(Position { store, commit: state })))
         };
         parse().ok_or_else(|| refused(Code::BadPosition, format!("invalid position {text:?}")))

@@ -67,7 +67,8 @@ fn read(reader: &Reader, keys: Vec<Key>) -> BTreeMap<Key, Rendered> {
             heads: record.heads,
         })
     };
-    let (mut values, mut bytes) = (BTreeMap::new(), 0);
+    let mut values = BTreeMap::new();
+    let mut bytes = 0;
     for key in keys {
         if bytes < BYTES_MAX
             && let Some(value) = value(&key)

@@ -44,7 +44,8 @@ impl Selection {
     pub(super) async fn scan(&mut self, watch: &Watch) -> Result<(), ServiceError> {
         for space in watch.spaces.list()?.iter().map(ToString::to_string) {
             let mut query = ListingQuery::default();
-            (query.prefix, query.filter) = (Some(watch.prefix.clone()), Some(self.text.clone()));
+            query.prefix = Some(watch.prefix.clone());
+            query.filter = Some(self.text.clone());
             while !self.has_overflowed {
                 // A document that cannot be tested must not end the watch, or it would end every resumed one too.
                 let Ok(page) = watch.caller.list(&space, query.clone()).await else {
@@ -75,14 +76,16 @@ impl Selection {
         }
         let may_have_matched =
             self.matching.remove(&key) || self.has_overflowed || earlier == Earlier::Unknown;
-        (change.unmatched, change.value) = (!change.deleted, None);
+        change.unmatched = !change.deleted;
+        change.value = None;
         change.event.deleted = true;
         Ok((may_have_matched && earlier != Earlier::Absent).then_some(change))
     }
 
     async fn matches(&self, node: &Backend, change: &Change) -> Result<bool, ServiceError> {
         let Some(value) = change.value.clone() else { return Ok(true) };
-        let (filter, name) = (self.filter.clone(), change.name.clone());
+        let filter = self.filter.clone();
+        let name = change.name.clone();
         match node.run_blocking(move |_| filter.matches(&name, &value).map_err(ServiceError::from)).await? {
             Err(error) if error.code() != Code::Internal => {
                 tracing::warn!(

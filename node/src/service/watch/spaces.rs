@@ -98,12 +98,15 @@ pub(super) fn read_merged(
     // Each space waits with the earliest commit in which it may have changed.
     let mut queue =
         BinaryHeap::from_iter(starts.into_iter().map(|(space, since)| Reverse((since + 1, space))));
-    let (mut page, mut ahead, mut last) = (Page { reached: now, ..Page::default() }, BTreeMap::new(), 0);
+    let mut page = Page { reached: now, ..Page::default() };
+    let mut ahead = BTreeMap::new();
+    let mut last = 0;
     while let Some(Reverse((commit, space))) =
         queue.peek().copied().filter(|Reverse((commit, _))| *commit <= now)
     {
         if page.changes.len() >= PAGE_CHANGES && commit > last {
-            (page.reached, page.more) = (commit - 1, true);
+            page.reached = commit - 1;
+            page.more = true;
             break;
         }
         queue.pop();

@@ -25,7 +25,9 @@ fn seeds_decide_what_survives_and_some_tear_a_write() {
         disk.write(0, &[2; 4096]).unwrap();
         disk.restart(Loss::Some { seed }).contents()
     };
-    let (mut kept, mut lost, mut torn) = (0, 0, 0);
+    let mut kept = 0;
+    let mut lost = 0;
+    let mut torn = 0;
     for seed in 0..100 {
         let bytes = outcome(seed);
         assert_eq!(bytes, outcome(seed));

@@ -69,7 +69,8 @@ fn what_redb_finds_wrong_is_found_and_nothing_else() {
     let sound = scan_result(&disk).unwrap().unwrap();
     assert_eq!(sound.identity.unwrap()[&b"round"[..]], [4]);
     assert!(sound.has_tables && redb_finds_nothing(&bytes));
-    let (mut damaged, mut harmless) = (0, 0);
+    let mut damaged = 0;
+    let mut harmless = 0;
     for (number, page) in used_pages(&bytes).into_iter().enumerate() {
         for within in [0, 2, 9, 20 + number % 40, 100 + number * 37 % 3_900, PAGE - 1] {
             let mut bytes = bytes.clone();
@@ -114,7 +115,9 @@ fn after_a_kill_the_commit_before_counts_where_the_newest_was_cut_short() {
         scan_result(&LossyBackend::holding(bytes)).map(|scan_result| scan_result.unwrap().identity.unwrap())
     };
     assert_eq!((round(&before).unwrap()[&b"round"[..]][0], round(&after).unwrap()[&b"round"[..]][0]), (2, 3));
-    let (mut older, mut newer, mut neither) = (0, 0, 0);
+    let mut older = 0;
+    let mut newer = 0;
+    let mut neither = 0;
     for page in used_pages(&after) {
         let mut bytes = after.clone();
         bytes[page] ^= 1;
@@ -143,7 +146,8 @@ fn after_a_kill_the_commit_before_counts_where_the_newest_was_cut_short() {
 fn pages_are_read_in_large_pieces_and_each_once() {
     let disk = LossyBackend::new();
     fill(&database(&disk), 0..150);
-    let (pages, before) = (used_pages(&disk.contents()).len() as u64, disk.reads());
+    let pages = used_pages(&disk.contents()).len() as u64;
+    let before = disk.reads();
     scan_result(&disk).unwrap();
     let reads = disk.reads() - before;
     assert!(pages > 400 && reads < pages / 20, "{reads} reads of {pages} pages");

@@ -80,7 +80,8 @@ fn temporary_path(store: &Path) -> PathBuf {
 }
 
 fn copy_owner_and_mode(from: &File, to: &File) -> io::Result<()> {
-    let (wanted, has) = (from.metadata()?, to.metadata()?);
+    let wanted = from.metadata()?;
+    let has = to.metadata()?;
     // Some file systems refuse these calls even if they change nothing.
     if (wanted.uid(), wanted.gid()) != (has.uid(), has.gid()) {
         fchown(to, Some(wanted.uid()), Some(wanted.gid()))?;
@@ -90,7 +91,8 @@ fn copy_owner_and_mode(from: &File, to: &File) -> io::Result<()> {
 
 /// Unlike a salvage, this fails at the first unreadable row, because the old file is not kept.
 fn copy_rows(from: &dyn StoreRead, to: &mut dyn Store) -> Result<(), StoreError> {
-    let (mut batch, mut bytes) = (WriteBatch::default(), 0);
+    let mut batch = WriteBatch::default();
+    let mut bytes = 0;
     for table in Table::ALL {
         walk_prefix(from, table, &[], |key, value| {
             if table == Table::Meta && key == REWRITE_KEY {

@@ -34,7 +34,8 @@ impl<'a> Block<'a> {
         let (batch, rest) = head.split_first_chunk::<8>()?;
         let (index, rest) = rest.split_first_chunk::<4>()?;
         let (bytes, digest) = rest.split_first_chunk::<4>()?;
-        let (index, bytes) = (u32::from_be_bytes(*index), u32::from_be_bytes(*bytes) as usize);
+        let index = u32::from_be_bytes(*index);
+        let bytes = u32::from_be_bytes(*bytes) as usize;
         let left = bytes.checked_sub((index as usize).checked_mul(PAYLOAD_BYTES)?)?;
         let payload = pieces.get(..left.min(PAYLOAD_BYTES))?;
         let whole = !payload.is_empty() && digest_of(&head[..16], payload) == *digest;

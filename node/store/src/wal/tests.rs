@@ -170,7 +170,8 @@ fn two_attempts_at_one_number_are_never_taken_for_one_batch() {
         append_all(&mut wal, &medium, &[batch]);
         disk.contents()
     };
-    let (failed, next) = (written(1), written(2));
+    let failed = written(1);
+    let next = written(2);
     assert_eq!(read(&LossyBackend::holding(&next), 0).unwrap().len(), 1);
     let start = Layout::WAL_START as usize;
     for blocks in 1..3 {

@@ -146,7 +146,8 @@ fn a_commit_waits_for_the_checkpoint_when_both_segments_are_full() {
 
 #[test]
 fn every_acknowledged_commit_survives_a_crash_during_a_checkpoint() {
-    let (mut in_flight_kept, mut both_parts_held) = (0, 0);
+    let mut in_flight_kept = 0;
+    let mut both_parts_held = 0;
     for schedule in schedules() {
         let whole = LossyBackend::new();
         assert_eq!(run(&whole, schedule), COMMITS);

@@ -63,7 +63,8 @@ fn a_commit_costs_one_sync() {
     let commit =
         batch(&[(Table::Deltas, b"k", b"v"), (Table::Meta, b"k", b"v"), (Table::Changed, b"k", b"v")]);
     for _ in 0..5 {
-        let (syncs, operations) = (disk.syncs(), disk.operations());
+        let syncs = disk.syncs();
+        let operations = disk.operations();
         store.commit(&commit).unwrap();
         assert_eq!((disk.syncs(), disk.operations()), (syncs + 1, operations + 2), "one write and its sync");
     }

@@ -225,7 +225,8 @@ fn readers_never_see_a_wrong_value_while_handles_are_replaced() {
     let done = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let readers: Vec<_> = (0..2_u32)
         .map(|offset| {
-            let (reader, done) = (store.reader(), done.clone());
+            let reader = store.reader();
+            let done = done.clone();
             std::thread::spawn(move || {
                 let mut reads = 0_u32;
                 while !done.load(std::sync::atomic::Ordering::Acquire) {
@@ -312,7 +313,8 @@ fn the_reserve_covers_a_checkpoint_of_scattered_writes() {
         write(&mut batch, *number);
         store.commit(&batch).is_ok()
     });
-    let (written, full) = (small.count(), disk.occupied());
+    let written = small.count();
+    let full = disk.occupied();
     let mut removed = WriteBatch::default();
     removed.remove(Table::Deltas, [0; 8].to_vec());
     removed.make_room();

@@ -183,7 +183,8 @@ fn outcome(disk: &LossyBackend, lived: &Lived) -> Outcome {
     let before = disk.contents();
     match RedbStore::with_backend(disk.clone(), options()) {
         Ok(store) => {
-            let (left, whole) = (rows(&store), &lived.rows);
+            let left = rows(&store);
+            let whole = &lived.rows;
             let is_cut_short = lived.cut_short.as_ref().is_some_and(|(rows, _)| *rows == left);
             let gone: Vec<_> = whole.keys().filter(|key| left.get(*key) != whole.get(*key)).collect();
             let is_whole = gone.is_empty() && left.len() == whole.len();

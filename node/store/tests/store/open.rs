@@ -381,7 +381,8 @@ fn damage_ends_in_an_error_or_in_rows_but_never_in_a_panic() {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize % below
     };
-    let (mut refused, mut survived) = (0, 0);
+    let mut refused = 0;
+    let mut survived = 0;
     for round in 0..1_500 {
         let mut bytes = if round % 2 == 0 { clean.clone() } else { unclean.clone() };
         let used: Vec<usize> =

@@ -26,7 +26,8 @@ fn a_damaged_page_fails_only_the_reads_that_need_it() {
     let path = directory.path().join("store");
     drop(filled(&path));
     let sound = fs::read(&path).unwrap();
-    let (mut refused, mut partly_read) = (0, 0);
+    let mut refused = 0;
+    let mut partly_read = 0;
     // The first byte tells leaves and branches from other pages.
     for at in (10 * PAGE..sound.len()).step_by(PAGE).filter(|at| matches!(sound[*at], 1 | 2)) {
         let mut damaged = sound.clone();
@@ -57,7 +58,8 @@ fn a_damaged_page_fails_only_the_reads_that_need_it() {
 fn a_store_that_is_open_is_refused_and_one_that_crashed_is_read_with_its_wal() {
     let directory = tempfile::tempdir().unwrap();
     let [path, crashed] = ["store", "crashed"].map(|name| directory.path().join(name));
-    let (mut store, mut batch) = (filled(&path), WriteBatch::default());
+    let mut store = filled(&path);
+    let mut batch = WriteBatch::default();
     batch.put(Table::Meta, vec![1], vec![2]);
     store.commit(&batch).unwrap();
     assert!(matches!(RedbStore::read(&path).err(), Some(OpenError::AlreadyOpen { .. })));

@@ -14,14 +14,15 @@ const SECRET: &str = "correct-horse-battery-staple";
 
 /// A store with rows for more than one batch of the copy, and a deleted secret.
 fn store_with_erased_row(path: &Path) -> RedbStore {
-    let (mut store, mut batch) =
-        (RedbStore::open(path, StoreOptions::create(ID)).unwrap(), WriteBatch::default());
+    let mut store = RedbStore::open(path, StoreOptions::create(ID)).unwrap();
+    let mut batch = WriteBatch::default();
     for table in Table::ALL {
         batch.put(table, Vec::new(), Vec::new());
         (0..=255).for_each(|key| batch.put(table, vec![key], vec![key; 1_300]));
     }
     store.commit(&batch).unwrap();
-    let (mut write, mut erase) = (WriteBatch::default(), WriteBatch::default());
+    let mut write = WriteBatch::default();
+    let mut erase = WriteBatch::default();
     write.put(Table::Deltas, b"secret".to_vec(), SECRET.into());
     erase.remove(Table::Deltas, b"secret".to_vec());
     erase.put(Table::Meta, REWRITE_KEY.to_vec(), Vec::new());
@@ -40,14 +41,16 @@ fn holds_secret(path: &Path) -> bool {
 #[test]
 fn a_rewrite_keeps_rows_id_mode_and_lock_but_not_deleted_bytes() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, target) = (directory.path().join("store.redb"), directory.path().join("elsewhere"));
+    let path = directory.path().join("store.redb");
+    let target = directory.path().join("elsewhere");
     symlink(&target, &path).unwrap();
     let mut store = store_with_erased_row(&path);
     fs::set_permissions(&target, Permissions::from_mode(0o640)).unwrap();
     // Only root can give the file away.
     let _ = std::os::unix::fs::chown(&target, Some(65_534), Some(65_534));
     let access = || target.metadata().map(|file| (file.mode(), file.uid(), file.gid())).unwrap();
-    let (mut expected, access_before) = (rows(&store), access());
+    let mut expected = rows(&store);
+    let access_before = access();
     expected.retain(|(key, _)| key != REWRITE_KEY);
     assert!(holds_secret(&target));
 

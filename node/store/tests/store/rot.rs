@@ -55,7 +55,8 @@ fn damage_what_was_written(log_bytes: usize, before: &[WriteBatch], last: &[Writ
     before.iter().for_each(|batch| store.commit(batch).unwrap());
     let was = disk.contents();
     last.iter().for_each(|batch| store.commit(batch).unwrap());
-    let (expected, is) = (rows(&store), disk.contents());
+    let expected = rows(&store);
+    let is = disk.contents();
     let mut outcomes = Outcomes::default();
     // Corrupt only redb's pages, except its header, which every commit writes. A corrupt WAL block is indistinguishable
     // from one torn by a crash.

@@ -47,7 +47,8 @@ fn value(table: Table, row: u32) -> Vec<u8> {
 
 /// The one page that holds the row.
 fn page_of(disk: &LossyBackend, table: Table, row: u32) -> std::ops::Range<u64> {
-    let (marked, bytes) = (value(table, row), disk.contents());
+    let marked = value(table, row);
+    let bytes = disk.contents();
     let mut places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&marked));
     let at = places.next().unwrap() / PAGE * PAGE;
     assert_eq!(places.next(), None);

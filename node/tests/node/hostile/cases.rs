@@ -183,7 +183,8 @@ pub fn messages() -> Vec<MessageCase> {
         case("a statement with a bad signature", offence("bad_signature", "bad_signature"), |member| {
             let mut bent = member.statements.last().expect("its own join").to_vec();
             *bent.last_mut().expect("not empty") ^= 1;
-            let (space, statements) = (member.rogue.space, vec![bent.into()]);
+            let space = member.rogue.space;
+            let statements = vec![bent.into()];
             Sent::Request(encode_message(&Request::TakeStatements { space, statements }))
         }),
         case("an answer of garbage", misuse("malformed_answer", GARBAGE), |_| {

@@ -16,7 +16,8 @@ use starling_testkit::mesh::rogue::{Made, chunk_hash};
 
 /// The expected report for a change that is rejected or orphaned. `None` if the change enters history.
 fn expected(case: &Case) -> Option<Expected> {
-    let (event, metric) = ("refused", "starling_deltas_refused_total{code=\"{}\"}");
+    let event = "refused";
+    let metric = "starling_deltas_refused_total{code=\"{}\"}";
     let offence =
         |kind, code| Some(Expected { event, code: Some(code), metric, offence: Some((kind, code)) });
     match case.node_verdict.unwrap_or(case.verdict) {
@@ -61,7 +62,8 @@ async fn every_hostile_change_kept_in_a_file_is_named_and_its_document_stays() {
         let bytes = case.bytes(&Names { hostile, honest: first.actor, base: first.change });
         let seq = ChangeChunk::parse(&bytes).map_or(1, |chunk| chunk.seq);
         let change = Made { hash: chunk_hash(&bytes), bytes, seq };
-        let (topic, payload) = (member.rogue.topic(), member.rogue.payload(&name, &[&change]));
+        let topic = member.rogue.topic();
+        let payload = member.rogue.payload(&name, &[&change]);
         if let Some(expected) = expected(&case) {
             let attack = Attack::begin(&victim, case.file.to_owned(), &expected).await;
             member.peer.gossip(topic, payload).await;

@@ -43,7 +43,8 @@ impl Hostile {
         let (sender, events) = unbounded_channel();
         let config = NetworkConfig::new(Zeroizing::new(seed));
         let fetch_answer = FetchAnswer::default();
-        let (answers, own) = (fetch_answer.clone(), Arc::new(OnceLock::<NetworkHandle>::new()));
+        let answers = fetch_answer.clone();
+        let own = Arc::new(OnceLock::<NetworkHandle>::new());
         let deliver = {
             let own = own.clone();
             move |event| {

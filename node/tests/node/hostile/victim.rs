@@ -50,7 +50,8 @@ impl Drop for Victim {
 
 impl Victim {
     pub async fn start(directory: &Path) -> Self {
-        let (data, log) = (directory.join("data"), directory.join("log"));
+        let data = directory.join("data");
+        let log = directory.join("log");
         let process = Process::new(env!("CARGO_BIN_EXE_starlingd"))
             .env_clear()
             .env("STARLING_DATA_DIR", &data)

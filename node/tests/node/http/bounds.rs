@@ -134,7 +134,8 @@ async fn waits_above_the_bound_are_refused_and_taken_once_clients_went_away() {
             "POST /v1/spaces/shop/wait HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
         format!("{head}Content-Length: {}\r\n\r\n{body}", body.len())
     };
-    let (short, mut open) = (wait(1), Vec::new());
+    let short = wait(1);
+    let mut open = Vec::new();
     while !asked(&node, &short, "\r\n\r\n").await.1.starts_with("HTTP/1.1 503 ") {
         assert!(open.len() < 2 * WAITS_MAX, "nothing bounds the waits");
         let mut stream = connect(&node).await;

@@ -74,7 +74,8 @@ async fn conditions_work_as_plain_http_has_them() {
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
         )
     };
-    let (same, then) = (format!("If-None-Match: {etag}"), format!("?at={heads}"));
+    let same = format!("If-None-Match: {etag}");
+    let then = format!("?at={heads}");
     let reads = [
         ("?pointer=/n", same.clone(), 304),
         ("?pointer=/none", same.clone(), 404),

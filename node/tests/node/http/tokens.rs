@@ -65,7 +65,8 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
     };
     let path = pattern.replace("{space}", "shop").replace("{name}", "secret").replace(['{', '}'], "");
     let authorization = secret.map_or(String::new(), |secret| format!("Authorization: Bearer {secret}\r\n"));
-    let (method, length) = (method.to_uppercase(), body.to_string().len());
+    let method = method.to_uppercase();
+    let length = body.to_string().len();
     let request = format!(
         "{method} {path}{query} HTTP/1.1\r\nHost: hub\r\n{authorization}\
          Content-Type: application/merge-patch+json\r\nContent-Length: {length}\r\n\r\n{body}"
@@ -131,8 +132,10 @@ fn put_line(name: &str) -> BatchLine {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listings_watches_and_batch_lines_stay_within_the_scope_until_revocation() {
     let node = start_remote().await;
-    let limit =
-        |token: &mut CreateToken| (token.space, token.prefix) = (Some("shop".into()), Some("tmp/".into()));
+    let limit = |token: &mut CreateToken| {
+        token.space = Some("shop".into());
+        token.prefix = Some("tmp/".into());
+    };
     let till = client(&node, &token(&node, "till", Role::Writer, limit).await);
     assert_eq!(till.spaces().await.expect("spaces").items.len(), 1);
     assert_eq!(code(till.space("other").await), code(till.space("absent").await));
@@ -180,9 +183,12 @@ async fn an_idle_watch_ends_when_its_token_expires() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_filters_and_the_initial_state_stay_within_the_scope() {
-    let (node, ttl) = (start_remote().await, 100 * DEADLINE);
-    let limit =
-        |token: &mut CreateToken| (token.space, token.prefix) = (Some("shop".into()), Some("tmp/".into()));
+    let node = start_remote().await;
+    let ttl = 100 * DEADLINE;
+    let limit = |token: &mut CreateToken| {
+        token.space = Some("shop".into());
+        token.prefix = Some("tmp/".into());
+    };
     let till = client(&node, &token(&node, "till", Role::Writer, limit).await);
     node.client.put_entry("shop", "svc", "{}", ttl).await.expect("an entry");
     till.put_entry("shop", "tmp/e", "{}", ttl).await.expect("an entry");
@@ -190,12 +196,16 @@ async fn entries_filters_and_the_initial_state_stay_within_the_scope() {
     assert_eq!(code(till.document("shop", "svc").await).1, 403);
 
     let mut query = ListingQuery::default();
-    (query.entries, query.filter, query.after) = (true, Some("@".into()), Some("a".into()));
+    query.entries = true;
+    query.filter = Some("@".into());
+    query.after = Some("a".into());
     let page = till.list("shop", &query).await.expect("a page");
     assert_eq!(Vec::from_iter(page.items.iter().map(|item| &item.document.name)), ["tmp/a", "tmp/e"]);
 
-    let (mut query, mut names) = (FeedQuery::default(), Vec::new());
-    (query.initial, query.entries) = (true, true);
+    let mut query = FeedQuery::default();
+    let mut names = Vec::new();
+    query.initial = true;
+    query.entries = true;
     let mut watch = till.follow("shop", query).await.expect("a watch");
     while let Update::Change(change) = watch.next_update().await.expect("an update") {
         names.push(change.event.name);
@@ -259,7 +269,8 @@ async fn a_token_can_revoke_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_token_has_its_own_idempotency_keys_and_keeps_them_when_replaced() {
-    let (node, key) = (start_remote().await, "k".repeat(128));
+    let node = start_remote().await;
+    let key = "k".repeat(128);
     let options = WriteOptions { request_id: Some(key.clone()), ..WriteOptions::default() };
     let till = client(&node, &token(&node, "till", Role::Writer, |_| {}).await);
     let other = client(&node, &token(&node, "other", Role::Writer, |_| {}).await);
@@ -279,7 +290,8 @@ async fn each_token_has_its_own_idempotency_keys_and_keeps_them_when_replaced() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_at_its_limit_of_entries_leaves_names_for_others() {
-    let (node, ttl) = (start_remote().await, 100 * DEADLINE);
+    let node = start_remote().await;
+    let ttl = 100 * DEADLINE;
     let till = client(&node, &token(&node, "till", Role::Writer, |_| {}).await);
     for number in 0..500 {
         till.put_entry("shop", &format!("e/{number}"), "{}", ttl).await.expect("an entry");
@@ -294,7 +306,8 @@ async fn a_token_at_its_limit_of_entries_leaves_names_for_others() {
 #[tokio::test]
 async fn only_a_listed_origin_passes_a_preflight_and_it_still_needs_a_token() {
     let mut extras = Extras::default();
-    (extras.behind_proxy, extras.allow_origin) = (Some(true), "https://app.example.org".parse().ok());
+    extras.behind_proxy = Some(true);
+    extras.allow_origin = "https://app.example.org".parse().ok();
     let given = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
     let node = start_with(tempfile::tempdir().expect("a directory"), given, extras).await;
     for (method, origin, status, is_allowed) in [

@@ -126,7 +126,8 @@ async fn lists_and_texts_are_edited_in_place() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_knows_every_kind_of_edit() {
     let node = start().await;
-    let (doc, at) = (|| "d".to_owned(), |pointer: &str| pointer.to_owned());
+    let doc = || "d".to_owned();
+    let at = |pointer: &str| pointer.to_owned();
     let lines = [
         BatchLine::Put { doc: doc(), value: json!({"l": [], "t": {"$text": "ab"}}), base: None },
         BatchLine::Insert { doc: doc(), pointer: at("/l/-"), value: json!(1) },
@@ -164,7 +165,9 @@ async fn a_batch_sent_again_under_one_name_happens_once_line_by_line() {
     let add = |by: u8| format!("{{\"op\":\"increment\",\"doc\":\"d\",\"pointer\":\"/n\",\"by\":{by}}}");
     let count =
         async || node.client.document("shop", "d").await.expect("found").value["n"]["$counter"].clone();
-    let (one, two, three) = (add(1), add(10), add(100));
+    let one = add(1);
+    let two = add(10);
+    let three = add(100);
     // Identical lines are separate writes. When a truncated batch is retried, lines already applied are not repeated.
     let first = raw(&node, &batch("nightly", &[&one, "{", &one])).await;
     assert_eq!(count().await, json!(2));
@@ -219,7 +222,8 @@ fn confirm(nodes: Nodes, timeout: Duration) -> WriteOptions {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_reports_holders_missing_members_and_those_not_waited_for() {
-    let (a, b) = (start().await, start_in(tempfile::tempdir().expect("a directory")).await);
+    let a = start().await;
+    let b = start_in(tempfile::tempdir().expect("a directory")).await;
     let alone = a.client.put("shop", "d", "{}", &confirm(Nodes::AtLeast(1), Duration::from_millis(50))).await;
     let Written { changed, confirmed, .. } = alone.expect("it is durable here");
     let confirmed = confirmed.expect("it was asked for");

@@ -14,7 +14,8 @@ pub(super) async fn revoke_stolen(
     (on, key): (usize, &str),
     by: usize,
 ) -> Result<bool, Halt> {
-    let (mut command, has_sites) = (vec!["revoke", key, "--yes"], site.secrets.has_sites());
+    let mut command = vec!["revoke", key, "--yes"];
+    let has_sites = site.secrets.has_sites();
     if has_sites || !agreement.is_admin(by) || agreement.is_admin(on) {
         command.extend(["--admin-key", &site.secrets.admin_key]);
     }
@@ -28,7 +29,8 @@ pub(super) async fn revoke_stolen(
     };
     agreement.roster.closed.extend(agreement::closed(site, by).await?);
     // The operator closes a further secret of the host only if the command points it out.
-    let (printed, mut is_done) = (output.stdout + &output.stderr, true);
+    let printed = output.stdout + &output.stderr;
+    let mut is_done = true;
     for slot in site.secrets.slots(on) {
         let is_named = |secret: &Secret| printed.contains(&format!("{:.8}", secret.invite));
         if site.secrets.current.get(&slot).is_some_and(is_named) || printed.contains("invites stay open") {

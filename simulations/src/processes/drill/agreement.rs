@@ -280,7 +280,8 @@ impl Agreement {
         if self.partition.is_some() {
             return Ok(());
         }
-        let (clock, expected) = (self.ledger.borrow().clock, expected(&self.ledger.borrow()));
+        let clock = self.ledger.borrow().clock;
+        let expected = expected(&self.ledger.borrow());
         let since = clock.now();
         while !self.disagreements(site).await.is_empty() {
             self.pause(site, &expected, since).await?;
@@ -333,7 +334,8 @@ impl Agreement {
 
     /// Compares each member's membership with the roster. A difference from what it agreed with before is a reversal.
     async fn disagreements(&self, site: &Site<'_>) -> Vec<Finding> {
-        let (mut findings, names) = (Vec::new(), self.ledger.borrow().names.clone());
+        let mut findings = Vec::new();
+        let names = self.ledger.borrow().names.clone();
         let spaces_of = |node: &usize| {
             Vec::from_iter(site.secrets.spaces_of(*node).into_iter().map(|space| (*node, space)))
         };
@@ -367,7 +369,8 @@ impl Agreement {
 
     /// Reports the members that hide a write without a warning, and the admins that do not warn about it.
     async fn unreported(&self, site: &Site<'_>) -> Vec<Finding> {
-        let (hidden, mut findings) = (hidden(&self.ledger.borrow()), Vec::new());
+        let hidden = hidden(&self.ledger.borrow());
+        let mut findings = Vec::new();
         for &node in self.roster.keys.keys() {
             let anywhere = hidden.values().next().filter(|_| self.is_admin(node));
             if let Some(write) = hidden.get(&node).or(anywhere) {

@@ -216,7 +216,8 @@ impl Documents {
         }
         let listing = reading::agreed(site, agreement, (&hosts, space), DATA).await?;
         for ((_, name), record) in self.records.iter_mut().filter(|(key, _)| key.0 == space) {
-            let (shown, expected) = (listing.value(name).map(Content::of), record.versions[side].content());
+            let shown = listing.value(name).map(Content::of);
+            let expected = record.versions[side].content();
             agreement.check(EXACT_COUNTERS, None);
             match listing
                 .value(name)
@@ -304,7 +305,8 @@ impl Documents {
     ) -> Result<(), Halt> {
         for ((space, name), record) in self.records.iter_mut().filter(|(key, _)| key.1 == name(0)) {
             self.number += 1;
-            let (host, value) = (agreement.hosts(site, *space, 0)[0], Atom::token(self.number));
+            let host = agreement.hosts(site, *space, 0)[0];
+            let value = Atom::token(self.number);
             site.run_in(
                 host,
                 *space,

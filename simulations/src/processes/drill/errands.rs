@@ -24,7 +24,8 @@ pub(super) async fn until_shown(
     (name, is_shown): (&str, bool),
 ) -> Result<(), Halt> {
     for &host in hosts {
-        let (client, space) = (site.fleet.client(host), &site.secrets.spaces[space].name);
+        let client = site.fleet.client(host);
+        let space = &site.secrets.spaces[space].name;
         let fault = format!("{} {name}", if is_shown { "does not show" } else { "still shows" });
         agreement
             .until(host, &fault, async || client.document(space, name).await.is_ok() == is_shown)
@@ -35,8 +36,8 @@ pub(super) async fn until_shown(
 
 /// Keeps an expiring entry alive until the host's side shows it, and then ends it.
 pub(super) async fn register(site: &Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
-    let (name, hosts) =
-        (format!("service/{}", step.choice), agreement.hosts(site, step.space, agreement.side(step.on)));
+    let name = format!("service/{}", step.choice);
+    let hosts = agreement.hosts(site, step.space, agreement.side(step.on));
     let space = &site.secrets.spaces[step.space].name;
     let child = site.spawn(step.on, &["register", &name, "{}", "--ttl", "3s", "--space", space])?;
     until_shown(site, agreement, (&hosts, step.space), (&name, true)).await?;
@@ -59,7 +60,8 @@ pub(super) async fn maintain(site: &Site<'_>, agreement: &Agreement, step: Step)
 
 /// Joins another space and leaves it. Its secret, if it has one, must not bring it back.
 pub(super) async fn leave(site: &mut Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
-    let (on, out) = (step.on, site.unused_path("visited"));
+    let on = step.on;
+    let out = site.unused_path("visited");
     let has_secret = site.secrets.has_sites() && step.draws().below(3) > 0;
     let name = out.rsplit('/').next().unwrap_or_default().to_owned();
     let client = site.fleet.client(on);
@@ -92,8 +94,10 @@ pub(super) async fn leave(site: &mut Site<'_>, agreement: &Agreement, step: Step
 
 /// Takes back a host's new document by author. A name that two hosts have had must be refused.
 pub(super) async fn undo_author(site: &Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
-    let (Step { on, space, .. }, name) = (step, format!("mistake/{}", step.choice));
-    let (hosts, key) = (agreement.hosts(site, space, agreement.side(on)), &agreement.roster.keys[&on]);
+    let Step { on, space, .. } = step;
+    let name = format!("mistake/{}", step.choice);
+    let hosts = agreement.hosts(site, space, agreement.side(on));
+    let key = &agreement.roster.keys[&on];
     let by = hosts.iter().copied().find(|host| *host == step.by).unwrap_or(on);
     site.run_in(on, space, &["put", &name, "{\"sold\":1}"]).await?;
     until_shown(site, agreement, (&hosts, space), (&name, true)).await?;
@@ -241,7 +245,8 @@ pub(super) async fn host_guest(
             "has a revoked guest that hides its unsent write without a warning",
         ));
     }
-    let (out, admin_key) = (site.unused_path("admin"), &site.secrets.admin_key);
+    let out = site.unused_path("admin");
+    let admin_key = &site.secrets.admin_key;
     let rotation =
         site.attempt(guest, &["space", "rotate-admin", "--admin-key", admin_key, "--out", &out]).await?;
     if rotation.is_success() {

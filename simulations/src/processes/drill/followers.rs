@@ -45,7 +45,8 @@ struct State {
 
 impl Followers {
     pub(super) fn start(site: &mut Site<'_>, ledger: Shared) -> Self {
-        let (hosts, directory) = (ledger.borrow().names.len(), site.unused_path("synced"));
+        let hosts = ledger.borrow().names.len();
+        let directory = site.unused_path("synced");
         let state = Rc::new(State { ledger, live: RefCell::default(), watched: RefCell::default() });
         for host in 0..hosts {
             spawn_local(follow(Rc::clone(&state), host, site.fleet.client(host)));
@@ -104,10 +105,12 @@ impl State {
 /// Follows a host as `docs/reference/api.md` describes: it keeps its state until a new one is complete.
 async fn follow(state: Rc<State>, host: usize, client: Rc<Client>) {
     let mut query = FeedQuery::default();
-    (query.prefix, query.initial) = (Some(DATA.to_owned()), true);
+    query.prefix = Some(DATA.to_owned());
+    query.initial = true;
     loop {
         if let Ok(mut watch) = client.follow(SPACE, query.clone()).await {
-            let (mut documents, mut is_complete) = (Documents::new(), false);
+            let mut documents = Documents::new();
+            let mut is_complete = false;
             while let Ok(update) = watch.next_update().await {
                 match update {
                     Update::Change(change) => match change.value.as_ref().filter(|_| !change.deleted) {

@@ -217,7 +217,8 @@ impl Forgetting {
                 ..ReadOptions::default()
             };
             for node in agreement.hosts(site, space, 0) {
-                let (client, name) = (site.fleet.client(node), &site.secrets.spaces[space].name);
+                let client = site.fleet.client(node);
+                let name = &site.secrets.spaces[space].name;
                 let is_refused = async || {
                     matches!(client.read(name, &key.1, &options).await, Err(ClientError::Refused(_)))
                 };
@@ -258,7 +259,8 @@ impl Forgetting {
         agreement: &Agreement,
         step: Step,
     ) -> Result<(), Halt> {
-        let (since, node) = (agreement.now(), step.by);
+        let since = agreement.now();
+        let node = step.by;
         let mut repeat_at = Some(since + REPEAT_AFTER);
         loop {
             let known = site.fleet.client(node).retention(&site.secrets.spaces[step.space].name).await?;

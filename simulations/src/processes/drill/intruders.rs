@@ -29,7 +29,8 @@ impl Intruders {
 
     /// Takes a stopped host's directory away and starts it, and also a fresh directory with its secret.
     pub(super) async fn steal(&mut self, site: &mut Site<'_>, of: usize) -> Result<(), Halt> {
-        let (node, original) = (self.add(site, of, "stolen", "the stolen directory"), site.move_aside(of)?);
+        let node = self.add(site, of, "stolen", "the stolen directory");
+        let original = site.move_aside(of)?;
         site.copy(&original, &site.directory(node))?;
         site.configure(node)?;
         site.start(node).await?;
@@ -57,7 +58,8 @@ impl Intruders {
     }
 
     fn add(&mut self, site: &mut Site<'_>, of: usize, suffix: &str, words: &'static str) -> usize {
-        let (node, since) = (site.add_beside(of, suffix), self.ledger.borrow().clock.now());
+        let node = site.add_beside(of, suffix);
+        let since = self.ledger.borrow().clock.now();
         self.ledger.borrow_mut().add(Standing::Intruder { of, since, words });
         spawn_local(traffic::observe(Rc::clone(&self.ledger), node, site.fleet.client(node)));
         self.nodes.push(node);

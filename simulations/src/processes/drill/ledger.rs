@@ -146,8 +146,10 @@ impl Ledger {
     /// Records that a host gets another directory, which need not show what the last one did.
     pub(super) fn reset(&mut self, node: usize) {
         let host = &mut self.hosts[node];
-        (host.generation, host.is_up) = (host.generation + 1, false);
-        (host.view, host.shown) = (View::new(), View::new());
+        host.generation += 1;
+        host.is_up = false;
+        host.view = View::new();
+        host.shown = View::new();
     }
 
     /// Records the writes among the overdue edits of a process.
@@ -161,12 +163,15 @@ impl Ledger {
 
     /// Records what a process shows, and checks the properties that must hold at every moment.
     pub(super) fn observe(&mut self, node: usize, view: View, viewed: Time) {
-        let (now, host) = (self.clock.now(), &mut self.hosts[node]);
+        let now = self.clock.now();
+        let host = &mut self.hosts[node];
         for write in self.writes.values().filter(|write| write.is_in(&view, &self.writes)) {
             host.arrivals.entry(write.number).or_insert(now);
         }
         host.shown.extend(&view);
-        (host.view, host.viewed, host.is_up) = (view, viewed, true);
+        host.view = view;
+        host.viewed = viewed;
+        host.is_up = true;
         match host.standing {
             Standing::Member => {
                 let finding = recovery::check_kept(node, &self.writes, &host.shown, &host.view);

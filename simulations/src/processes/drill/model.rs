@@ -175,7 +175,8 @@ impl Log {
         let item = |(index, (place, atom))| Item { id: (origin, index), place, atom };
         let added = Vec::from_iter(added.into_iter().enumerate().map(item));
         let places = added.iter().chain(&removed).map(|item| item.place).collect();
-        let (has_created, past) = (!version.exists, version.seen.clone());
+        let has_created = !version.exists;
+        let past = version.seen.clone();
         version.items.retain(|item| !removed.contains(item));
         version.items.extend(added.iter().cloned());
         version.exists = effect != Effect::Delete;

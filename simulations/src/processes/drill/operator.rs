@@ -76,7 +76,8 @@ impl<'a> Operator<'a> {
         scenario: &Scenario,
         extensions: &Extensions,
     ) -> Result<Self, ProcessError> {
-        let (mut roster, nodes) = (Roster::default(), scenario.nodes());
+        let mut roster = Roster::default();
+        let nodes = scenario.nodes();
         for node in 0..nodes.len() {
             roster.replace(node, Some(site.key(node).await?));
         }
@@ -99,7 +100,8 @@ impl<'a> Operator<'a> {
 
     /// Takes every possible step and then runs the final checks. `taken` lists those that began, except single writes.
     pub(super) async fn run(&mut self, steps: &[Step], taken: &mut Vec<Taken>) -> Result<(), Halt> {
-        let (clock, faults) = (self.ledger.borrow().clock, self.ledger.borrow().faults);
+        let clock = self.ledger.borrow().clock;
+        let faults = self.ledger.borrow().faults;
         if steps.iter().any(|step| step.kind.needs_documents()) {
             self.hosts.settle().await?;
             self.documents.create(&mut self.hosts.site, &self.hosts.agreement).await?;
@@ -117,7 +119,8 @@ impl<'a> Operator<'a> {
                 self.hosts.site.remark(&record::describe(step, &self.ledger.borrow().names))?;
             }
             let known = self.ledger.borrow().findings.violations.len();
-            let (from, result) = (clock.now(), self.take(step).await);
+            let from = clock.now();
+            let result = self.take(step).await;
             taken.extend((!step.kind.writes()).then_some(Taken { step, from, to: clock.now() }));
             if let Err(Halt::Violated(findings)) = &result {
                 self.ledger.borrow_mut().report(findings.clone());
@@ -196,7 +199,8 @@ impl<'a> Operator<'a> {
     }
 
     async fn begin(&mut self, step: Step) -> Result<Option<Rest>, Halt> {
-        let (Step { kind, on, by, .. }, hosts) = (step, &mut self.hosts);
+        let Step { kind, on, by, .. } = step;
+        let hosts = &mut self.hosts;
         let unless = |is_done: bool| (!is_done).then_some(Rest::Repeat);
         match kind {
             Kind::Revoke => return Ok(Some(Rest::Theft(hosts.steal(on, by).await?))),
@@ -258,7 +262,8 @@ impl<'a> Operator<'a> {
     }
 
     async fn complete(&mut self, step: Step, rest: Rest) -> Result<(), Halt> {
-        let (Step { on, by, .. }, hosts) = (step, &mut self.hosts);
+        let Step { on, by, .. } = step;
+        let hosts = &mut self.hosts;
         match rest {
             Rest::Repeat => Box::pin(self.take(step)).await,
             Rest::Theft(unrevoked) => hosts.finish_theft(on, by, unrevoked).await,
@@ -285,7 +290,8 @@ impl<'a> Operator<'a> {
     async fn forget(&mut self, step: Step) -> Result<bool, Halt> {
         // Opting in is refused until every member's version is known.
         self.hosts.settle().await?;
-        let (Hosts { site, agreement, .. }, side) = (&self.hosts, self.hosts.agreement.side(step.by));
+        let Hosts { site, agreement, .. } = &self.hosts;
+        let side = self.hosts.agreement.side(step.by);
         self.documents.check(site, agreement, (step.space, side), "a sync").await?;
         self.documents.lose_history(step.space);
         self.ledger.borrow_mut().has_short_grace |= step.kind == Kind::Expire;
@@ -302,20 +308,22 @@ impl<'a> Operator<'a> {
 
     /// Cuts a host off, in the step's state.
     async fn isolate(&mut self, step: Step) -> Result<Option<Rest>, Halt> {
-        let (on, hosts) = (step.on, &mut self.hosts);
+        let on = step.on;
+        let hosts = &mut self.hosts;
         hosts.settle().await?;
         self.documents.check_all(&hosts.site, &hosts.agreement, "a sync").await?;
         hosts.agreement.until(on, "does not become ready", async || hosts.site.is_ready(on).await).await?;
         let backup = hosts.backup(on).filter(|_| step.state == State::Restored);
         let state =
             if step.state == State::Restored && backup.is_none() { State::Behind } else { step.state };
-        let (mut versions, mut rest) = (self.documents.versions(0), None);
+        let mut versions = self.documents.versions(0);
+        let mut rest = None;
         if let Some(backup) = &backup {
             hosts.restore(on, backup).await?;
             versions.clone_from(&backup.versions);
         } else if state == State::Empty {
-            (versions, rest) =
-                (Versions::new(), Some(Rest::Replacement(hosts.prepare_replacement(step).await?)));
+            rest = Some(Rest::Replacement(hosts.prepare_replacement(step).await?));
+            versions = Versions::new();
         } else if state == State::Behind {
             hosts.site.stop(on, Outage::Stop).await?;
         }

@@ -67,7 +67,8 @@ fn draw(scenario: &Scenario, kind: Option<Kind>, draws: &mut Draws) -> Vec<Step>
     let kind = kind.or_else(|| draws.pick(&DRAWN).copied()).unwrap_or(Kind::Rotate);
     // An early retention leaves time for several prunes.
     let latest = scenario.duration.0 / if kind == Kind::Retain { 4 } else { 1 };
-    let (at, has_option) = (Span(draws.below(latest)), draws.below(2) == 0);
+    let at = Span(draws.below(latest));
+    let has_option = draws.below(2) == 0;
     let step = Step {
         by,
         rotates: has_option && kind.source().is_some(),
@@ -107,7 +108,8 @@ mod tests {
     #[test]
     fn seeds_give_repeatable_possible_plans_with_every_kind_of_action() {
         let loaded = load_text("t", "extends = 'random-drill'", None).expect("it loads");
-        let (scenario, extensions) = (&loaded.scenario, loaded.extensions().expect("they parse"));
+        let scenario = &loaded.scenario;
+        let extensions = loaded.extensions().expect("they parse");
         let mut kinds = BTreeSet::new();
         for seed in 1..=50 {
             let plan = steps(scenario, &extensions, seed, Some(Upgrade));

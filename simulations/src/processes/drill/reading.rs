@@ -50,7 +50,9 @@ pub(super) async fn list(
     prefix: &str,
 ) -> Result<Listing, ClientError> {
     let mut query = ListingQuery::default();
-    (query.prefix, query.deleted, query.values) = (Some(prefix.to_owned()), true, true);
+    query.prefix = Some(prefix.to_owned());
+    query.deleted = true;
+    query.values = true;
     let page = site.fleet.client(host).list(&site.secrets.spaces[space].name, &query).await?;
     let entry = |item: starling_api::listing::Item| {
         let value = item.value.filter(|_| !item.document.deleted);
@@ -79,7 +81,8 @@ pub(super) async fn agreed(
         if agreement.is_overdue(since) {
             let [ours, theirs] = [odd, 0].map(|at| listings[at].clone().unwrap_or_default().0);
             let name = ours.keys().chain(theirs.keys()).find(|name| ours.get(*name) != theirs.get(*name));
-            let (name, space) = (name.map_or(prefix, String::as_str), &site.secrets.spaces[space].name);
+            let name = name.map_or(prefix, String::as_str);
+            let space = &site.secrets.spaces[space].name;
             let words = format!("does not agree with {{other}} on {name} in {space}");
             return Err(Halt::Violated(vec![Finding::at(PROGRESS, hosts[odd], words).about(hosts[0])]));
         }

@@ -38,7 +38,8 @@ pub(super) fn record(
     let mut record = judge::outline(simulated, &observed);
     record.faults.extend((0..actions.len()).map(|index| action(&actions[index..], &ledger.names, end)));
     let healed = actions.last().map_or(0, |last| last.to).max(ledger.healed).min(end);
-    (record.timings.virtual_us, record.timings.healed_us) = (end, healed);
+    record.timings.virtual_us = end;
+    record.timings.healed_us = healed;
     judge::add_delays(&mut record, &observed.hubs, &deliveries);
     let samples = ledger.samples.iter().step_by(ledger.samples.len() / SAMPLES_MAX + 1);
     judge::add_curves(&mut record, &samples.cloned().collect::<Vec<_>>(), &deliveries);
@@ -57,7 +58,8 @@ pub(super) fn record(
 
 /// The arrivals of a write. `None` if it was never confirmed and no member has it.
 fn delivery(ledger: &Ledger, write: &Write) -> Option<Delivery> {
-    let (at, hosts) = (write.acknowledged?, &ledger.hosts[..ledger.names.len()]);
+    let at = write.acknowledged?;
+    let hosts = &ledger.hosts[..ledger.names.len()];
     let is_anywhere = ledger.members().iter().any(|node| write.is_in(&hosts[*node].view, &ledger.writes));
     let arrivals = hosts.iter().enumerate().map(|(node, host)| {
         let first = host.arrivals.get(&write.number).copied();
@@ -86,7 +88,9 @@ fn action(actions: &[Taken], names: &[String], end: Time) -> FaultRecord {
 }
 
 pub(super) fn describe(step: Step, names: &[String]) -> String {
-    let (what, on, by) = (word(step.kind).replace('-', " "), &names[step.on], &names[step.by]);
+    let what = word(step.kind).replace('-', " ");
+    let on = &names[step.on];
+    let by = &names[step.by];
     match step.kind {
         Kind::Revoke => format!("{what} {on} at {by}"),
         Kind::Isolate => format!("isolate {on}, {}", word(step.state)),

@@ -37,7 +37,8 @@ pub(super) async fn paste_all(site: &Site<'_>, agreement: &Agreement) -> Result<
 }
 
 async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Warning) -> Result<(), Halt> {
-    let (words, Warning { code, command, .. }) = (split(&warning.command), warning);
+    let words = split(&warning.command);
+    let Warning { code, command, .. } = warning;
     // Other programs would act on the machine that runs the drill, and `top` needs a terminal.
     let words = match &Vec::from_iter(words.iter().map(String::as_str))[..] {
         ["starling", words @ ..] if !EXPECTED.contains(&code.as_str()) && words.first() != Some(&"top") => {
@@ -51,7 +52,8 @@ async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Wa
         agreement.report(fault("has a placeholder"));
         return Ok(());
     }
-    let (mut flags, mut output) = (Vec::new(), site.paste(node, code, &words, &[]).await?);
+    let mut flags = Vec::new();
+    let mut output = site.paste(node, code, &words, &[]).await?;
     for (flag, value) in [("--admin-key", Some(site.secrets.admin_key.as_str())), ("--yes", None)].repeat(2) {
         let is_asked = output.stderr.contains(flag) || value.is_some() && output.code == Some(EXIT_DENIED);
         if !output.is_success() && is_asked && !flags.contains(&flag) {
@@ -71,7 +73,9 @@ async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Wa
 
 /// Splits a command as a shell would. Warnings use only single quotes and backslashes.
 fn split(command: &str) -> Vec<String> {
-    let (mut words, mut is_quoted, mut characters) = (vec![String::new()], false, command.chars());
+    let mut words = vec![String::new()];
+    let mut is_quoted = false;
+    let mut characters = command.chars();
     while let Some(character) = characters.next() {
         match character {
             '\'' => is_quoted = !is_quoted,
@@ -110,7 +114,8 @@ pub(super) async fn resolve_all(
 ) -> Result<(), Halt> {
     let hosts = agreement.hosts(site, space, 0);
     let Some(&host) = hosts.iter().find(|host| !site.is_old(**host)) else { return Ok(()) };
-    let (client, name) = (site.fleet.client(host), &site.secrets.spaces[space].name);
+    let client = site.fleet.client(host);
+    let name = &site.secrets.spaces[space].name;
     let listing = reading::list(site, host, space, "").await?;
     for document in listing.contents().into_keys() {
         let shown = listing.value(&document).map(traffic::numbers).unwrap_or_default();

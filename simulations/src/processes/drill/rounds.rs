@@ -83,10 +83,11 @@ pub(super) fn add(
     if extensions.rounds == 0 {
         return;
     }
-    let (mut rules, behind_nat) = (Rules::new(scenario, extensions), extensions.behind_nat(scenario));
+    let mut rules = Rules::new(scenario, extensions);
+    let behind_nat = extensions.behind_nat(scenario);
     steps.retain(|step| rules.take(step).is_ok());
-    let (hosts, hubs) =
-        (behind_nat.len(), Vec::from_iter((0..behind_nat.len()).filter(|host| !behind_nat[*host])));
+    let hosts = behind_nat.len();
+    let hubs = Vec::from_iter((0..behind_nat.len()).filter(|host| !behind_nat[*host]));
     let spaces = 1 + if extensions.sites { hosts - hubs.len() } else { 0 };
     let draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
     // Rounds run beside the workload, if there is one.
@@ -123,7 +124,8 @@ pub(super) fn add(
 
 impl Rounds<'_> {
     fn round(&mut self) {
-        let (all, is_mixed) = (self.rules.hosts(self.space), self.old.is_some());
+        let all = self.rules.hosts(self.space);
+        let is_mixed = self.old.is_some();
         let mix = if is_mixed { OLD_MIX } else { self.pick(&MIXES) };
         let state = self.pick(&[
             State::Apart,
@@ -133,7 +135,8 @@ impl Rounds<'_> {
             State::Restored,
             State::Empty,
         ]);
-        let (state, on) = (if is_mixed { State::Apart } else { state }, self.pick(&all));
+        let state = if is_mixed { State::Apart } else { state };
+        let on = self.pick(&all);
         let is_long = !is_mixed && self.draws.below(2) == 0;
         if !is_mixed && self.draws.below(10) == 0 {
             let with = Some(self.pick(&all));
@@ -168,7 +171,8 @@ impl Rounds<'_> {
             self.push(Undo, &isolated);
         }
         if !is_mixed && self.draws.below(3) > 0 {
-            let (kind, side) = (self.pick(&OTHERS), self.pick(&[&isolated, &isolated, &main]));
+            let kind = self.pick(&OTHERS);
+            let side = self.pick(&[&isolated, &isolated, &main]);
             let by = self.pick(side);
             // Operators mostly act on the host that has gone missing.
             let targets = if *side == main && self.draws.below(4) > 0 { &isolated } else { &all };
@@ -221,7 +225,8 @@ impl Rounds<'_> {
     /// Adds an action on one of `hosts`, if it is possible.
     fn push_with(&mut self, kind: Kind, hosts: &[usize], change: impl Fn(Step) -> Step) -> bool {
         (0..ATTEMPTS_MAX).filter(|_| !hosts.is_empty()).any(|_| {
-            let (on, by) = (self.pick(hosts), self.pick(&self.rules.members()));
+            let on = self.pick(hosts);
+            let by = self.pick(&self.rules.members());
             let step = change(Step {
                 by: if kind.has_host() { by } else { on },
                 is_drawn: true,
@@ -246,9 +251,11 @@ mod tests {
     fn seeds_run_every_command_connected_and_on_a_host_in_each_state() {
         for name in ["fleet-drill", "sites-drill"] {
             let loaded = load_text("t", &format!("extends = '{name}'"), None).expect("it loads");
-            let (extensions, mut found) = (loaded.extensions().expect("they parse"), BTreeSet::new());
+            let extensions = loaded.extensions().expect("they parse");
+            let mut found = BTreeSet::new();
             for seed in 1..=2_000 {
-                let (mut steps, mut isolation) = (Vec::new(), None);
+                let mut steps = Vec::new();
+                let mut isolation = None;
                 add(&mut steps, &loaded.scenario, &extensions, seed, None);
                 for step in steps {
                     let host = if step.kind.uses_member() { step.by } else { step.on };

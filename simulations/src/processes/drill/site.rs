@@ -100,7 +100,8 @@ impl<'a> Site<'a> {
         }
         let slots = (0..self.fleet.size()).flat_map(|node| self.secrets.slots(node));
         for slot in Vec::from_iter(slots.filter(|(_, site)| site.is_some())) {
-            let (from, file) = (self.secrets.first[&(slot.0, None)].file.clone(), self.unused_path("secret"));
+            let from = self.secrets.first[&(slot.0, None)].file.clone();
+            let file = self.unused_path("secret");
             let issue = [
                 "space",
                 "bootstrap",

@@ -41,7 +41,8 @@ pub(super) async fn play(
     clients: Vec<Rc<Client>>,
     script: Rc<RefCell<Script>>,
 ) {
-    let (clock, mut handles) = (ledger.borrow().clock, BTreeMap::new());
+    let clock = ledger.borrow().clock;
+    let mut handles = BTreeMap::new();
     for (at, action) in schedule {
         clock.sleep_until(at).await;
         ledger.borrow_mut().played.note(&action, clock.now());
@@ -49,14 +50,15 @@ pub(super) async fn play(
             Action::Write(write)
                 if ledger.borrow().is_paused || ledger.borrow().hosts[write.node].is_in_maintenance => {}
             Action::Write(write) => {
-                let (bytes, names) = (ledger.borrow().value_bytes, &ledger.borrow().names.clone());
+                let bytes = ledger.borrow().value_bytes;
+                let names = &ledger.borrow().names.clone();
                 let pointer = if let PlannedEdit::Map(field) = write.what {
                     format!("/map/k{field}")
                 } else {
                     "/list/-".into()
                 };
-                let (document, value) =
-                    (document_name(write.document), Value::from(write.value(bytes)).to_string());
+                let document = document_name(write.document);
+                let value = Value::from(write.value(bytes)).to_string();
                 script.borrow_mut().add(&[
                     "on",
                     &names[write.node],
@@ -88,7 +90,8 @@ async fn edit(ledger: Shared, client: Rc<Client>, write: PlannedWrite) {
 pub(super) async fn create(ledger: &Shared, node: usize, site: &Site<'_>) {
     let client = &site.fleet.client(node);
     let number = ledger.borrow_mut().next_number();
-    let (document, value) = (format!("{SALES}{number}"), format!(r#"{{"sale":"w{number}-"}}"#));
+    let document = format!("{SALES}{number}");
+    let value = format!(r#"{{"sale":"w{number}-"}}"#);
     ledger.borrow_mut().begin(number, node, document.clone(), None);
     site.log(&["on", site.fleet.name(node), "put", &document, &value, "--space", SPACE]);
     if client.put(SPACE, &document, value, &WriteOptions::default()).await.is_ok() {
@@ -123,9 +126,11 @@ type Documents = BTreeMap<String, (Heads, View)>;
 
 /// Reports what a process shows, until the run ends.
 pub(super) async fn observe(ledger: Shared, node: usize, client: Rc<Client>) {
-    let (clock, mut documents) = (ledger.borrow().clock, Documents::new());
+    let clock = ledger.borrow().clock;
+    let mut documents = Documents::new();
     loop {
-        let (began, generation) = (clock.now(), ledger.borrow().hosts[node].generation);
+        let began = clock.now();
+        let generation = ledger.borrow().hosts[node].generation;
         let view = read(&client, &mut documents).await;
         let has_overdue = ledger.borrow().has_short_grace;
         let hidden = if has_overdue { super::reading::quarantined(&client, SPACE).await.ok() } else { None };
@@ -145,7 +150,8 @@ pub(super) async fn observe(ledger: Shared, node: usize, client: Rc<Client>) {
 
 /// Reads the documents that changed since the last call. `None` if one changed between its value and its conflicts.
 async fn read(client: &Client, documents: &mut Documents) -> Result<Option<View>, starling_api::ClientError> {
-    let (mut view, mut query) = (View::new(), ListQuery::default());
+    let mut view = View::new();
+    let mut query = ListQuery::default();
     loop {
         let page = client.documents(SPACE, &query).await?;
         for item in page.items {

@@ -76,7 +76,8 @@ impl<'a> Writer<'a> {
             Kind::Rm if self.draws.below(2) == 0 => self.single(site, &["rm", name], Edit::Delete).await,
             Kind::Rm => self.bulk(site, &["rm", "--prefix", name, "--yes"], Edit::Delete).await,
             Kind::Batch => {
-                let (file, by) = (site.unused_path("batch"), self.amount());
+                let file = site.unused_path("batch");
+                let by = self.amount();
                 site.write(
                     &file,
                     &json!({ "op": "increment", "doc": name, "pointer": "/count", "by": by }).to_string(),
@@ -84,7 +85,8 @@ impl<'a> Writer<'a> {
                 self.bulk(site, &["batch", &file], Edit::Add(Place::Counter, Atom::Amount(by))).await
             }
             Kind::Import => {
-                let (directory, (value, edit)) = (site.unused_path("import"), self.whole());
+                let directory = site.unused_path("import");
+                let (value, edit) = self.whole();
                 site.write(&format!("{directory}/{name}.json"), &value)?;
                 self.bulk(site, &["import", &directory], edit).await
             }
@@ -165,9 +167,11 @@ impl<'a> Writer<'a> {
 
     /// Changes the name in an editor, or with `put --base` after an increment that the base lacks.
     async fn edit(&mut self, site: &mut Site<'_>) -> Result<Written, Halt> {
-        let (mut value, atom) = (self.present.cloned().unwrap_or_default(), self.token());
+        let mut value = self.present.cloned().unwrap_or_default();
+        let atom = self.token();
         value[Place::Name.field()] = Place::Name.json(&atom);
-        let (Step { on, space, .. }, edit) = (self.step, Edit::Set(vec![(Place::Name, Some(atom))]));
+        let Step { on, space, .. } = self.step;
+        let edit = Edit::Set(vec![(Place::Name, Some(atom))]);
         if self.draws.below(2) == 0 {
             let file = site.unused_path("edited");
             site.write(&file, &value.to_string())?;
@@ -177,7 +181,8 @@ impl<'a> Writer<'a> {
             return Ok(vec![(edit, None)]);
         }
         let read = site.run_in(on, space, &["ls", self.name, "--output", "json"]).await?;
-        let (base, mut written) = (site.capture(&read, "items[0].heads")?, self.increment(site).await?);
+        let base = site.capture(&read, "items[0].heads")?;
+        let mut written = self.increment(site).await?;
         site.run_in(on, space, &["put", self.name, &value.to_string(), "--base", &base]).await?;
         written.push((edit, None));
         Ok(written)

@@ -141,7 +141,8 @@ fn time_marks((least, most): (f64, f64), x: impl Fn(f64) -> f64, out: &mut Strin
         if log < least - 1e-9 || log > most + 1e-9 {
             continue;
         }
-        let (at, text) = (x(log), figures::time(us));
+        let at = x(log);
+        let text = figures::time(us);
         let _ = write!(out, "<path class=\"axis\" d=\"M{at:.1} {BOTTOM}v4\"/>");
         let half = LETTER * text.chars().count() as f64 / 2.0;
         let middle = at.min(RIGHT + 12.0 - half);

@@ -26,7 +26,8 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
         escape(&words::stale(data)),
     );
     for checked in &data.assertions {
-        let (name, holds) = (escape(&checked.name), escape(&checked.holds));
+        let name = escape(&checked.name);
+        let holds = escape(&checked.holds);
         let Some(failure) = &checked.failure else {
             let (class, mark) =
                 if checked.checks == 0 { ("failed", "Never checked:") } else { ("kept", "✓") };
@@ -49,7 +50,8 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
     out.push_str("<section class=\"data\">");
     let conflicts = data.conflicts.iter().map(|conflict| {
         let mut values = conflict.values.iter().map(|one| format!("{} by {}", one.value, one.author));
-        let (place, shown) = (format!("{} {}", conflict.document, conflict.pointer), values.next());
+        let place = format!("{} {}", conflict.document, conflict.pointer);
+        let shown = values.next();
         [place, shown.unwrap_or_default(), Vec::from_iter(values).join("\n")]
     });
     table("Conflicts", ["place", "shown", "hidden"], conflicts, (data.conflicts_total, data.is_own), out);
@@ -94,7 +96,9 @@ fn table<const N: usize>(
 fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String) {
     let mut rows = BTreeMap::<u32, Vec<&Step>>::new();
     timeline.values.iter().for_each(|step| rows.entry(step.node).or_default().push(step));
-    let (time, labels, bottom) = (TimeAxis::of(record), labels(timeline), ROW * (rows.len() + 1) as f64);
+    let time = TimeAxis::of(record);
+    let labels = labels(timeline);
+    let bottom = ROW * (rows.len() + 1) as f64;
     let caption = match timeline.cut_us {
         Some(at) => format!("It changed too often to be recorded after {}.", figures::time(at)),
         None if labels.len() > COLOURS => {
@@ -107,7 +111,8 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
         block(("fault", "partition", &band.words), (time.x(band.from_us), time.x(band.to_us)), 0.0, out);
     }
     for (row, (node, steps)) in rows.iter().enumerate() {
-        let (y, name) = (ROW * (row + 1) as f64, escape(record.node_name(*node)));
+        let y = ROW * (row + 1) as f64;
+        let name = escape(record.node_name(*node));
         let _ = write!(
             out,
             "<text class=\"name\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{name}</text>",
@@ -117,16 +122,15 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
         let ends = steps.iter().skip(1).map(|next| next.at_us).chain([timeline.cut_us.unwrap_or(u64::MAX)]);
         for (step, until) in steps.iter().zip(ends) {
             let (rank, label) = &labels[step.text.as_str()];
-            let (class, title) = (
-                format!("side{}", rank % COLOURS),
-                format!("from {}: {}", figures::time(step.at_us), step.text),
-            );
+            let class = format!("side{}", rank % COLOURS);
+            let title = format!("from {}: {}", figures::time(step.at_us), step.text);
             block((&class, label, &title), (time.x(step.at_us), time.x(until)), y, out);
         }
     }
     let failures = data.assertions.iter().filter_map(|checked| checked.failure.as_ref());
     for failure in failures.filter(|failure| failure.document == timeline.document) {
-        let (x, words) = (time.x(failure.at_us), escape(&words::failure(record, failure)));
+        let x = time.x(failure.at_us);
+        let words = escape(&words::failure(record, failure));
         let _ = write!(out, "<path class=\"failure\" d=\"M{x:.1} 0V{bottom}\"><title>{words}</title></path>");
     }
     time.marks(bottom, out);
@@ -135,7 +139,8 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
 
 /// Draws a block of a row, with its label if that fits.
 fn block((class, label, title): (&str, &str, &str), (from, to): (f64, f64), y: f64, out: &mut String) {
-    let (width, title) = ((to - from).max(0.5), escape(title));
+    let width = (to - from).max(0.5);
+    let title = escape(title);
     let _ = write!(
         out,
         "<rect class=\"{class}\" x=\"{from:.1}\" y=\"{}\" width=\"{width:.1}\" height=\"{}\"><title>{title}</title></rect>",
@@ -143,7 +148,8 @@ fn block((class, label, title): (&str, &str, &str), (from, to): (f64, f64), y: f
         ROW - 3.0,
     );
     if CHARACTER * label.chars().count() as f64 + 4.0 <= width {
-        let (x, label) = (from + width / 2.0, escape(label));
+        let x = from + width / 2.0;
+        let label = escape(label);
         let _ = write!(
             out,
             "<text class=\"value\" x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{label}</text>",

@@ -45,7 +45,8 @@ pub(super) fn chart(name: &str, rows: &[Row], out: &mut String) {
             escape(text)
         );
     };
-    let (mut bars, width) = (String::new(), LABELS / keys.len().max(1) as f64);
+    let mut bars = String::new();
+    let width = LABELS / keys.len().max(1) as f64;
     let fitted = |text: &str| cut(text, (width / 6.5) as usize);
     keys.iter().enumerate().for_each(|(rank, key)| text("tick", (width * rank as f64, 0), &fitted(key)));
     for (number, row) in (1..).zip(rows) {
@@ -58,7 +59,8 @@ pub(super) fn chart(name: &str, rows: &[Row], out: &mut String) {
         let most = rows.iter().filter_map(|row| measure(row).0).max().unwrap_or_default().max(1);
         text("tick", (x, 0), title);
         for (number, (value, words)) in (1..).zip(rows.iter().map(measure)) {
-            let (length, y) = (BAR * value.unwrap_or(most) as f64 / most as f64, ROW * number as f64 + 3.0);
+            let length = BAR * value.unwrap_or(most) as f64 / most as f64;
+            let y = ROW * number as f64 + 3.0;
             let class = if value.is_none() || rank == 3 { "fault".to_owned() } else { format!("side{rank}") };
             let _ = write!(
                 bars,

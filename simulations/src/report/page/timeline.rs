@@ -57,7 +57,9 @@ fn chart(record: &RunRecord, indexes: &[usize], [title, words]: [&str; 2], out: 
     let time = TimeAxis::of(record);
     let labels = labels(record);
     for (row, &index) in indexes[..shown].iter().enumerate() {
-        let (fault, label, y) = (&record.faults[index], &labels[index], 4.0 + height * row as f64);
+        let fault = &record.faults[index];
+        let label = &labels[index];
+        let y = 4.0 + height * row as f64;
         let class = if fault.is_action() { "action" } else { "fault" };
         let _ = write!(
             out,

@@ -64,7 +64,8 @@ impl Run<'_> {
     /// Names a change by its author and time.
     fn describe(&self, document: usize, number: usize) -> String {
         let change = &self.retention.archives[document].changes[number];
-        let (author, at) = (&self.world.node(change.author).name, figures::time(change.born));
+        let author = &self.world.node(change.author).name;
+        let at = figures::time(change.born);
         format!("the {} by {author} at {at}", if change.deletes { "deletion" } else { "write" })
     }
 
@@ -84,7 +85,8 @@ impl Run<'_> {
 
     /// Compares a document with the twin of its view, and returns its contents.
     pub(super) fn check_twin(&mut self, node: usize, document: usize) -> Option<Contents> {
-        let (archive, name) = (&self.retention.archives[document], self.name_of(document));
+        let archive = &self.retention.archives[document];
+        let name = self.name_of(document);
         let twin = Contents::of(&archive.twin(archive.views.get(&node).filter(|view| !view.is_empty())?));
         let reader = self.world.node(node).reader()?;
         let read = reader.view(self.space_id(name.as_str()), &name, |view, _| Contents::of(view.document()));
@@ -150,7 +152,8 @@ impl Run<'_> {
     }
 
     fn check_counter(&mut self, node: usize, document: usize, value: Option<Json>) {
-        let (archive, increments) = (&self.retention.archives[document], self.increments(document));
+        let archive = &self.retention.archives[document];
+        let increments = self.increments(document);
         let Some(&(_, perhaps)) = self.clients.increments.get(&(document as u32)) else { return };
         let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
         // Readmitting a replaced base sets the counter. A node that lost its request IDs applies a retry again.
@@ -245,7 +248,8 @@ impl Run<'_> {
         spans.sort_unstable();
         let (mut start, mut end) = (0, 0);
         let long = spans.into_iter().find_map(|(from, to)| {
-            (start, end) = (if from > end { from } else { start }, end.max(to));
+            start = if from > end { from } else { start };
+            end = end.max(to);
             (end - start >= grace).then(|| start + grace)
         });
         let destructive = self
@@ -263,7 +267,8 @@ impl Run<'_> {
     }
 
     fn check_overdue(&mut self, document: usize) {
-        let (archive, until) = (&self.retention.archives[document], self.in_touch_until());
+        let archive = &self.retention.archives[document];
+        let until = self.in_touch_until();
         let erasures =
             self.extensions.erase.iter().filter(|erase| self.erased_document(erase.document) == document);
         let until = erasures.map(|erase| erase.at.0).fold(until, Time::min);

@@ -54,7 +54,8 @@ impl Run<'_> {
 
     /// Collects a node's reports, and reads the documents that it has written.
     pub(in crate::runner) fn observe_step(&mut self, node: usize) {
-        let (reports, documents) = (self.world.take_reports(node), self.retention.archives.len());
+        let reports = self.world.take_reports(node);
+        let documents = self.retention.archives.len();
         let written = reports.keys.iter().flat_map(|key| documents_in(key)).filter(|one| *one < documents);
         self.retention.unread.extend(written.map(|document| (node, document)));
         self.retention.prunes += reports.prunes;
@@ -106,14 +107,15 @@ impl Run<'_> {
     }
 
     fn stored(&self, node: usize, name: &DocumentName) -> Option<Stored> {
-        let (reader, space) = (self.world.node(node).reader()?, self.space_id(name.as_str()));
+        let reader = self.world.node(node).reader()?;
+        let space = self.space_id(name.as_str());
         let (heads, exists) = match reader.document(space, name) {
             Ok(record) => (record.heads, !record.deleted),
             Err(ReadFault::UnknownDocument(_)) => (Vec::new(), false),
             Err(_) => return None,
         };
-        let (prefix, mut changes) =
-            (self.oracle.index_of(reader.store(), name.as_str()).document_rows(name), Vec::new());
+        let prefix = self.oracle.index_of(reader.store(), name.as_str()).document_rows(name);
+        let mut changes = Vec::new();
         for (_, row) in oracle::rows(reader.store(), Table::Deltas, &prefix).ok()? {
             let delta = record::<DeltaRecord>(&row, "delta record").ok()?;
             changes.extend(delta.changes.into_iter().take(delta.admitted as usize).map(Vec::from));
@@ -130,9 +132,11 @@ impl Run<'_> {
     }
 
     fn archive(&mut self, node: usize, document: usize, stored: &Stored) {
-        let (now, name) = (self.world.now(), self.name_of(document));
+        let now = self.world.now();
+        let name = self.name_of(document);
         let archive = &mut self.retention.archives[document];
-        let (mut held, mut left) = (Changes::new(), Vec::from_iter(&stored.changes));
+        let mut held = Changes::new();
+        let mut left = Vec::from_iter(&stored.changes);
         let known = archive.changes.len();
         // Rows are not in causal order.
         for _ in &stored.changes {
@@ -191,7 +195,8 @@ impl Run<'_> {
                 .statement(*statement);
             *erased == document && reader.store().value(Table::Statements, &key) == Ok(None)
         });
-        let (archive, now) = (&mut self.retention.archives[document], self.world.now());
+        let archive = &mut self.retention.archives[document];
+        let now = self.world.now();
         for kept in hidden {
             if let Some(head) = archive.base_head(&kept.change) {
                 archive.replace_base(head);

@@ -136,8 +136,9 @@ impl Rules {
         match kind {
             Kind::Revoke => drop(self.members.remove(&on)),
             Kind::Isolate => {
-                (self.isolated, self.state, self.has_amended) =
-                    ([on].into_iter().chain(with).collect(), state, false);
+                self.isolated = [on].into_iter().chain(with).collect();
+                self.state = state;
+                self.has_amended = false;
                 self.helper = (state == State::Empty).then_some(by);
             }
             Kind::Heal => self.isolated.clear(),

@@ -16,7 +16,8 @@ const CONFIRM_TIMEOUT_MAX: Span = Span::seconds(600);
 
 impl Lint<'_> {
     pub(super) fn application(&mut self) {
-        let (extensions, application) = (self.extensions, &self.extensions.application);
+        let extensions = self.extensions;
+        let application = &self.extensions.application;
         let taken = crate::scenario::layout::spaces(self.scenario, extensions);
         let taken = || taken.iter().flat_map(|space| space.document_names()).flatten();
         let mut names = BTreeSet::new();
@@ -31,7 +32,8 @@ impl Lint<'_> {
         for (index, write) in application.writes.iter().enumerate() {
             let index = index.to_string();
             self.write(write, &index);
-            let (nodes, on) = (self.scenario.nodes(), write.on.candidates(self.scenario));
+            let nodes = self.scenario.nodes();
+            let on = write.on.candidates(self.scenario);
             for node in &on {
                 match write.on_node(&nodes[*node]) {
                     Ok(operation) => {

@@ -131,7 +131,8 @@ impl Lint<'_> {
         let revocations = self.extensions.revoke.iter();
         let revocations: Vec<_> =
             revocations.filter_map(|event| one(&event.by).zip(one(&event.member))).collect();
-        let (mut names, mut reported) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         for space in spaces {
             let fault = if space.table.is_some() && !names.insert(&space.name) {
                 Some(("name", format!("there are two spaces called {:?}", space.name)))
@@ -156,7 +157,8 @@ impl Lint<'_> {
         space: &SpacePlan,
         revocations: &[(usize, usize)],
     ) -> Option<(&'static str, String)> {
-        let (name, others) = (&space.name, space.members.len().saturating_sub(1));
+        let name = &space.name;
+        let others = space.members.len().saturating_sub(1);
         let Some(founder) = space.founder() else {
             let key = if space.table.is_some() { "members" } else { "group" };
             return Some((key, "a space needs a founder: an admin, or a writer without a prefix".into()));

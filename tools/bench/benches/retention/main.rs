@@ -78,8 +78,10 @@ fn open(path: &Path, number: u8, clock: &Clock) -> Outcome<Node<RedbStore>> {
 }
 
 fn run(documents: u64, days: [u64; 2], retention: Option<Duration>) -> Outcome<[Figures; 2]> {
-    let (clock, place) = (Clock::new(), tempfile::tempdir_in(directory()?)?);
-    let (path, shared) = (place.path().join("hub.redb"), MemoryStore::new(StoreId([0; 16])));
+    let clock = Clock::new();
+    let place = tempfile::tempdir_in(directory()?)?;
+    let path = place.path().join("hub.redb");
+    let shared = MemoryStore::new(StoreId([0; 16]));
     let mut hub = open(&path, HUB, &clock)?;
     let space = hub.create_space()?;
     let invite = LocalRequest::Invite {
@@ -96,7 +98,9 @@ fn run(documents: u64, days: [u64; 2], retention: Option<Duration>) -> Outcome<[
     }
     hub.write_all(space, (0..documents).map(|number| (name(number), put(number))))?;
 
-    let (mut written, mut figures, began) = (0, Vec::new(), Instant::now());
+    let mut written = 0;
+    let mut figures = Vec::new();
+    let began = Instant::now();
     for day in 1..=days[1] {
         for number in 1..=WRITERS {
             let mut writer = Node::open(shared.clone(), number, &clock)?;
@@ -163,7 +167,8 @@ fn step(
     peer: &Node<impl Store>,
     clock: &Clock,
 ) -> Outcome<Vec<Event>> {
-    let (mut sent, screener) = (Vec::new(), peer.replica.screener());
+    let mut sent = Vec::new();
+    let screener = peer.replica.screener();
     for effect in
         node.replica.advance(clock.now(), inbox)?.into_iter().filter_map(replica::Action::into_effect)
     {
@@ -184,13 +189,15 @@ fn sync(hub: &mut Node<impl Store>, leaf: &mut Node<impl Store>, clock: &Clock) 
             Input::PeerUp { peer, address: Address::new("bench")?, inbound: true }.into(),
         ])
     };
-    let (mut to_hub, mut to_leaf, mut quiet_at) =
-        (up(leaf.key)?, up(hub.key)?, clock.now().monotonic + QUIET);
+    let mut to_hub = up(leaf.key)?;
+    let mut to_leaf = up(hub.key)?;
+    let mut quiet_at = clock.now().monotonic + QUIET;
     loop {
         to_leaf.extend(step(hub, std::mem::take(&mut to_hub), leaf, clock)?);
         let has_received = !to_leaf.is_empty();
         to_hub = step(leaf, std::mem::take(&mut to_leaf), hub, clock)?;
-        let (now, due) = (clock.now().monotonic, hub.replica.next_wakeup().min(leaf.replica.next_wakeup()));
+        let now = clock.now().monotonic;
+        let due = hub.replica.next_wakeup().min(leaf.replica.next_wakeup());
         if has_received || !to_hub.is_empty() {
             quiet_at = now + QUIET;
         } else if due > quiet_at.max(now) {
@@ -209,7 +216,8 @@ fn join(hub: &mut Node<RedbStore>, ticket: &Ticket, documents: u64, clock: &Cloc
     for _ in 0..3 {
         let place = tempfile::tempdir_in(directory()?)?;
         // A new key would hold up the next prune, so this replaces a writer's host.
-        let (mut node, began) = (open(&place.path().join("new.redb"), 1, clock)?, cpu_time()?);
+        let mut node = open(&place.path().join("new.redb"), 1, clock)?;
+        let began = cpu_time()?;
         node.ask(LocalRequest::Join { ticket: Box::new(ticket.clone()) })?;
         sync(hub, &mut node, clock)?;
         idle(&mut node, clock)?;

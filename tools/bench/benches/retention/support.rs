@@ -122,7 +122,8 @@ impl<S: Store> Node<S> {
     /// Opens a replica with the identity of this number. It creates new incarnations, regardless of the store's
     /// contents.
     pub fn open(store: S, number: u8, clock: &Clock) -> Outcome<Self> {
-        let (name, version) = (Label::new(format!("node-{number}"))?, Label::new("bench")?);
+        let name = Label::new(format!("node-{number}"))?;
+        let version = Label::new("bench")?;
         let options = Options { name, version, seeds: Vec::new(), space_bytes_max: None };
         let drawn = clock.drawn.clone();
         let nonces = Box::new(move || {
@@ -156,7 +157,8 @@ impl<S: Store> Node<S> {
     }
 
     pub fn create_space(&mut self) -> Outcome<SpaceId> {
-        let (name, epoch_key) = (Label::new("bench")?, epoch_key());
+        let name = Label::new("bench")?;
+        let epoch_key = epoch_key();
         match self.ask(LocalRequest::CreateSpace { name, nonce: [1; 16], epoch_key })? {
             Reply::Space(space) => Ok(space),
             other => Err(format!("no space but {other:?}").into()),

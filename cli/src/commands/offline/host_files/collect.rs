@@ -36,7 +36,9 @@ impl Collected {
                 Ok(bytes) => {
                     let mut file = HostFile::default();
                     file.name = name;
-                    (file.bytes, file.origin, file.setting) = (bytes, origin, setting);
+                    file.bytes = bytes;
+                    file.origin = origin;
+                    file.setting = setting;
                     collected.files.push(file);
                 }
                 Err(error) => {
@@ -73,8 +75,8 @@ fn candidates(directory: &Path) -> Vec<Candidate> {
     let mut files = Vec::from_iter(fixed.into_iter().filter(|file| file.path.symlink_metadata().is_ok()));
     let named = configured(directory).inspect_err(|failure| note(&failure.summary())).unwrap_or_default();
     for (at, Configured { setting, path }) in named.iter().enumerate() {
-        let (root, earlier) =
-            (absolute(path.clone()), named[..at].iter().filter(|other| other.setting == *setting).count());
+        let root = absolute(path.clone());
+        let earlier = named[..at].iter().filter(|other| other.setting == *setting).count();
         let top = if earlier == 0 {
             format!("{setting}{DISPLACED}")
         } else {
@@ -106,7 +108,8 @@ fn read(path: &Path, directory: &Path, bytes_max: usize) -> io::Result<Vec<u8>> 
     // Without `NONBLOCK`, opening a pipe would wait for a writer.
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(&resolved, flags, Mode::empty())?);
-    let (found, owner) = (file.metadata()?, fs::metadata(directory)?.uid());
+    let found = file.metadata()?;
+    let owner = fs::metadata(directory)?.uid();
     if !found.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
@@ -131,8 +134,10 @@ mod tests {
 
     #[test]
     fn only_small_regular_files_of_the_nodes_user_are_read() {
-        let (home, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (directory, outside) = (directory.path(), home.path().join("key"));
+        let home = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let outside = home.path().join("key");
         fs::write(&outside, "key").unwrap();
         symlink(&outside, directory.join("link")).unwrap();
         assert_eq!(read(&directory.join("link"), directory, 3).unwrap(), b"key");

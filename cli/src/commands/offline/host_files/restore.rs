@@ -119,7 +119,8 @@ impl Restored {
 
     /// Reports a setting whose file is missing, or is not the restored copy.
     fn check(&mut self, directory: &Path, needed: &Configured, files: &[HostFile]) {
-        let (setting, path) = (&needed.setting, needed.path.display());
+        let setting = &needed.setting;
+        let path = needed.path.display();
         let mut copies = files.iter().filter(|file| file.setting.as_ref() == Some(setting));
         // The copy of a directory is as far above its files as the original.
         let exact = copies.clone().find_map(|file| {

@@ -16,7 +16,8 @@ use crate::restoring::stop;
 use crate::support::Node;
 
 pub fn record(recording: &Path) {
-    let (scratch, out) = (tempfile::tempdir().unwrap(), files(recording));
+    let scratch = tempfile::tempdir().unwrap();
+    let out = files(recording);
     fs::create_dir(&out).unwrap();
     let hub = scenario::play(scratch.path(), &out.join("secrets"));
     credentials(&hub, &out);

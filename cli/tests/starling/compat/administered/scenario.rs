@@ -23,7 +23,8 @@ pub const REWRITES: u32 = 600;
 /// Plays the scenario, leaves the space's secrets in `secrets`, and returns `hub` as the only running node.
 pub fn play(scratch: &Path, secrets: &Path) -> Node {
     run(["space", "init", "shop", "--out", secrets.to_str().unwrap()]).expect(0);
-    let (secret, admin_key) = (file(secrets, "bootstrap"), file(secrets, "admin.pem"));
+    let secret = file(secrets, "bootstrap");
+    let admin_key = file(secrets, "admin.pem");
     let hub = Node::start(&scratch.join("hub"), &["--name", "hub", "--bootstrap", &secret]);
     hub.run(&["grant", &key(&hub), "--role", "admin", "--admin-key", &admin_key]).expect(0);
     fork_under_an_edit(&hub);

@@ -14,7 +14,8 @@ use crate::restoring::{on, stop};
 use crate::support::{Node, run, run_with_input, until};
 
 pub fn record(recording: &Path) {
-    let (scratch, out) = (tempfile::tempdir().unwrap(), files(recording));
+    let scratch = tempfile::tempdir().unwrap();
+    let out = files(recording);
     fs::create_dir(&out).unwrap();
     let (hub, till) = start(scratch.path(), &out.join("secrets"));
     write_shared_history(&hub, &out);
@@ -40,7 +41,8 @@ pub fn record(recording: &Path) {
 /// Starts both hosts, and issues both forms of version 2 of the bootstrap file.
 fn start(scratch: &Path, secrets: &Path) -> (Node, Node) {
     run(["space", "init", "shop", "--out", secrets.to_str().unwrap()]).expect(0);
-    let (secret, admin_key) = (file(secrets, "bootstrap"), file(secrets, "admin.pem"));
+    let secret = file(secrets, "bootstrap");
+    let admin_key = file(secrets, "admin.pem");
     let hub = Node::start(&scratch.join("hub"), &["--name", "hub", "--bootstrap", &secret]);
     hub.run(&["grant", &key(&hub), "--role", "admin", "--admin-key", &admin_key]).expect(0);
     for (name, flag, value) in [("reader", "--role", "reader"), ("replacement", "--from", &secret)] {

@@ -36,7 +36,8 @@ impl<R: ReadDoc> Replay<'_, R> {
     /// Records a clash in a gap, unless a side was edited further: then its later version decides.
     pub(super) fn check_clash(&mut self, sides: &[Side; 2], gap: &[GroupRef]) {
         let Some(clash) = self.find_clash(sides, gap) else { return };
-        let (scope, [winner, loser]) = (self.scope, clash.changes);
+        let scope = self.scope;
+        let [winner, loser] = clash.changes;
         if self.was_edited_further(winner, loser) || self.was_edited_further(loser, winner) {
             return;
         }
@@ -72,7 +73,8 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Returns each clash whose loser an edit has deleted. The sides are the versions that it merged.
     fn ended_clashes(&self, ops: &[OpRef]) -> Vec<Clash> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let deletions = |group| self.order.ops(group).iter().filter(|op| !index.op(**op).insert).count();
         if self.order.all().all(|group| deletions(group) < 2) {
             return Vec::new();
@@ -125,7 +127,8 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Records a win, or returns false if it would close a cycle. At the work limit, the search for cycles stops.
     fn add_win(&self, wins: &mut Wins, winner: &BTreeSet<GroupRef>, loser: &BTreeSet<GroupRef>) -> bool {
-        let (mut open, mut reached) = (Vec::from_iter(loser.iter().copied()), BTreeSet::new());
+        let mut open = Vec::from_iter(loser.iter().copied());
+        let mut reached = BTreeSet::new();
         while let Some(group) = open.pop() {
             let beaten = wins.get(&group).filter(|beaten| self.spend(1 + beaten.len() / 8));
             open.extend(beaten.into_iter().flatten().filter(|next| reached.insert(**next)));
@@ -139,7 +142,8 @@ impl<R: ReadDoc> Replay<'_, R> {
 
     /// Returns a clash if both sides rewrote the same characters of a gap differently.
     fn find_clash(&self, sides: &[Side; 2], gap: &[GroupRef]) -> Option<Clash> {
-        let (scope, index) = (self.scope, self.scope.index);
+        let scope = self.scope;
+        let index = self.scope.index;
         let deletions = |group: GroupRef| {
             self.order
                 .ops(group)

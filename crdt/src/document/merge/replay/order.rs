@@ -140,7 +140,8 @@ impl Order {
     fn link(&mut self, group: GroupRef, before: GroupRef) {
         let after = std::mem::replace(&mut self.groups[before].after, group);
         self.groups[after].before = group;
-        (self.groups[group].before, self.groups[group].after) = (before, after);
+        self.groups[group].before = before;
+        self.groups[group].after = after;
     }
 
     fn unlink(&mut self, group: GroupRef) {

@@ -18,11 +18,11 @@ impl Scope<'_> {
     /// is declarative or they are repeats. Returns `ops.len()` if there is no such pair.
     pub(in crate::document) fn first_compared(&self, ops: &[OpRef]) -> usize {
         // For each actor, the indexes so far of its declarative operations and of all its operations.
-        let (mut earlier, mut first) =
-            (BTreeMap::<ActorRef, [Vec<usize>; 2]>::new(), self.first_repeated(ops).unwrap_or(ops.len()));
+        let mut earlier = BTreeMap::<ActorRef, [Vec<usize>; 2]>::new();
+        let mut first = self.first_repeated(ops).unwrap_or(ops.len());
         for (rank, op) in ops.iter().copied().enumerate() {
-            let (is_declarative, is_seen) =
-                (self.is_declarative(op), |rank: &usize| self.op_has_seen(op, ops[*rank]));
+            let is_declarative = self.is_declarative(op);
+            let is_seen = |rank: &usize| self.op_has_seen(op, ops[*rank]);
             // Check a declarative operation against all earlier operations, and any other against the declarative ones.
             for ranks in earlier.values().map(|ranks| &ranks[usize::from(is_declarative)]) {
                 if !ranks.last().is_none_or(is_seen) {

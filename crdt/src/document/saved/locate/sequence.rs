@@ -133,7 +133,8 @@ impl<'a> Locator<'a> {
         let placed = hunks.iter().map(|hunk| self.place(&elements, hunk)).collect::<Result<Vec<_>, _>>()?;
         let lost =
             BTreeSet::from_iter(placed.iter().flat_map(|placed| &placed.lost).filter_map(|seen| seen.value));
-        let (mut removed, mut inserted) = (BTreeSet::new(), BTreeMap::<usize, Vec<&Json>>::new());
+        let mut removed = BTreeSet::new();
+        let mut inserted = BTreeMap::<usize, Vec<&Json>>::new();
         for placed in placed {
             if matches!(self.rule, Rule::Digests) && self.is_disputed(&elements, &placed, hunks)? {
                 self.clash(&found.pointer);
@@ -253,7 +254,8 @@ impl<'a> Locator<'a> {
         placed: &Placed<'_>,
         lost: &BTreeSet<u64>,
     ) -> Result<bool, Crashed> {
-        let (hunk, is_undo) = (placed.hunk, self.earlier.is_some());
+        let hunk = placed.hunk;
+        let is_undo = self.earlier.is_some();
         let is_declarative = self.edit.intent == Intent::Set;
         if (is_declarative || is_undo) && !placed.is_intact() && self.is_written_already(elements, placed)? {
             return Ok(false);

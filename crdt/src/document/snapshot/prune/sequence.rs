@@ -34,8 +34,10 @@ impl Pruner<'_> {
     /// Returns the common causal past of all versions of a list or text that the merge rules compare, or may compare
     /// after further changes.
     fn sequence_horizon(&self, object: ObjectRef, horizon: &Clock) -> Clock {
-        let (index, scope) = (self.index, &self.scope);
-        let (ops, maker) = (scope.sequence_ops(&[object]), index.object(object).maker);
+        let index = self.index;
+        let scope = &self.scope;
+        let ops = scope.sequence_ops(&[object]);
+        let maker = index.object(object).maker;
         let recent = ops.iter().position(|op| !self.covers(horizon, *op)).unwrap_or(ops.len());
         let compared = scope.first_by_actor(&ops[recent.min(scope.first_compared(&ops))..]);
         let edits = index

@@ -32,7 +32,8 @@ impl Source<'_> {
         let is_wanted = |prefix: u32| {
             (&first.0[..PREFIX_BYTES]..=&last.0[..PREFIX_BYTES]).contains(&prefix.to_be_bytes().as_slice())
         };
-        let (tips, mut found) = (self.frontier()?, Vec::new());
+        let tips = self.frontier()?;
+        let mut found = Vec::new();
         let mut check = |chunk: ChangeChunk| {
             if (first..=last).contains(&chunk.hash) && found.len() < FOUND_MAX && self.is_shown(&chunk)? {
                 found.push(chunk);
@@ -75,7 +76,8 @@ impl DocumentHistory {
         }
         let mut newest = Vec::from_iter(self.nodes.values().map(|node| (Reverse(node.max_op), node.actor)));
         newest.sort_unstable();
-        let (mut actors, mut found) = (BTreeSet::new(), Vec::new());
+        let mut actors = BTreeSet::new();
+        let mut found = Vec::new();
         let recent = newest.iter().map(|(_, actor)| actor).filter(|actor| actors.insert(**actor));
         for actor in recent.take(RECENT_ACTORS_MAX) {
             let [start, end] =
@@ -96,8 +98,9 @@ impl DocumentHistory {
         source: Source<'_>,
         is_wanted: impl Fn(u32) -> bool,
     ) -> Result<Option<Vec<(Actor, u64)>>, StoreError> {
-        let (prefix, mut found, mut covered) =
-            (Cache::Hashes.key(source.space, source.name, &[]), Vec::new(), self.pruned.clone());
+        let prefix = Cache::Hashes.key(source.space, source.name, &[]);
+        let mut found = Vec::new();
+        let mut covered = self.pruned.clone();
         let archive = &self.archive;
         let mut search = |key: &[u8], value: &[u8]| {
             if let Some(prefix_row) = cache::open::<PrefixRow<'_>>(key, value) {

@@ -38,7 +38,8 @@ impl Authorship {
         let mut reissued = Vec::new();
         for (reissue, originals) in history.reissues() {
             let Some(author) = self.author(reissue) else { continue };
-            let (is_trusted, keys) = (author == own || !self.is_suspect(reissue), charter.lineage(author));
+            let is_trusted = author == own || !self.is_suspect(reissue);
+            let keys = charter.lineage(author);
             let counts =
                 |original| is_trusted || self.author(original).is_some_and(|key| keys.contains(&key));
             reissued.extend(originals.iter().filter(|original| counts(*original)));

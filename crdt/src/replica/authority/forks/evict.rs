@@ -37,7 +37,8 @@ pub(super) fn evict(
     if dropped.is_empty() {
         return Ok(());
     }
-    let (tips, actors) = (history.tips_without(&dropped), Vec::from_iter(history.actors()));
+    let tips = history.tips_without(&dropped);
+    let actors = Vec::from_iter(history.actors());
     let mut shortened = BTreeMap::new();
     walk_prefix(&step.transaction, Table::Deltas, &index.document_rows(document), |key, row| {
         let Some((actor, first_seq)) = delta_key(key) else { return Ok(()) };

@@ -68,7 +68,8 @@ pub(in crate::replica::authority) fn reissue_readmitted(
     document: &DocumentName,
     readmitted: &Hashes,
 ) -> Result<(), Refusal> {
-    let (authorship, own) = (authorship(writer, step, document)?, writer.own_key());
+    let authorship = authorship(writer, step, document)?;
+    let own = writer.own_key();
     let mut authors: BTreeSet<_> = readmitted.iter().filter_map(|hash| authorship.author(hash)).collect();
     // Other nodes do not trust an equivocator's re-issues of their edits, and would write them a second time.
     authors.retain(|author| *author == own || !authorship.equivocators.contains(&own));
@@ -90,7 +91,8 @@ fn reissue_pass(
     pass: &Pass<'_>,
 ) -> Result<Progress, Refusal> {
     review(writer, step, document)?;
-    let (index, mut progress) = (writer.space().index, Progress::default());
+    let index = writer.space().index;
+    let mut progress = Progress::default();
     let mut rows = quarantine_rows(&step.transaction, index, document)?;
     rows.retain(|_, row| row.is_forked() && row.is_readmissible());
     let authorship = authorship(writer, step, document)?;
@@ -178,7 +180,8 @@ fn base(
     lost: &Hashes,
     authorship: &Authorship,
 ) -> Hashes {
-    let (mut causal_past, reissues) = (history.ancestors(lost.iter().copied()), history.reissues());
+    let mut causal_past = history.ancestors(lost.iter().copied());
+    let reissues = history.reissues();
     let originals: Hashes =
         causal_past.iter().filter_map(|hash| reissues.get(hash)).flatten().copied().collect();
     causal_past.extend(originals);

@@ -44,7 +44,8 @@ impl Replay {
                 }
             }
         }
-        let (mut reader, mut annotations) = (Annotations::default(), BTreeMap::new());
+        let mut reader = Annotations::default();
+        let mut annotations = BTreeMap::new();
         for StoredChange { chunk, .. } in changes {
             let annotation = reader.next(chunk);
             annotations.extend((!base.contains(&chunk.hash)).then_some((chunk.hash, annotation)));

@@ -42,8 +42,10 @@ impl Space {
             }
         }
         // `cut`, `undecided` and `pinned` hold only the first change of each such branch. Its descendants are implied.
-        let (mut cut, mut undecided, mut pinned, mut losers) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut cut = Vec::new();
+        let mut undecided = Vec::new();
+        let mut pinned = Vec::new();
+        let mut losers = Vec::new();
         for (actor, cut_seq) in
             self.forks.cuts(document).into_iter().filter(|_| !is_planted("keep-first-branch"))
         {
@@ -98,7 +100,8 @@ impl Space {
         let authors = history.signing_actors().map(|actor| Ok((actor, self.author(store, actor)?)));
         let authors = authors.collect::<Result<BTreeMap<_, _>, StoreError>>()?;
         let author = |hash: &ChangeHash| authors.get(&history.actor_of(hash)?).copied();
-        let (equivocators, mut superseded) = (self.equivocators(store, document)?, Vec::new());
+        let equivocators = self.equivocators(store, document)?;
+        let mut superseded = Vec::new();
         for (reissue, originals) in
             history.reissues().iter().filter(|(hash, _)| !excluded.contains_key(*hash))
         {

@@ -117,7 +117,8 @@ impl Space {
         history: &DocumentHistory,
         excluded: &BTreeMap<ChangeHash, Exclusion>,
     ) -> Result<(), StoreError> {
-        let (mut found, mut authors) = (DocumentFindings::default(), BTreeMap::new());
+        let mut found = DocumentFindings::default();
+        let mut authors = BTreeMap::new();
         let may_hide = !excluded.is_empty() || self.forks.affects(document);
         let all =
             may_hide.then(|| Hidden::all(Source { store, space: self.index, name: document })).transpose()?;

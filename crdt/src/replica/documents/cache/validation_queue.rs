@@ -91,7 +91,8 @@ impl ValidationQueue {
         meta: &MetaRecord,
         now: Moment,
     ) -> Result<(), StoreError> {
-        let (mut queue, mut outdated) = (Self::default(), BTreeSet::new());
+        let mut queue = Self::default();
+        let mut outdated = BTreeSet::new();
         let unchecked = meta.checked.saturating_add(1)..meta.commit.saturating_add(1);
         for space in spaces {
             if !changed_between(store, space, unchecked.clone(), 1)?.is_empty() {
@@ -236,7 +237,8 @@ impl ValidationQueue {
             // A failed commit must not extend the deadline.
             self.overdue = before.overdue;
         }
-        (self.building, self.slow_at) = (before.building, before.slow_at);
+        self.building = before.building;
+        self.slow_at = before.slow_at;
     }
 }
 
@@ -315,11 +317,12 @@ mod tests {
 
     #[test]
     fn documents_beyond_the_limit_wait_in_the_change_feed() {
-        let (mut store, mut validation_queue) =
-            (MemoryStore::new(StoreId([1; 16])), ValidationQueue::default());
+        let mut store = MemoryStore::new(StoreId([1; 16]));
+        let mut validation_queue = ValidationQueue::default();
         let mut expected = BTreeSet::new();
         for commit in 1..=70 {
-            let (space, mut rows) = (SpaceIndex(commit as u32 % 2), WriteBatch::default());
+            let space = SpaceIndex(commit as u32 % 2);
+            let mut rows = WriteBatch::default();
             for (_, name) in (0..100).map(|number| document(&format!("{commit}/{number}"))) {
                 rows.put(Table::Changed, space.changed(commit, &name), Vec::new());
                 validation_queue.note_changed(Moment(0), commit, (space, name.clone()));

@@ -111,8 +111,8 @@ impl Neighbour {
     fn digest(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Notice> {
         let is_due = self.digest_at <= now && !table.is_empty();
         if is_due {
-            (self.digest_at, self.period) =
-                (now + self.period, Backoff::new(PERIOD_MIN, PERIOD_MAX).after(self.period));
+            self.digest_at = now + self.period;
+            self.period = Backoff::new(PERIOD_MIN, PERIOD_MAX).after(self.period);
         }
         let is_reply = std::mem::take(&mut self.wants_reply);
         (is_due || is_reply).then(|| Notice::EntryDigest {
@@ -124,7 +124,8 @@ impl Neighbour {
 
     fn page(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Notice> {
         let Transfer { difference, after } = self.transfer.take()?;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (key, envelope, remaining_ms) in table.differing(now, &difference, after) {
             entries.push((envelope.clone(), remaining_ms));
             bytes += envelope.body.len();

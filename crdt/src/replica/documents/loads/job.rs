@@ -78,7 +78,8 @@ impl DocumentLoad {
         let mut view = Box::new(BuiltView::empty());
         let refreshed = match self.part {
             Part::History => {
-                let (record, known) = (source.record()?, Cell::new(None));
+                let record = source.record()?;
+                let known = Cell::new(None);
                 // An actor's deltas are verified consecutively, so caching the last incarnation is enough.
                 let incarnation = |actor| {
                     let same = known.take().filter(|known: &VerifiedIncarnation| known.actor() == actor);

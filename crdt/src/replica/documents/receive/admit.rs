@@ -28,7 +28,8 @@ impl Core {
         delta: VerifiedDelta,
         attached: Option<VerifiedIncarnation>,
     ) -> Result<DeltaOutcome, StoreError> {
-        let (space, document) = (delta.delta().space, delta.delta().document.clone());
+        let space = delta.delta().space;
+        let document = delta.delta().document.clone();
         let mut queue = VecDeque::new();
         let first = self.admit_one(step, from, delta, attached, &mut queue)?;
         // This terminates: each retried orphan is either removed or held for a different missing dependency.
@@ -78,7 +79,9 @@ impl Core {
         woken: &mut VecDeque<ChangeHash>,
     ) -> Result<DeltaOutcome, StoreError> {
         let sent = delta.delta();
-        let (space, document, actor) = (sent.space, sent.document.clone(), sent.actor);
+        let space = sent.space;
+        let document = sent.document.clone();
+        let actor = sent.actor;
         let writer = match self.writer(step, space, actor, attached.as_ref())? {
             Ok(writer) => writer,
             Err(Some(waiting)) => {
@@ -145,7 +148,8 @@ impl Core {
     /// Returns true if quarantined late changes have used up their budget, which equals the quota, and no other change
     /// to the delta's document waits for a dependency.
     fn needs_no_late_changes(&mut self, step: &Step<'_>, delta: &VerifiedDelta) -> Result<bool, StoreError> {
-        let (sent, budget) = (delta.delta(), self.options.space_bytes_max.unwrap_or(u64::MAX));
+        let sent = delta.delta();
+        let budget = self.options.space_bytes_max.unwrap_or(u64::MAX);
         let is_full = |space: &&mut Space| space.review.findings.late_bytes() >= budget;
         let Some(space) = self.spaces.get_mut(&sent.space).filter(is_full) else { return Ok(false) };
         for waiting in self.documents.orphans().of_document(sent.space, &sent.document) {
@@ -165,7 +169,9 @@ impl Core {
         has_admitted_prefix: bool,
         misfit: Misfit,
     ) -> Result<DeltaOutcome, StoreError> {
-        let (space, document, actor) = (delta.delta().space, &delta.delta().document, delta.delta().actor);
+        let space = delta.delta().space;
+        let document = &delta.delta().document;
+        let actor = delta.delta().actor;
         match misfit {
             Misfit::Fork { known } => {
                 if self.store_fork(step, space, document, actor, delta, known)? {
@@ -206,7 +212,8 @@ impl Core {
         delta: &VerifiedDelta,
     ) -> Result<DeltaOutcome, StoreError> {
         if self.adjoins_history(delta) {
-            let (space, document) = (delta.delta().space, &delta.delta().document);
+            let space = delta.delta().space;
+            let document = &delta.delta().document;
             self.load_history_for(step, (space, document), delta.chunks(), &[])?;
             let Ok(history) = self.loaded_history(space, document) else { return Ok(DeltaOutcome::Unknown) };
             let known = delta.chunks().iter().take_while(|chunk| history.contains(&chunk.hash)).count();

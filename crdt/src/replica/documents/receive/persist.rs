@@ -123,7 +123,8 @@ impl Core {
             since: Some(step.now.wall),
         };
         let Some(space) = self.spaces.get_mut(&space_id) else { return Ok(false) };
-        let (quota, connected) = (self.options.space_bytes_max, self.anti_entropy.peers().keys().copied());
+        let quota = self.options.space_bytes_max;
+        let connected = self.anti_entropy.peers().keys().copied();
         space.store_proof(step, second.author(), (document, actor, seq), &proof, quota, connected)
     }
 
@@ -147,7 +148,8 @@ impl Core {
         }
         self.load_history(step, id, &document)?;
         let proof = ForkRecord { first, second, since: Some(step.now.wall) };
-        let (quota, connected) = (self.options.space_bytes_max, self.anti_entropy.peers().keys().copied());
+        let quota = self.options.space_bytes_max;
+        let connected = self.anti_entropy.peers().keys().copied();
         if let Some(space) = self.spaces.get_mut(&id)
             && space.store_proof(step, author, (&document, actor, seq), &proof, quota, connected)?
         {

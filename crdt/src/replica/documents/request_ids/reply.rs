@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn replies_survive_an_upgrade_and_a_rollback() {
-        let (heads, position) = (vec![ChangeHash([1; 32])], Position { store: StoreId([2; 16]), commit: 3 });
+        let heads = vec![ChangeHash([1; 32])];
+        let position = Position { store: StoreId([2; 16]), commit: 3 };
         let written = Written { heads, position, changed: true, created: false };
         let mut outcome = decode(&codec::encode(&written)).expect("a released reply");
         assert_eq!(encode(&outcome), codec::encode(&written));

@@ -91,7 +91,8 @@ impl Pass {
             let Some((id, space)) = spaces.range((from, Bound::Unbounded)).next() else {
                 return Ok(false);
             };
-            let (all, until) = (space.index.all(), self.start_point.commit.saturating_add(1).to_be_bytes());
+            let all = space.index.all();
+            let until = self.start_point.commit.saturating_add(1).to_be_bytes();
             if self.space != Some(*id) || self.after.is_empty() {
                 self.space = Some(*id);
                 self.after = [all.as_slice(), &self.since.saturating_add(1).to_be_bytes()].concat();
@@ -102,7 +103,8 @@ impl Pass {
                 let Some((next, _)) = spaces.range((Bound::Excluded(*id), Bound::Unbounded)).next() else {
                     return Ok(false);
                 };
-                (self.space, self.after) = (Some(*next), Vec::new());
+                self.space = Some(*next);
+                self.after = Vec::new();
                 continue;
             };
             let name = changed_key(&key).map(|(_, name)| name);
@@ -127,7 +129,8 @@ impl Pass {
             Bound::Unbounded => Bound::Unbounded,
         };
         let rows = step.transaction.rows(Table::Deltas, KeyRange { start: from, end }, SLICE_DELTAS)?;
-        let (scanned, is_full) = (rows.len(), rows.len() == SLICE_DELTAS);
+        let scanned = rows.len();
+        let is_full = rows.len() == SLICE_DELTAS;
         // Decode the whole page before counting or merging anything.
         let deltas = rows.into_iter().map(|(key, value)| {
             let actor_and_seq =
@@ -186,7 +189,8 @@ impl Pass {
             self.stats.bytes_after += group.row_bytes;
             return Ok(());
         }
-        let (key, value) = (group.key.clone(), crate::codec::encode(&group.merged));
+        let key = group.key.clone();
+        let value = crate::codec::encode(&group.merged);
         if !Self::is_signed(step, spaces, index, name, &group)? {
             // One of the parts is corrupt. Leave them all unchanged; verification identifies it.
             self.stats.deltas_after += group.parts;

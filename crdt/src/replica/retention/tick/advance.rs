@@ -75,11 +75,13 @@ impl Space {
                 step.transaction.put(Table::Meta, Kind::Keeper.key(self.index, &[]), keeper.record());
             }
             step.transaction.put(Table::Meta, Kind::Header.key(self.index, &[]), header.envelope());
-            (retention.rivals, retention.refused) = (Vec::new(), None);
+            retention.rivals = Vec::new();
+            retention.refused = None;
         }
         step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(self.index, &[]), Vec::new());
         let generation = header.generation;
-        (retention.installed, retention.ledger) = (Some(header), Some(baseline.ledger.clone()));
+        retention.installed = Some(header);
+        retention.ledger = Some(baseline.ledger.clone());
         retention.progress = Progress::Unfinished;
         let deleted = retention.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });
         Stage::Install(Arc::new(self.rules(step.now, own, Some(baseline), deleted))).into()
@@ -148,7 +150,8 @@ impl Space {
             return Stage::Collect(erasures, Some(garbage)).into();
         }
         let retention = &mut self.retention;
-        (retention.schedule.has_garbage, retention.fetched) = (false, 0);
+        retention.schedule.has_garbage = false;
+        retention.fetched = 0;
         if !erasures.is_empty() {
             retention.state.own.retain(|id| !erasures.contains(id));
             retention.pending.retain(|id| !erasures.contains(id));
@@ -198,7 +201,8 @@ fn transition(
     (stage, page): (Stage, Page),
     output: Option<Output>,
 ) -> Result<Work, StoreError> {
-    let (own, space) = (writer.own_key(), writer.space_mut());
+    let own = writer.own_key();
+    let space = writer.space_mut();
     let at = |stage, page| Work { stage, page, ..Work::default() };
     Ok(match (stage, output) {
         (Stage::Open(header), Some(Output::Missing(missing))) => space.on_missing(header, missing),
@@ -314,7 +318,8 @@ impl Space {
         mut checked: Checked,
         cut: Option<(Arc<Cut>, bool)>,
     ) -> Result<Work, StoreError> {
-        let (retention, header) = (&mut self.retention, &candidate.header);
+        let retention = &mut self.retention;
+        let header = &candidate.header;
         retention.ledger.iter().for_each(|ledger| checked.held.merge(ledger));
         // A merge can change documents, and so can any baseline for a node that lacks some of the pruned changes.
         let is_periodic = retention.installed.as_ref().is_none_or(|old| {

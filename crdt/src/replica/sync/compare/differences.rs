@@ -59,10 +59,12 @@ pub(super) fn differences(
 ) -> Result<(Vec<Difference>, u64), StoreError> {
     let listed = names(&found.unknown, after);
     let mut authors: BTreeMap<Actor, Option<AuthorKey>> = BTreeMap::new();
-    let (mut differences, mut resolved) = (Vec::new(), 0);
+    let mut differences = Vec::new();
+    let mut resolved = 0;
     for (key, theirs) in &found.items {
         let item = space.items.item(*key);
-        let (ours, forked) = (item.map_or(0, |item| item.tip.seq), found.forked.contains(key));
+        let ours = item.map_or(0, |item| item.tip.seq);
+        let forked = found.forked.contains(key);
         if ours == *theirs && !forked {
             resolved += 1;
             continue;

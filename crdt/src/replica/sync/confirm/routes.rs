@@ -32,7 +32,8 @@ impl Routes {
         let route = self.routes.entry(request.author()).or_insert(first);
         let is_taken = request.number > route.number && route.allowance.take(now, REQUESTS, 1).is_ok();
         if is_taken {
-            (route.via, route.number) = (via, request.number);
+            route.via = via;
+            route.number = request.number;
         }
         is_taken
     }
@@ -62,7 +63,8 @@ mod tests {
 
     #[test]
     fn replayed_and_excess_requests_change_no_route() {
-        let (author, mut routes) = (Identity::from_seed(&[1; 32]), Routes::default());
+        let author = Identity::from_seed(&[1; 32]);
+        let mut routes = Routes::default();
         let mut learn = |via, serial| {
             let request = ConfirmRequest {
                 number: (1, serial),

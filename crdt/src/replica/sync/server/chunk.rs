@@ -86,7 +86,8 @@ pub(super) fn deltas(
     }
     let bytes_max =
         bytes_max.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit < CHUNK_BYTES);
-    let (mut chunk, mut faults) = (Chunk { bytes_max, ..Chunk::default() }, Vec::new());
+    let mut chunk = Chunk { bytes_max, ..Chunk::default() };
+    let mut faults = Vec::new();
     for wanted_items in by_document.into_values() {
         faults.extend(document_deltas(step, space, &wanted_items, &mut chunk).err());
         if chunk.more {

@@ -66,7 +66,8 @@ mod tests {
     use super::*;
 
     fn enqueue(fetches: &mut Fetches, space: u8, id: u64) -> bool {
-        let (peer, space) = (AuthorKey([1; 32]), SpaceId([space; 32]));
+        let peer = AuthorKey([1; 32]);
+        let space = SpaceId([space; 32]);
         fetches.enqueue(Fetch { peer, id, space, wants: Vec::new(), bytes_max: None }).is_none()
     }
 

@@ -104,7 +104,8 @@ impl Sessions<'_> {
     /// Handles a probe that succeeded. The failure count stays, because the next commit may fail again.
     pub(crate) fn on_probe_passed(&mut self) {
         self.resume_fetching();
-        (self.state.backoff.probe_at, self.state.backoff.failed_probes) = (None, 0);
+        self.state.backoff.probe_at = None;
+        self.state.backoff.failed_probes = 0;
     }
 
     /// Schedules a sync with every peer, if their sessions fetched nothing for a while.
@@ -134,7 +135,8 @@ mod tests {
 
     #[test]
     fn the_backoff_grows_until_the_store_recovers() {
-        let (mut backoff, mut rng) = (StoreBackoff::default(), ChaCha8Rng::from_seed([1; 32]));
+        let mut backoff = StoreBackoff::default();
+        let mut rng = ChaCha8Rng::from_seed([1; 32]);
         let mut now = Moment(0);
         assert_eq!(backoff.after(now), now);
         for seconds in [1, 2, 4, 8, 16, 16] {

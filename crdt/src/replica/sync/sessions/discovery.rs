@@ -86,7 +86,8 @@ impl Sessions<'_> {
 
     /// Finds the spaces in a peer's `Hello`. It takes at most one hash for each space that this node holds.
     pub(crate) fn recognise(&self, key: AuthorKey, tagged: &Tagged) -> BTreeMap<SpaceId, Greeting> {
-        let (own, mut found) = (self.own_key(), BTreeMap::new());
+        let own = self.own_key();
+        let mut found = BTreeMap::new();
         let expected = tagged.len() - usize::from(tagged.contains_key(&HAS_MANY.tag));
         // Most greetings are for spaces of which the peer is a known member.
         for is_member in [true, false] {
@@ -131,7 +132,8 @@ impl Sessions<'_> {
 
     /// Returns the peers that may hold a space. It matches the space against their earlier probes, since it may be new.
     pub(crate) fn possible_holders(&mut self, id: SpaceId) -> Vec<AuthorKey> {
-        let (spaces, own) = (self.spaces(), self.own_key());
+        let spaces = self.spaces();
+        let own = self.own_key();
         let Some(space) = spaces.get(&id) else { return Vec::new() };
         let holders = self.state.peers.iter_mut().filter_map(|(key, peer)| {
             let Discovery { unknown_tags, named, .. } = &mut peer.discovery;
@@ -145,7 +147,9 @@ impl Sessions<'_> {
 
     /// Builds the greetings that open a session.
     pub(super) fn hello(&mut self, key: AuthorKey) -> Vec<Greeting> {
-        let (spaces, own, is_leaf) = (self.spaces(), self.own_key(), self.state.is_leaf);
+        let spaces = self.spaces();
+        let own = self.own_key();
+        let is_leaf = self.state.is_leaf;
         let Some(Peer { discovery, .. }) =
             self.state.peers.get_mut(&key).filter(|_| spaces.len() > FEW_SPACES_MAX)
         else {

@@ -110,7 +110,8 @@ impl Sessions<'_> {
         actor: Actor,
         seq: u64,
     ) {
-        let (item, is_quota_exhausted) = (ItemKey::of(document, actor), self.is_quota_exhausted(space));
+        let item = ItemKey::of(document, actor);
+        let is_quota_exhausted = self.is_quota_exhausted(space);
         if let Some(peer) = self.state.peers.get_mut(&key) {
             // The quota is still full, so a rejected proof would be rejected again.
             if is_quota_exhausted && peer.is_refused(now, (space, item), seq) {

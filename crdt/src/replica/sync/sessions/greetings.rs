@@ -162,7 +162,8 @@ impl Sessions<'_> {
         theirs: &BTreeMap<SpaceId, Greeting>,
         greetings: &Tagged,
     ) {
-        let (mut tasks, mut equal) = (Vec::new(), BTreeSet::new());
+        let mut tasks = Vec::new();
+        let mut equal = BTreeSet::new();
         let mut common: Vec<(&SpaceId, &Greeting)> = theirs.iter().collect();
         if let Some(peer) = self.state.peers.get(&key) {
             common.sort_by_key(|(space, _)| peer.pace.loss_rank(**space));
@@ -212,7 +213,8 @@ pub(crate) fn greetings_for<'s>(
     spaces: impl Iterator<Item = &'s Space>,
     is_leaf: bool,
 ) -> Vec<Greeting> {
-    let (mut greetings, mut extra) = (Vec::new(), Vec::new());
+    let mut greetings = Vec::new();
+    let mut extra = Vec::new();
     for space in spaces.filter(|space| space.charter.is_member(own)) {
         let tag = greeting_tag(space.id, own, peer);
         greetings.push(Greeting {

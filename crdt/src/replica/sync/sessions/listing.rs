@@ -64,7 +64,8 @@ impl Listing {
 
     /// Records a page. Returns false if the listed items do not arrive: the peer may repeat or invent them.
     fn advance(&mut self, now: Moment, cursor: ItemKey, items: usize, own: u64) -> bool {
-        (self.after, self.at) = (Some(cursor), now);
+        self.after = Some(cursor);
+        self.at = now;
         self.listed += items as u64;
         self.listed <= 2 * own + UNFETCHED_ITEMS_MAX
     }
@@ -115,7 +116,8 @@ impl Sessions<'_> {
 
     /// Starts or resumes a listing, if this node should list the `total` items of a peer before it reconciles.
     pub(super) fn begin_listing(&mut self, space: SpaceId, total: u64) -> bool {
-        let (own, last) = (self.item_count(space), self.state.listings.get(&space).copied());
+        let own = self.item_count(space);
+        let last = self.state.listings.get(&space).copied();
         let listing = match last.filter(|_| self.is_listing(space)) {
             _ if self.is_quota_exhausted(space) => None,
             Some(last) => lacks_many(own, total).then_some(Listing { total: total.max(last.total), ..last }),
@@ -204,7 +206,8 @@ impl Sessions<'_> {
 
     /// Plans the fetches for a page, and the request for the next one.
     pub(crate) fn continue_listing(&mut self, key: AuthorKey, task: ListTask, page: &[OfferedItem]) {
-        let (space, now) = (task.space, self.context.now);
+        let space = task.space;
+        let now = self.context.now;
         let Some((held, peer)) = self.context.spaces.get(&space).zip(self.state.peers.get_mut(&key)) else {
             return;
         };
@@ -273,7 +276,8 @@ mod tests {
         let all =
             sizes.into_iter().flat_map(|(document, actors)| (0..actors).map(move |actor| (document, actor)));
         let all = Vec::from_iter(all.map(|item| OfferedItem { key: key(item), seq: 1, hash: [0; 8] }));
-        let (mut after, mut fetched) = (None, Vec::new());
+        let mut after = None;
+        let mut fetched = Vec::new();
         for _ in 0..all.len() {
             let start = all.iter().position(|item| Some(item.key) == after).map_or(0, |at| at + 1);
             let (documents, cursor) = whole_documents(&all[start..all.len().min(start + 4)], after);

@@ -20,7 +20,8 @@ use crate::time::Moment;
 impl Sessions<'_> {
     /// Returns a join task for each space whose join is not approved yet, and that the peer may hold.
     pub(super) fn join_tasks(&self, key: AuthorKey) -> Vec<Task> {
-        let (spaces, peer) = (self.context.spaces, self.state.peers.get(&key));
+        let spaces = self.context.spaces;
+        let peer = self.state.peers.get(&key);
         let pending = spaces.values().filter_map(|space| {
             space
                 .ticket
@@ -153,7 +154,8 @@ impl Sessions<'_> {
 
     /// Removes as many statements from the front of `ids` as fit in one message, and returns them encoded.
     fn statements_page(&self, space: SpaceId, ids: &mut VecDeque<StatementId>) -> Vec<ByteVec> {
-        let (mut page, mut bytes_left) = (Vec::new(), EXCHANGE_CHUNK_BYTES);
+        let mut page = Vec::new();
+        let mut bytes_left = EXCHANGE_CHUNK_BYTES;
         let Some(space) = self.context.spaces.get(&space) else { return page };
         while let Some(id) = ids.front() {
             let bytes = space.charter.statement(*id).map(|statement| statement.to_bytes());

@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_broken_link_loses_no_more_than_it_delivered() {
-        let (mut pace, mut delivered) = (Pace::default(), 0);
+        let mut pace = Pace::default();
+        let mut delivered = 0;
         while !pace.is_at_max() {
             delivered += pace.bytes;
             pace.on_full_response(Duration::ZERO);

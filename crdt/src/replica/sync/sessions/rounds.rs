@@ -89,7 +89,8 @@ mod tests {
         let key = |number: u128| ItemKey(number.to_be_bytes());
         let mut goals: Goals =
             (0..20_000).chain([u128::MAX]).map(|number| (key(number), Goal::Reach(1))).collect();
-        let (mut round, mut pages) = (Round::split_off(&mut goals).remove(0), 0);
+        let mut round = Round::split_off(&mut goals).remove(0);
+        let mut pages = 0;
         assert_eq!(goals.len(), 1, "another document stays");
         while let Some(page) = round.next_page() {
             assert!(page.len() <= FETCH_WANTS_MAX);

@@ -17,7 +17,8 @@ const REPEAT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 
 pub(super) fn plan(waiter: &mut Waiter) {
     let delay = if matches!(waiter.nodes, Nodes::All) { Duration::ZERO } else { COUNT_DELAY };
-    (waiter.liveness_at, waiter.awaits_liveness) = (Some(waiter.began + delay), true);
+    waiter.liveness_at = Some(waiter.began + delay);
+    waiter.awaits_liveness = true;
 }
 
 impl Waits {

@@ -68,7 +68,9 @@ impl Waits {
             items: space.items.fingerprint(),
             documents: Vec::new(),
         };
-        let (mut documents, mut targets, mut overdue) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let mut documents = Vec::new();
+        let mut targets = BTreeSet::new();
+        let mut overdue = BTreeSet::new();
         for index in self.due_waiters(now, id, peers) {
             let waiter = &self.waiters[index];
             let waited = now.since(waiter.began);

@@ -112,7 +112,8 @@ impl Waiter {
         if self.on_confirmed != OnConfirmed::Reply {
             self.holders.retain(|holder| !space.presence.is_gone(*holder));
         }
-        let (mut present, mut absent) = (BTreeSet::new(), Vec::new());
+        let mut present = BTreeSet::new();
+        let mut absent = Vec::new();
         for (member, sighting) in space.presence.members() {
             if matches!(sighting.state, State::Away | State::Left) {
                 absent.push(member);

@@ -77,7 +77,8 @@ fn forge_op(choices: &mut Choices<'_>, visible: &Operations, anything: &Operatio
         Key::Seq(_) if model.insert => Key::Seq(ElementId::Id(id.clone())),
         other => other.clone(),
     };
-    let (action, obj) = (action(choices), model.obj.clone());
+    let action = action(choices);
+    let obj = model.obj.clone();
     let mut op = Op { action, obj, key, insert: false, pred: SortedVec::new() };
     if matches!(model.action, OpType::Make(_)) && choices.one_in(2) {
         op.obj = ObjectId::Id(id.clone());

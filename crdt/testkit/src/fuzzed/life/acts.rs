@@ -90,7 +90,8 @@ impl Life<'_> {
 
     fn write(&mut self) {
         let document = name(self.choices.below(DOCUMENTS + 1));
-        let (number, how) = (self.choices.next(), self.choices.next());
+        let number = self.choices.next();
+        let how = self.choices.next();
         let request_id = (how & 0x10 != 0).then(|| format!("r{}", how % 4));
         let condition = Condition { absent: how & 0x60 == 0x60, ..Condition::default() };
         let write = Write { space: self.space, document, edit: edit(number), condition, request_id };
@@ -99,7 +100,8 @@ impl Life<'_> {
 
     /// Gossips a change by the rogue, either valid or invalid in one of many ways.
     fn rogue_writes(&mut self) {
-        let (document, how) = (self.choices.below(DOCUMENTS), self.choices.next());
+        let document = self.choices.below(DOCUMENTS);
+        let how = self.choices.next();
         let chain = self.made.entry(document as u8).or_default();
         // Usually use the next sequence number; sometimes reuse or skip one.
         let place = match how % 8 {
@@ -143,7 +145,8 @@ impl Life<'_> {
         let (space, frame) = self.replica.screener().screen_gossip(self.rogue.topic(), &payload);
         self.payloads.push(payload);
         self.count += 1;
-        let (from, token) = (self.rogue.key(), MessageToken(self.count));
+        let from = self.rogue.key();
+        let token = MessageToken(self.count);
         self.inputs.push(Input::Gossip { from, token, space, frame });
     }
 
@@ -177,7 +180,8 @@ impl Life<'_> {
     }
 
     fn peer_request(&mut self) {
-        let (space, number) = (self.space, u64::from(self.choices.next()));
+        let space = self.space;
+        let number = u64::from(self.choices.next());
         let request = match self.choices.below(8) {
             0 => Request::Hello(Vec::new()),
             1 => Request::Statements { space, tips: BEGINNING.statements.clone(), after: number },
@@ -238,7 +242,8 @@ impl Life<'_> {
 
     /// Returns the range before a random item, the range from it on, or both.
     fn tiles(&mut self) -> Tiles {
-        let (cut, fingerprint) = (self.key(), u32::from(self.choices.next()));
+        let cut = self.key();
+        let fingerprint = u32::from(self.choices.next());
         let before = RangeFingerprint { start: ItemKey::LOWEST, end: Some(cut), fingerprint };
         let behind = RangeFingerprint { start: cut, end: None, fingerprint };
         let ranges = [before, behind];
@@ -252,7 +257,8 @@ impl Life<'_> {
         let body = match self.choices.below(3) {
             0 => StatementBody::Grant(Grant { member, role: Role::Admin, prefix: None, name: None }),
             1 => {
-                let (role, prefix) = (Role::Writer, None);
+                let role = Role::Writer;
+                let prefix = None;
                 StatementBody::Invite(Invite {
                     invite_key: member,
                     role,
@@ -308,7 +314,8 @@ impl Life<'_> {
 
     /// Reads a document and reports its invalid changes to the replica.
     fn look(&mut self) {
-        let (space, document) = (self.space, name(self.choices.below(DOCUMENTS)));
+        let space = self.space;
+        let document = name(self.choices.below(DOCUMENTS));
         let Ok(((), poison)) = self.reader.view(space, &document, |_, _| ()) else { return };
         if !poison.is_empty() {
             self.local(LocalRequest::Quarantine { space, document, poison });
@@ -321,7 +328,9 @@ impl Life<'_> {
     }
 
     fn ask_for_more(&mut self) {
-        let (space, timeout, peer) = (self.space, Duration::from_secs(3), self.rogue.key());
+        let space = self.space;
+        let timeout = Duration::from_secs(3);
+        let peer = self.rogue.key();
         let request = match self.choices.below(8) {
             0 => LocalRequest::Compact,
             1 => LocalRequest::Status,

@@ -25,7 +25,8 @@ struct Side<'r, S: Store> {
 impl<S: Store> Side<'_, S> {
     /// Runs one step and delivers its messages to the other side. Requests to any other peer fail.
     fn step<T: Store>(&mut self, at: u64, other: &mut Side<'_, T>) {
-        let (own, peer) = (self.replica.key(), other.replica.key());
+        let own = self.replica.key();
+        let peer = other.replica.key();
         let actions = self.replica.advance(now(at), std::mem::take(&mut self.inputs)).expect("memory");
         for action in actions {
             let Action::Effect(effect) = action else { continue };
@@ -59,7 +60,8 @@ pub fn agrees<S: Store>(replica: &mut Replica<S>, mut at: u64) {
     let mut twin = open(store.clone(), 3, 200, at);
     let address = || Address::new("mem").expect("an address");
     let up = |peer, inbound| Event::from(Input::PeerUp { peer, address: address(), inbound });
-    let (own, peer) = (replica.key(), twin.key());
+    let own = replica.key();
+    let peer = twin.key();
     let mut here = Side { replica, inputs: vec![up(peer, false)] };
     let mut there = Side { replica: &mut twin, inputs: vec![up(own, true)] };
     let mut last: Option<(Shown, Shown)> = None;

@@ -36,7 +36,9 @@ impl SeenEntries {
     /// Returns the expiry of one entry that was not resent. Call only after the `synced` event.
     pub(super) fn pop_expired(&mut self, position: &Position) -> Option<Change> {
         let (_, mut change) = self.unconfirmed.pop_first()?;
-        (change.event.position, change.event.deleted, change.value) = (position.clone(), true, None);
+        change.event.position = position.clone();
+        change.event.deleted = true;
+        change.value = None;
         Some(change)
     }
 }

@@ -25,7 +25,8 @@ pub(super) struct Holders {
 
 impl Holders {
     pub(super) async fn load(node: &Backend, space: SpaceId) -> Result<Self, ServiceError> {
-        let (roster, mut others) = (Roster::load(node, space).await?, Vec::new());
+        let roster = Roster::load(node, space).await?;
+        let mut others = Vec::new();
         for incident in node.recovery(space).await.incidents {
             if let IncidentKind::Overdue(holders, _) = incident.kind {
                 others.extend(holders);

@@ -71,7 +71,9 @@ impl Gated {
     pub fn let_all_through(&self) {
         self.let_through(u64::MAX);
         let mut passing = self.passing();
-        (passing.allowed, passing.passed, passing.over) = (0, 0, false);
+        passing.allowed = 0;
+        passing.passed = 0;
+        passing.over = false;
     }
 
     /// Opens the gate permanently.
@@ -98,7 +100,8 @@ impl Gated {
             self.gate.changed.notify_all();
             let closed = |passing: &mut Passing| !passing.open && passing.passed == passing.allowed;
             let mut passing = self.gate.changed.wait_while(passing, closed).unwrap();
-            (passing.waits, passing.passed) = (false, passing.passed + 1);
+            passing.waits = false;
+            passing.passed += 1;
         }
         let done = change(&self.disk);
         if done.is_err() {

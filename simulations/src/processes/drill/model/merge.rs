@@ -135,8 +135,10 @@ impl Evidence {
 
 fn counter_fault(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
     let amounts = |items: &[Item]| Vec::from_iter(items.iter().map(|item| item.atom.amount()));
-    let (must, may) = (amounts(&bounds.must), amounts(&bounds.may));
-    let (shown, exact) = (evidence.shown.as_ref().map_or(0, Content::counter), must.iter().sum::<i64>());
+    let must = amounts(&bounds.must);
+    let may = amounts(&bounds.may);
+    let shown = evidence.shown.as_ref().map_or(0, Content::counter);
+    let exact = must.iter().sum::<i64>();
     let is_right = match evidence.lists(bounds, Place::Counter).next() {
         Some(_) => sums(&[must, may].concat()).contains(&shown),
         None => sums(&may).contains(&(shown - exact)),
@@ -167,7 +169,8 @@ fn lost(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
 }
 
 fn surplus(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
-    let (shown, allowed) = (evidence.shown.as_ref()?, words(bounds.must.iter().chain(&bounds.may)));
+    let shown = evidence.shown.as_ref()?;
+    let allowed = words(bounds.must.iter().chain(&bounds.may));
     let (place, atom) = shown.0.iter().find(|(place, atom)| {
         *place != Place::Counter && shown.count(*place, atom) > allowed.count(*place, atom)
     })?;

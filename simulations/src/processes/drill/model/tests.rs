@@ -76,8 +76,8 @@ fn an_element_that_an_undo_put_back_may_be_replaced_by_the_other_side() {
 
 #[test]
 fn the_loser_of_a_conflict_is_listed_or_in_quarantine() {
-    let (edits, shown): ([&[Edit]; 3], _) =
-        ([&[name(1)], &[name(2)], &[name(3)]], json!({ "name": "value-00003" }));
+    let edits: [&[Edit]; 3] = [&[name(1)], &[name(2)], &[name(3)]];
+    let shown = json!({ "name": "value-00003" });
     assert_eq!(judge(edits, &[], &shown, &[("/name", json!("value-00002"))]), [0; 0]);
     assert_eq!(judge(edits, &[1], &shown, &[]), [0; 0]);
     assert_eq!(judge(edits, &[], &shown, &[]), [25]);

@@ -118,7 +118,8 @@ fn subtract(undone: &Operation, version: &Version) -> Inverse {
 
 /// Puts back the fields that no later change has replaced.
 fn restore(undone: &Operation, version: &Version, later: &[&Operation]) -> Option<Inverse> {
-    let (mut removed, mut added) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut added = Vec::new();
     for &place in &undone.places {
         let [new, old] = [&undone.added, &undone.removed]
             .map(|items| Vec::from_iter(items.iter().filter(|item| item.place == place)));

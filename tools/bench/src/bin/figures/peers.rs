@@ -106,11 +106,14 @@ async fn load<C>(
     sequence: &Cell<u64>,
     request: impl AsyncFn(&mut C, String, String) -> Outcome<()>,
 ) -> Outcome<usize> {
-    let (began, count, request) = (Instant::now(), clients.len(), &request);
+    let began = Instant::now();
+    let count = clients.len();
+    let request = &request;
     let running = clients.into_iter().map(|mut client| async move {
         let mut latencies = Vec::new();
         while began.elapsed() < LOAD {
-            let (number, sent) = (sequence.replace(sequence.get() + 1), Instant::now());
+            let number = sequence.replace(sequence.get() + 1);
+            let sent = Instant::now();
             request(&mut client, key(number), value(number)).await?;
             latencies.push(sent.elapsed());
         }
@@ -133,7 +136,8 @@ async fn writes(nodes: &[Node], etcd: &Etcd, clients: usize, sequence: &Cell<u64
     .await?;
     let one = Confirm { nodes: Nodes::AtLeast(1), timeout: WAIT_TIMEOUT };
     for (label, confirm) in [("Starling put", None), ("Starling put, confirm 1", Some(one))] {
-        let (options, began) = (WriteOptions { confirm, ..WriteOptions::default() }, Instant::now());
+        let options = WriteOptions { confirm, ..WriteOptions::default() };
+        let began = Instant::now();
         let connections = (0..clients).map(|_| nodes[0].client()).collect();
         let written = load(label, connections, sequence, async |node, key, value| {
             Ok(node.put(SPACE, &key, value, &options).await.map(drop)?)
@@ -165,11 +169,14 @@ async fn reads(node: &Node, etcd: &Etcd, sequence: &Cell<u64>) -> Outcome<()> {
 
 /// Latency from a write at one site to a watcher at another, alternating between the two systems.
 async fn watches(nodes: &[Node], etcd: &Etcd) -> Outcome<()> {
-    let (writer, watcher) = (nodes[0].client(), nodes[1].client());
+    let writer = nodes[0].client();
+    let watcher = nodes[1].client();
     let mut watch = watcher.watch(SPACE, WatchQuery::default()).await?;
-    let (mut leader, mut follower) = (etcd.leader(1).await?.remove(0), etcd.follower().await?);
+    let mut leader = etcd.leader(1).await?.remove(0);
+    let mut follower = etcd.follower().await?;
     let mut events = follower.watch("w/", Some(WatchOptions::new().with_prefix())).await?;
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut others = Vec::new();
     for sample in 0..WATCHED {
         sleep(WATCH_PAUSE).await;
         own.push(one_way(&writer, &mut watch, sample).await?.1);
@@ -189,7 +196,8 @@ async fn watches(nodes: &[Node], etcd: &Etcd) -> Outcome<()> {
 
 /// Times one write until its acknowledgement, and until the watcher receives it.
 async fn one_way(writer: &Client, watch: &mut Watch<'_>, sample: u64) -> Outcome<(Duration, Duration)> {
-    let (name, began) = (format!("w/{}", sample % DOCUMENTS), Instant::now());
+    let name = format!("w/{}", sample % DOCUMENTS);
+    let began = Instant::now();
     let put = async {
         writer.put(SPACE, &name, value(sample), &WriteOptions::default()).await?;
         Ok::<_, Box<dyn Error>>(began.elapsed())

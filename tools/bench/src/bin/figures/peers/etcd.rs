@@ -25,9 +25,11 @@ impl Etcd {
         let links = (0..SITES).map(|_| Link::new(round_trip)).collect::<Result<Vec<_>, _>>()?;
         let members: Vec<String> =
             links.iter().map(|link| format!("{}={}", link.listen, url(link.advertise))).collect();
-        let (mut servers, mut urls) = (Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut urls = Vec::new();
         for link in links {
-            let (name, clients) = (link.listen.to_string(), url(free_port()?));
+            let name = link.listen.to_string();
+            let clients = url(free_port()?);
             let directory = directory.join(&name);
             std::fs::create_dir_all(&directory)?;
             let mut command = Command::new("etcd");
