@@ -119,7 +119,7 @@ pub(crate) fn bytes(count: f64) -> String {
         if count < 1024.0 {
             break;
         }
-        count = count / 1024.0;
+        count /= 1024.0;
         unit = larger;
     }
     if unit == "B" { format!("{count:.0} {unit}") } else { format!("{count:.1} {unit}") }

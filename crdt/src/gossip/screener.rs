@@ -68,7 +68,8 @@ impl Screener {
 
     fn write<T>(&self, change: impl FnOnce(&mut Shared) -> T) -> T {
         // A map update leaves no partial state, so a poisoned lock is safe to use.
-        change(&mut *unpoisoned(self.known.write()))
+        let mut known = unpoisoned(self.known.write());
+        change(&mut known)
     }
 
     /// The incarnation of an actor, if it is cached.

@@ -2,10 +2,7 @@
 
 use starling_crdt::internal::FreshnessReport;
 use starling_crdt::internal::lock;
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
-};
+use std::{collections::BTreeMap, sync::Mutex};
 
 use starling_crdt::{
     id::SpaceId,

@@ -15,8 +15,8 @@ use super::{
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, report,
 };
-use crate::driver::latest_reports::lock;
 use crate::service::warnings::{SpaceSnapshot, each_host};
+use starling_crdt::internal::lock;
 
 /// Documents that the status lists as growing.
 const GROWING_MAX: usize = 3;

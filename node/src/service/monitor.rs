@@ -24,10 +24,10 @@ use super::{
     roster::Roster,
 };
 use crate::config::memory_budget;
-use crate::driver::latest_reports::lock;
 use crate::process::shutdown::Shutdown;
 use crate::service::warnings::{NodeSnapshot, RecoverySnapshot, SpaceSnapshot};
 use crate::storage::scrub;
+use starling_crdt::internal::lock;
 
 /// Most documents with unsafe names that a warning counts.
 const UNSAFE_NAMES_MAX: usize = 1_000;

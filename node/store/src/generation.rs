@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use redb::{Builder, Database, StorageBackend};
 use starling_crdt::id::StoreId;
-use starling_crdt::internal::lock;
+use starling_crdt::internal::unpoisoned;
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::check::{self, ReadCheck};
@@ -290,7 +290,7 @@ impl Generation {
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
         // A panic counts as an error, after which nothing more is written through this handle.
-        lock(&self.writer)
+        unpoisoned(self.writer.lock())
     }
 
     /// Waits for the running checkpoint if the batch does not fit in the active segment. If the checkpoint failed, the

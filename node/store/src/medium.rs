@@ -10,7 +10,7 @@ use std::io::{Error as IoError, ErrorKind, Result as IoResult};
 use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use redb::{BackendError, StorageBackend};
 use starling_crdt::internal::{lock, unpoisoned};
@@ -158,6 +158,7 @@ enum Writes {
     /// The medium.
     Direct,
     /// An in-memory overlay, for read-only use of a medium that refuses writes.
+    /// A panic between two block copies leaves a partial write in memory, which redb's checksums detect.
     Beside(Box<Mutex<Beside>>),
 }
 
@@ -317,11 +318,6 @@ impl Handle {
         }
         work()
     }
-}
-
-fn lock(overlay: &Mutex<Beside>) -> MutexGuard<'_, Beside> {
-    // A panic between two block copies leaves a partial write in memory, which redb's checksums detect.
-    lock(&overlay)
 }
 
 impl StorageBackend for Handle {

@@ -305,7 +305,7 @@ mod tests {
         push_commit(&mut queue, "a", 2);
         queue.failed("a", now, 0);
         push_commit(&mut queue, "a", 3);
-        let run = queue.start(now + RETRY.most).expect("again");
+        let run = queue.start(now + RETRY.pause(u32::MAX, 0) * 2).expect("again");
         assert_eq!((run.event.position.clone(), run.attempt), (at(3), 2));
         assert_eq!(queue.handled(), None, "the first was never handled");
         queue.succeeded("a");
@@ -319,7 +319,7 @@ mod tests {
         push_commit(&mut queue, "a", 1);
         queue.start(now).expect("a");
         assert!(matches!(queue.failed("a", now, 0), Verdict::Again(_)));
-        now += RETRY.most;
+        now += RETRY.pause(u32::MAX, 0) * 2;
         queue.start(now).expect("again");
         assert_eq!(queue.failed("a", now, 0), Verdict::GivenUp);
         assert_eq!(queue.start(now), None);
