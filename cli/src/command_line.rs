@@ -46,7 +46,7 @@ pub(crate) fn command() -> ClapCommand {
 
 /// Parses the process's arguments. Help and version requests are returned as errors, like usage errors.
 pub(crate) fn parse() -> Result<Cli, clap::Error> {
-    let matches = command().try_get_matches().map_err(with_overview)?;
+    let matches = command().try_get_matches().map_err(with_layout).map_err(with_overview)?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     given(&matches, &mut cli.global.given);
     // An explicit `--data-dir` selects that directory's node, even if `STARLING_NODE` is set.
@@ -55,6 +55,17 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
         cli.global.node = None;
     }
     Ok(cli)
+}
+
+/// Renders a requested help text again, in the program's layout.
+fn with_layout(error: clap::Error) -> clap::Error {
+    let detail = match error.kind() {
+        ErrorKind::DisplayHelp if std::env::args_os().all(|word| word != "-h") => help::Detail::Full,
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => help::Detail::Brief,
+        _ => return error,
+    };
+    let again = help::for_terminal(command(), detail).try_get_matches().err();
+    again.filter(|again| again.kind() == error.kind()).unwrap_or(error)
 }
 
 /// Replaces the list of all commands with the overview, if the user gave no command or only `-h`.

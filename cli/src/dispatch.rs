@@ -98,7 +98,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Demo(args) => runtime()?.block_on(commands::demo::run(args, out)),
         Command::Version(_) => commands::version::run(out),
         Command::Completions(args) => commands::completions::run(&args, definition(), out),
-        Command::Man(args) => commands::man::run(&args, definition(), out),
+        Command::Man(args) => commands::man::run(&args, crate::help::for_manual(definition()), out),
         Command::Config(args) => commands::offline::config::run(global, &args, out),
         Command::LogLevel(args) => interruptible(commands::log_level::run(global, &args, out)),
         Command::Id(args) => interruptible(commands::id::run(global, &args, out)),

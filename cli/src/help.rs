@@ -1,10 +1,15 @@
 //! Help text that clap cannot derive: the lists of commands, the examples, and each command's global options.
 
+mod examples;
+mod layout;
+
 use std::fmt::Write as _;
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command};
 use starling_api::command::{Scope, scope};
+
+pub(crate) use layout::{Detail, for_manual, for_terminal};
 
 /// The commands that `starling -h` lists.
 const EVERYDAY: [&str; 13] = [
@@ -52,110 +57,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Testing", &["lab", "sim", "bench"]),
 ];
 
-/// Command lines without the program name. Each appears in the help of the command that it starts with.
-const EXAMPLES: &[&str] = &[
-    "backup --with-identity node.backup",
-    "batch changes.ndjson",
-    "bench --space scratch --workload mixed --clients 8",
-    "blame config/web /limits",
-    "compact",
-    "compare",
-    "compare shop-2",
-    "compare config/web shop-2 shop-3",
-    "config show",
-    "config check --config /etc/starling/starling.toml",
-    "conflicts --fail-if-any",
-    "demo --keep",
-    "diff config/web",
-    "diff config/web 24h",
-    "diff --prefix prices/ 24h",
-    "dismiss hidden-changes --admin-key admin.pem",
-    "doctor",
-    "doctor hub.example.org:4710",
-    "edit config/web",
-    "erase config/db --dry-run",
-    "erase --prefix customers/4711/ --admin-key admin.pem",
-    "export --format ndjson",
-    "export prices/ --at 24h",
-    "export stock/ --format csv",
-    "export config/ --dir ./exported",
-    "forks config/web --export fork.proof",
-    "get config/web",
-    "get config/web /replicas --at 24h",
-    "grant shop-2 --role admin",
-    "history config/web --graph",
-    "history --author shop-2 --since 24h",
-    "id --data-dir /var/lib/starling",
-    "apply ./config --prefix config/ --prune",
-    "apply ./config --prefix config/ --prune --dry-run",
-    "import ./config --prefix config/",
-    "import products.ndjson --key-field sku --dry-run",
-    "import shops.csv --key-field id --prefix shops/",
-    "import etcd.json --format etcd",
-    "import prices.csv --key-field sku --prefix prices/ --dry-run --diff",
-    "inc stats /visits 1",
-    r#"insert config/web /hosts/- '"web-3"'"#,
-    "invite --role writer --uses 1 --expires 24h",
-    r#"join "$TICKET""#,
-    "lab up",
-    "lab cut east west",
-    "lab on east-0 inc stock/tea /n -1",
-    "lab slow east west 200ms",
-    "lab run mine.toml -- pytest",
-    "log-level debug",
-    "ls config/ --long",
-    "ls svc/ --where '@.port == 80' --values",
-    "members --state away",
-    "peers add hub.example.org:4710",
-    "peers block shop-2",
-    r#"put config/web '{"replicas":3}'"#,
-    "put config/web @web.json --confirm 2",
-    "put config/web @web.json --confirm-from 'west-*'",
-    r#"put svc/web/host-1 '{"port":80}' --ttl 30s"#,
-    "quarantine --fail-if-any",
-    "readmit config/web 3f9a1c",
-    "readmit --all --dry-run",
-    "readmit --author shop-2 --prefix sales/",
-    r#"register svc/web/host-1 '{"port":80}' --ttl 30s --check 'curl -fs localhost'"#,
-    "resolve config/web /replicas 5",
-    "restore node.backup --data-dir /var/lib/starling",
-    "revert config/web --to 1h --dry-run",
-    "revert --prefix prices/ --to 2026-01-31T12:00:00Z",
-    "revoke shop-7 --dry-run",
-    "revoke --away-for 30d --keep-invite",
-    "rm config/web",
-    "rm --prefix tmp/ --dry-run",
-    "set config/web /replicas 5",
-    r#"set config/web /colour '"blue"'"#,
-    "space create shops",
-    "space init shops --out secrets",
-    "space bootstrap --admin-key secrets/admin.pem --out secrets/bootstrap-2",
-    "space retention 30d --keeper hub-1 --keeper hub-2 --expire sales/=400d",
-    "space retention",
-    "space leave shops --dry-run",
-    "splice notes /body 0 0 Hello",
-    "status --all",
-    "status --check",
-    "sync config/ --to /etc/app/conf.d --exec 'systemctl reload app'",
-    "sync svc/web/ --template web.j2 --to /etc/nginx/web.conf --exec 'nginx -s reload'",
-    "sync sales/ --to sales.db --sqlite --index /sku",
-    "sql sales/ 'select space, count(*) from docs group by 1'",
-    "token create till --role writer --prefix sales/ --expires 30d",
-    "token revoke till",
-    "ui --port 4780",
-    "undo 3f9a1c",
-    "undo u5f0c9a1b22d7e840 --dry-run",
-    "undo --author shop-7 --since 48h",
-    "up --name hub",
-    r#"up --name shop-1 --profile wan --join "$TICKET""#,
-    "verify --repair",
-    "wait config/web --nodes 3 --timeout 1m",
-];
-
-/// Groups the command list and appends each command's examples to its help.
+/// Groups the command list.
 pub(crate) fn extend(command: Command) -> Command {
     let template = template(&command);
-    command.help_template(template).mut_subcommands(with_examples)
+    command.help_template(template)
 }
 
 /// The help that fits on one screen.
@@ -216,39 +121,10 @@ fn summary(command: &Command) -> String {
     command.get_visible_aliases().fold(about, |text, alias| format!("{text} [alias: {alias}]"))
 }
 
-fn with_examples(command: Command) -> Command {
-    let own = EXAMPLES.iter().filter(|line| line.split(' ').next() == Some(command.get_name()));
-    let lines: Vec<_> = own.map(|line| format!("  starling {line}")).collect();
-    if lines.is_empty() {
-        return command;
-    }
-    let before = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
-    command.after_help(format!("{before}Examples:\n{}", lines.join("\n")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::command_line::command;
-
-    #[test]
-    fn every_example_parses_and_appears_in_its_help() {
-        for example in EXAMPLES {
-            let words: Vec<_> = example
-                .split('\'')
-                .enumerate()
-                .flat_map(|(index, part)| {
-                    let is_quoted = index % 2 == 1;
-                    if is_quoted { vec![part] } else { part.split_whitespace().collect() }
-                })
-                .collect();
-            if let Err(error) = command().try_get_matches_from(["starling"].iter().chain(&words)) {
-                panic!("{example}: {error}");
-            }
-            let help = command().find_subcommand_mut(words[0]).unwrap().render_long_help().to_string();
-            assert!(help.contains(example), "{help}");
-        }
-    }
 
     #[test]
     fn the_overview_fits_on_one_screen_and_no_listed_command_overflows_it() {

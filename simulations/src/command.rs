@@ -121,6 +121,9 @@ impl Command {
 #[derive(Clone, Debug, Subcommand)]
 pub enum SimCommand {
     /// Run scenarios in virtual time and check the results.
+    ///
+    /// A run holds if, with its seed, every fault began, the scripted writes were made, and no assertion, expectation or
+    /// invariant failed. Otherwise the exit code is 8 for a violation, or 1 if the run missed something that it declares.
     Run(RunArgs),
     /// Check scenario files for errors.
     Lint {

@@ -10,7 +10,6 @@ use starling_api::ExitCode as Exit;
 
 /// Write the manual pages to a directory.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  starling man ~/.local/share/man/man1 && man starling-up")]
 pub(crate) struct ManArgs {
     /// Output directory, created if missing. Existing pages are overwritten.
     dir: PathBuf,

@@ -15,10 +15,6 @@ use crate::output::Output;
 /// of operations: add, remove, replace, move, copy and test. Concurrent insertions into a list are kept. If a test
 /// fails, nothing is written and the exit code is 5.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  starling patch config/web '{\"limits\": {\"cpu\": 2}, \"old\": null}'\n  \
-starling patch config/web '[{\"op\": \"test\", \"path\": \"/port\", \"value\": 80}, {\"op\": \"replace\", \"path\": \"/port\", \"value\": 81}]'"
-)]
 pub(crate) struct PatchArgs {
     /// The document's name.
     doc: String,

@@ -45,11 +45,10 @@ const JOBS_MAX: u16 = 64;
 /// --exec runs `sh -c CMD` with the change as JSON on standard input, and sets STARLING_DOCUMENT,
 /// STARLING_SPACE, STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1 or
 /// unset) and STARLING_NODE. Only one command runs per document at a time; changes during a run trigger one
-/// more run. A failed command is retried with backoff, so it must be idempotent.
+/// more run. A failed command is retried with a backoff of up to a minute, so it must be idempotent. On a timeout, or
+/// when the watch stops, it and its children get SIGTERM, then SIGKILL after 5 s. With `--output json`, its output goes to
+/// standard error.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  starling watch config/ --initial --exec '[ -n \"$STARLING_DELETED\" ] || {\n      starling get -- \"$STARLING_DOCUMENT\" > /etc/app.json.new && mv /etc/app.json.new /etc/app.json &&\n      systemctl reload app; }'\n  starling watch --resume mirror --exec ./mirror.sh    # continues where it stopped\n  starling --output json watch | jq .name"
-)]
 pub(crate) struct WatchArgs {
     /// Only documents whose name starts with this.
     prefix: Option<String>,

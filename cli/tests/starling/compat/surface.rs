@@ -45,6 +45,11 @@ fn usage(help: &str) -> &str {
 
 /// Each argument and flag with its variable, default and possible values, and how many are required.
 fn accepted(help: &str) -> Value {
+    // A help text may give one flag's variable, from which those of the command's other options follow.
+    let (help, rule) = help.split_once("Each option has an environment variable:").unwrap_or((help, ""));
+    let words = Vec::from_iter(rule.split_whitespace());
+    let upper = |flag: &str| flag.trim_matches(['-', ',']).to_uppercase().replace('-', "_");
+    let prefix = words.get(2).and_then(|flag| words[0].strip_suffix(&upper(flag)));
     let mut entries: Vec<String> = Vec::new();
     for line in help.lines() {
         let text = line.trim_start();
@@ -64,6 +69,9 @@ fn accepted(help: &str) -> Value {
         facts.push(format!("{name}{}", if head.contains(" <") { " VALUE" } else { "" }));
         facts.extend(head.contains("...").then(|| format!("{name} repeats")));
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        if let Some(prefix) = prefix.filter(|_| name.starts_with("--") && !text.contains("[env: ")) {
+            facts.push(format!("{name} env {prefix}{}", upper(&name)));
+        }
         for kind in ["env", "default", "possible values"] {
             let values = text.split_once(&format!("[{kind}: ")).and_then(|(_, rest)| rest.split(']').next());
             facts.extend(

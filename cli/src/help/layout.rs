@@ -1,0 +1,130 @@
+//! Arranges a command's help: what it does, examples, details, and then the options in a compact table.
+//!
+//! clap puts every option on several lines as soon as one has a long help. So the long texts take the place of the
+//! short ones here. The result is only for display.
+
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, Command};
+
+use super::examples;
+
+const TEMPLATE: &str = "{about-with-newline}\n{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// For `-h`: the first paragraph of each text.
+    Brief,
+    Full,
+}
+
+/// Prepares the program's command for printing any command's help.
+pub(crate) fn for_terminal(root: Command, detail: Detail) -> Command {
+    root.mut_args(|arg| compact(arg, detail)).mut_subcommands(|sub| arrange(sub, "", detail))
+}
+
+/// Appends the examples to the text of each command's manual page.
+pub(crate) fn for_manual(root: Command) -> Command {
+    fn with_examples(command: Command, parent: &str) -> Command {
+        let path = format!("{parent}{} ", command.get_name());
+        let after =
+            paragraphs([command.get_after_help().map(ToString::to_string), Some(examples::section(&path))]);
+        command.after_help(after).mut_subcommands(|sub| with_examples(sub, &path))
+    }
+    root.mut_subcommands(|sub| with_examples(sub, ""))
+}
+
+fn arrange(command: Command, parent: &str, detail: Detail) -> Command {
+    let path = format!("{parent}{} ", command.get_name());
+    let long = command.get_long_about().filter(|_| detail == Detail::Full).map(ToString::to_string);
+    let details = long.and_then(|text| Some(text.split_once("\n\n")?.1.to_owned()));
+    let after = paragraphs([command.get_after_help().map(ToString::to_string), variables(&command)]);
+    let command = if after.is_empty() { command } else { command.after_help(after) };
+    command
+        .help_template(TEMPLATE)
+        .long_about(None)
+        .before_help(paragraphs([Some(examples::section(&path)), details]))
+        .mut_args(|arg| compact(arg, detail))
+        .mut_subcommands(|sub| arrange(sub, &path, detail))
+}
+
+fn paragraphs(texts: [Option<String>; 2]) -> String {
+    Vec::from_iter(texts.into_iter().flatten()).join("\n\n")
+}
+
+/// Says once how the variables of a command's own options are named.
+fn variables(command: &Command) -> Option<String> {
+    let mut own = command.get_arguments().filter(|arg| !arg.is_global_set() && !arg.is_hide_set());
+    let (flag, variable) = own.find_map(|arg| Some((arg.get_long()?, arg.get_env()?.to_str()?)))?;
+    Some(format!("Each option has an environment variable:\n  {variable} for --{flag}, and so on."))
+}
+
+fn compact(arg: Arg, detail: Detail) -> Arg {
+    let is_full = detail == Detail::Full;
+    let help = arg.get_long_help().filter(|_| is_full).or(arg.get_help());
+    let mut text = help.map(|help| help.to_string().replace("\n\n", " ")).unwrap_or_default();
+    let mut arg = arg.long_help(None);
+    let values = Vec::from_iter(arg.get_possible_values().into_iter().filter(|value| !value.is_hide_set()));
+    if values.iter().any(|value| value.get_help().is_some()) {
+        for value in values.iter().filter(|_| is_full && !arg.is_global_set()) {
+            text.extend(value.get_help().map(|help| format!("\n- {}: {help}", value.get_name())));
+        }
+        let bare = values.into_iter().map(|value| value.help(None));
+        arg = arg.value_parser(PossibleValuesParser::new(bare));
+    }
+    let is_own = !arg.is_global_set();
+    arg.help(text).hide_env(is_own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command_line::command;
+
+    fn help(path: &str) -> String {
+        let line = format!("starling {path} --help");
+        let shown = for_terminal(command(), Detail::Full).try_get_matches_from(line.split_whitespace());
+        shown.expect_err("help").to_string()
+    }
+
+    fn paths(command: &Command, parent: &str) -> Vec<String> {
+        let below = command.get_subcommands().filter(|sub| !sub.is_hide_set()).flat_map(|sub| {
+            let path = format!("{parent}{} ", sub.get_name());
+            paths(sub, &path).into_iter().chain([path])
+        });
+        below.collect()
+    }
+
+    #[test]
+    fn every_help_starts_with_a_summary_and_an_example() {
+        let paths = paths(&command(), "");
+        assert!(paths.contains(&"lab run ".to_owned()), "{paths:?}");
+        for path in paths {
+            let help = help(&path);
+            let second = help.split("\n\n").nth(1).unwrap_or_default();
+            assert!(second.starts_with(&format!("Examples:\n  starling {}", path.trim_end())), "{help}");
+        }
+    }
+
+    #[test]
+    fn every_example_parses() {
+        for example in examples::EXAMPLES {
+            let line = example.split(" > ").next().unwrap_or_default();
+            let words = line.split('\'').enumerate().flat_map(|(index, part)| {
+                let is_quoted = index % 2 == 1;
+                if is_quoted { vec![part] } else { part.split_whitespace().collect() }
+            });
+            if let Err(error) = command().try_get_matches_from(["starling"].into_iter().chain(words)) {
+                panic!("{example}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_compact_help_keeps_details_and_names_the_variables_once() {
+        let set = help("set");
+        assert!(set.lines().count() < 60, "{set}");
+        assert_eq!(set.matches("STARLING_SET_").count(), 1, "{set}");
+        assert!(help("patch").contains("A merge patch is an object"));
+        assert!(help("import").contains("- yaml: "));
+    }
+}
