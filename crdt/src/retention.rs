@@ -1,5 +1,6 @@
-//! Retention and erasure: the formats, and the work on one document. Everything here only reads the store, so it can
-//! run beside the replica. `replica::retention` schedules it and writes the results.
+//! History pruning and erasure: the stored formats, and the algorithms for one document. Pruning drops old changes to
+//! bound a space's size, and an erasure drops a document's whole history on request. Everything here only reads the
+//! store, so it can run beside the replica. `replica::retention` schedules it and writes the results.
 //!
 //! - A *keeper* is a member that the policy allows to prune. It sets a *mark* on the changes that it holds, and one
 //!   retention later it *cuts* there.

@@ -1,8 +1,9 @@
-//! Access control: charter statements, and the consequences of revocations and forks.
+//! Access control: applies the statements of a space's *charter*, its signed membership log, and hides the changes that
+//! revocations and forks exclude.
 //!
-//! `review` defines the terms for revocations (*cutoff*, *late*, *sweep*), and `forks` those for forks (*cut*, *pin*,
-//! *recovery*). `charter.revision()` is zero until a space's first removal, so `revision() > 0` means that the space
-//! has had one.
+//! A *removal* is a revocation, the close of an invite or a key rotation. `charter.revision()` is zero until a space's
+//! first removal, so `revision() > 0` means that the space has had one. `review` defines the terms for revocations
+//! (*cutoff*, *late*, *sweep*), and `forks` those for forks (*cut*, *pin*, *recovery*).
 
 pub(super) mod admission;
 pub(super) mod all_spaces;

@@ -1,4 +1,6 @@
-//! The replica's in-memory state. Handlers in the sibling modules connect its components.
+//! `Core`, the replica's in-memory state: it owns the spaces and all components, and loads them from the store.
+//!
+//! `dispatch` routes inputs to the components, `tick` runs their timers, and `failed_commit` handles a failing store.
 
 pub(super) mod dispatch;
 pub(super) mod failed_commit;

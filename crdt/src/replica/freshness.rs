@@ -1,14 +1,17 @@
-//! Decides whether this node's copy of a space is current. See `docs/internals/decisions/0087-freshness.md`.
+//! Decides whether this node's copy of a space is up to date, so that it does not act on stale data.
 //!
-//! A copy is waiting, assumed or current. `state` has the table of transitions, and this file turns syncs into its events.
-//! Each node tells its peers its state (`claim`). Only a complete sync with a current member *confirms* a copy. If no member
-//! is current, a node becomes so once every seed and every known member has answered.
+//! A copy is *waiting* for a sync, *assumed* complete because the fleet seems new, or *current*. Only a complete sync
+//! with a current member *confirms* a copy. If no member is current, a node becomes so once every seed and every known
+//! member has answered.
 //!
-//! Readiness and watches read the `report`, which the shell also stores. Destructive commands and expiry ask the `guard`.
+//! `state` has the table of transitions, and this file turns syncs into its events. Each node tells its peers its state
+//! (`claim`). Readiness and watches read the `report`, which the shell also stores. Destructive commands and expiry ask
+//! the `guard`. See `docs/internals/decisions/0087-freshness.md`.
 //!
-//! A secret that was issued without a node lacks the latest revocations. Its host therefore *withholds*: it exchanges
-//! documents only with its seeds, until its wait ends or its charter shows the old secret withdrawn. A hub, which is its own
-//! seed, does not rely on its other seeds: they may have missed the revocation, and the revoked member dials it.
+//! A bootstrap secret that was issued without a node lacks the latest revocations. Its host therefore *withholds*: it
+//! exchanges documents only with its seeds, until its wait ends or its charter shows the old secret withdrawn. A hub,
+//! which is its own seed, does not rely on its other seeds: they may have missed the revocation, and the revoked member
+//! dials it.
 
 pub(crate) mod check;
 mod claim;

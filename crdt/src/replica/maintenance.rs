@@ -1,4 +1,5 @@
-//! Store maintenance, done in bounded slices between other inputs.
+//! Store maintenance: compaction, deleting the spaces that this node has left, and repair. The work is done in bounded
+//! slices between other inputs.
 
 pub(super) mod background;
 pub(super) mod compaction;

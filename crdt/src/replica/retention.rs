@@ -1,4 +1,7 @@
-//! Schedules pruning and erasure in one space. `crate::retention` defines the terms and does the reading.
+//! Schedules pruning, expiry and erasure in one space. `crate::retention` has the formats and algorithms.
+//!
+//! A *keeper*, a member that may prune, *cuts* off old history and signs the result as a *baseline*, which every node
+//! then installs. An edit that needs the dropped history is *overdue*.
 //!
 //! - `work` is the state machine that fetches, checks, cuts and installs baselines, one page per step.
 //! - `keeper` decides when to cut, and `expiry` deletes the documents that have stopped changing.
@@ -7,8 +10,8 @@
 //! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
 //! - `decisions` replicates what was decided about those edits, and `delivery` makes waits account for them.
 //!
-//! Documents are loaded and written through a [`DocumentWriter`](super::documents::writer::DocumentWriter). Requests for
-//! sync sessions are returned to the caller.
+//! Documents are loaded and written through a [`DocumentWriter`](super::documents::writer::DocumentWriter). Requests
+//! for sync sessions are returned to the caller.
 
 mod admission;
 mod apply;

@@ -1,4 +1,7 @@
-//! Baselines, and their division into blobs that are fetched by hash.
+//! The baseline format: a keeper's signed record of what has been pruned, so that all nodes prune the same changes.
+//!
+//! A baseline has a *ledger*, the set of pruned changes, and a *manifest*, which lists the snapshots (*bases*) that
+//! replace them. Both are split into blobs that peers fetch by hash. The signed header lists those hashes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

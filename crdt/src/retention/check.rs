@@ -1,5 +1,7 @@
-//! Checks a baseline before it is installed. Every new base must be well formed. A node that holds the changes behind a
-//! base also replays them and compares the result.
+//! Verifies a *baseline*, a keeper's record of what to prune, before this node drops any history for it.
+//!
+//! Every new *base*, the snapshot that replaces a document's pruned changes, must be well formed. A node that holds
+//! those changes also replays them and compares the result.
 
 use std::sync::Arc;
 

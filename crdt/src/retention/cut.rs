@@ -1,4 +1,8 @@
-//! A keeper's cut: decides for each document whether it stays whole, gets a new base or is dropped.
+//! Computes what a keeper prunes. Each document stays whole, is dropped, or has its old changes replaced by a snapshot,
+//! its *base*.
+//!
+//! One such pass is a *cut*. It covers the changes that arrived before the keeper's *mark*, and adds them to the
+//! *ledger* of pruned changes. It can also merge a *rival*: another keeper's concurrent result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

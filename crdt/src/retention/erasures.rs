@@ -1,7 +1,7 @@
-//! An index of a charter's erasures.
+//! An index of the charter's *erasures*, the statements that order every member to drop some documents' history.
 //!
 //! After an erasure, a document accepts only actors whose incarnation cites it. The changes that it lists are dropped.
-//! Any others from before it are overdue.
+//! Any others from before it are *overdue*: they leave the history, and are saved as edits that can be applied again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

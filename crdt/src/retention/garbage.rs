@@ -1,4 +1,6 @@
-//! Finds the blobs and the incarnations that nothing refers to after a prune or an erasure.
+//! Garbage collection after a prune or an erasure: finds the blobs and incarnations that nothing refers to any more.
+//!
+//! A *blob* is a piece of a snapshot or of a keeper's record of pruning, stored under its hash.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
-//! The ledger: an exact set of pruned changes.
+//! The ledger: the exact set of pruned changes, by which a node refuses them if a peer sends them again.
 //!
-//! A highest serial number per actor would not do. Sync leaves holes, and a change in a hole would be lost silently.
+//! It stores ranges of *serial numbers*, which count an actor's writes across all documents. A highest number per actor
+//! would not do: sync leaves holes, and a change in a hole would be lost silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! Saves changes as edits, which can be applied again without their history.
+//! Builds the records of *overdue* edits, so that pruning and erasure lose no write silently.
+//!
+//! A change is overdue if it needs history that has been dropped. It is saved as an edit that can be applied without
+//! that history. A snapshot (*base*) or a value that is lost in a merge or an erasure gets a record too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

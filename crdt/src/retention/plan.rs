@@ -1,4 +1,8 @@
-//! Plans the changes to one document's rows that a baseline or an erasure requires.
+//! Plans the pruning or erasure of one document: which changes to drop, and which snapshot (*base*) replaces them.
+//!
+//! Remaining changes that need the dropped history are *overdue*, and the plan saves them as edits. A deleted document
+//! may first become *dormant*: its rows stay while a member could still build on the deletion. Plans can be made in the
+//! background, so `Plan::is_current` checks one again before it is written.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Selects a prefix of a document's history.
+//! Selects the part of a document's history to prune: a prefix of each actor's changes.
+//!
+//! Making, verifying and applying a prune share this code, each with its own predicate. A prefix includes the
+//! document's *base*, the snapshot left by an earlier prune.
 
 use std::collections::{BTreeMap, BTreeSet};
 

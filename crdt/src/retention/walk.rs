@@ -1,4 +1,4 @@
-//! Visits the documents of a space in pages, so that each page's results fit in one short commit.
+//! Paged iteration over a space's documents for pruning and erasure, so that each page fits in one short commit.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

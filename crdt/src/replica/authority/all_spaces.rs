@@ -1,8 +1,8 @@
-//! Applies a revocation from all spaces in the spaces whose charter lacks it.
+//! Enforces `revoke --all-spaces` where the statement has not arrived, by refusing to sync with the revoked key.
 //!
-//! Only the hubs hold a site's revocation, so a new or restored hub may know only the one in the shared space. It then
-//! *refuses* the key in that admin's other spaces: it does not sync with it. The key keeps its rights there, so no change
-//! is hidden.
+//! With a space for each site, only the hubs hold a site's revocation. A new or restored hub may therefore know only
+//! the one in the shared space, and it then *refuses* the key in that admin's other spaces. The key keeps its rights
+//! there, so no change is hidden.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Fork proofs: stores and spreads them, so that every node cuts an equivocating actor at the same sequence number
-//! (invariant 6).
+//! Fork handling. A *fork* is two different changes that one actor signed with the same sequence number. This module
+//! stores and spreads the proofs, so that every node hides the same changes (invariant 6).
 //!
 //! - An actor's *cut* is the sequence number of its earliest proven fork in a document. Its changes from there on are
 //!   quarantined on both branches, along with their descendants.

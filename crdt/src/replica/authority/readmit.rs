@@ -1,7 +1,8 @@
-//! Readmission of changes that a removal or a fork hides.
+//! The `readmit` command: restores valid changes that a revocation or a fork hides.
 //!
-//! To readmit a late change, this node *endorses* it: it writes an empty change that depends on it. A review keeps
-//! every late change that a change in the view depends on. A cut change cannot return, so its edit is re-issued.
+//! A change that a revocation did not accept is *late*. It is shown again once a visible change depends on it, so this
+//! node *endorses* it with an empty change that does. A change that a fork *cut* off cannot return, so its edit is
+//! written again as a new change. So is an *overdue* edit, whose history was pruned or erased.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;

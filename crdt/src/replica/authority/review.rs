@@ -1,4 +1,5 @@
-//! Document review: quarantines or restores changes according to the charter's removals and the proven forks.
+//! Document review: quarantines or restores a document's changes according to the proven forks and the charter's
+//! *removals* (revocations, closed invites and key rotations).
 //!
 //! A removal accepts the changes that its issuer had seen. An actor's *cutoff* is its last accepted sequence number in
 //! a document, and its changes after that are *late*. A late change stays in history and is replicated like any other,

@@ -1,4 +1,6 @@
-//! The part of a space's membership that one plan needs, so that planning does not cost more in a large space.
+//! A query for some of a space's current and former members, by key, name or state.
+//!
+//! Commands that plan a membership change use it, so that they need no report on every member of a large space.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Charter statements: inserts local and remote ones, and applies their effects on membership, review and the gossip
-//! key.
+//! Adds local and received statements to a space's *charter*, its signed membership log, and applies their effects on
+//! the member list, the quarantine and the gossip key.
 //!
 //! A correctly signed statement is *void* if the charter's rules give it no effect.
 

@@ -1,4 +1,4 @@
-//! Routes each input to its handler.
+//! Input dispatch: routes each local request and network event of a step to the component that handles it.
 
 use super::Core;
 use crate::address::Address;

@@ -1,4 +1,6 @@
-//! Puts, receives and reports expiring entries. None of this touches the store.
+//! Handlers for *expiring entries*: signed values that have no history and disappear unless they are refreshed.
+//!
+//! They put local entries, accept those of peers and report changes to the shell. None of this touches the store.
 
 mod space;
 

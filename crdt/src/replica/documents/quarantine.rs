@@ -1,4 +1,6 @@
-//! Quarantines invalid changes, and releases those that another release's rules quarantined.
+//! Quarantines invalid changes: they and their descendants stay stored, but are left out of the document's content.
+//!
+//! A quarantine decided under another release's validation rules is lifted, so that the changes are validated again.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,12 @@
-//! Puts whose edits may overlap with changes made since their base.
+//! Three-way merge for a put whose *base*, the version that the client read, is no longer current. Its edits may
+//! overlap with the changes made since.
 //!
 //! The put is made on a copy of the base version. If merging it opens no conflict, the merged value is written as an
 //! ordinary change. Otherwise the change on the base is kept, concurrent with the later ones. An actor's changes form a
 //! chain, so that takes a *spare actor*: one whose last change to the document, if any, is part of the base.
 //!
-//! An editor that saves again needs a version whose value is the body that it sent. If the result differs from the body,
-//! only the change on the base is such a version. So for an editor it is kept even without a conflict.
+//! An editor that saves again needs a version whose value is the body that it sent. If the result differs from the
+//! body, only the change on the base is such a version. So for an editor it is kept even without a conflict.
 
 use super::loads::WriteError;
 use crate::chunk::Serial;

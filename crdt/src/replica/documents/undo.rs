@@ -1,4 +1,6 @@
-//! Writes the edits of an undo, which a reader has planned on an earlier commit.
+//! The write stage of an undo: applies the inverse edits that a reader thread planned on an earlier commit.
+//!
+//! It stops at an edit whose target has been written since.
 
 use super::loads::WriteError;
 use crate::document::{NotWritten, OnClash, SavedEdit};

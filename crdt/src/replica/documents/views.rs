@@ -1,4 +1,5 @@
-//! Builds the replica's view of a document, which local edits use, and keeps it up to date with the history.
+//! Builds the replica's *view* of a document, the content that local edits apply to, and keeps it up to date with the
+//! history. Invalid changes that a build finds are quarantined, and slow builds move to a background thread.
 
 use super::loads::WriteError;
 use super::loads::job::{DocumentLoad, Part};

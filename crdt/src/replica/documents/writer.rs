@@ -1,11 +1,12 @@
-//! The access to one space's documents that retention, fork recovery, review and readmission borrow.
+//! The interface for rewriting one space's stored documents. Retention, fork recovery, review and readmission use it in
+//! place of `Core`, so that they cannot reach the rest of the replica.
 //!
 //! These components take changes out of a document and put them back. They change its rows in the step's transaction
 //! themselves, and use the writer for the rest:
 //!
 //! 1. [`DocumentWriter::flush`] stores the step's own changes, so that the rows are complete.
 //! 2. After a change to the rows, [`DocumentWriter::invalidate`] or [`DocumentWriter::view_changed`] drops the caches.
-//! 3. [`DocumentWriter::write_record`] updates listings and watchers. The end of the step does so for a touched document.
+//! 3. [`DocumentWriter::write_record`] updates listings and watchers. The step's end does so for a touched document.
 //!
 //! Builds and writes take the regular pipeline, which calls back into these components: it reviews a document, and lets
 //! retention prepare it. State read from the space before such a call may be outdated after it.

@@ -1,7 +1,8 @@
-//! Guards the steps that would do harm on an old copy.
+//! The freshness check, which keeps destructive commands and document expiry from running on a stale copy of a space.
 //!
-//! A *check* passes when the copy meets its [`Need`]. From [`Need::Recent`] on, each member that is connected at any time
-//! during the check must also answer a sync that began after the request. A timeout or a disconnect only makes it fail.
+//! A *check* passes when the copy meets its [`Need`]. From [`Need::Recent`] on, each member that is connected at any
+//! time during the check must also answer a sync that began after the request. A timeout or a disconnect only makes it
+//! fail.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The claim that a node makes about its own copy in each `Hello`: a second greeting for the space, under another tag.
+//! The wire format of a node's *claim*: its own report of whether its copy of a space is up to date. Peers use it to
+//! judge whether a sync with that node makes them current. It travels in each `Hello` as a second greeting (a per-space
+//! entry), under another tag.
 //!
 //! Release 0.3.0 reads only its `items`, as [`Claim::Starting`] or [`Claim::Waiting`]. Earlier releases ignore it.
 //! Release 0.4.0 also reads the first byte of `statements`, and so takes [`Claim::Behind`] for [`Claim::Restored`].

@@ -1,4 +1,6 @@
-//! Runs a space's checks: one for each request, and one for expiry, which goes on until it passes.
+//! Runs a space's pending freshness checks, which test that this node's copy is up to date before a destructive action.
+//!
+//! Each command has its own check and gets the verdict. Document expiry has one more, which continues until it passes.
 
 use super::check::{Check, CheckRequest, Shortfall, Situation};
 use crate::id::{AuthorKey, SpaceId};

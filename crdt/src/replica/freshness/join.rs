@@ -1,4 +1,6 @@
-//! Decides when a join is complete. A bootstrap secret needs no member's approval, so its host may also find nobody.
+//! Decides when a join is complete: the new node has caught up with the members that it is connected to.
+//!
+//! A host with a bootstrap secret needs no member's approval, so it may find nobody. Its join then ends on a timeout.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Remembers, also across restarts, the documents whose newer changes the quota kept out.
+//! Tracks the documents that are stale here because the quota *kept out* their newer changes.
+//!
+//! Expiry skips these documents, and the stricter freshness checks fail while there are any. The list is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
-//! The core's report on a copy, which the shell stores and gives back after a restart.
+//! The report on how up to date this node's copy of a space is, from which readiness checks and watches are answered.
+//!
+//! The shell stores part of it and passes that back after a restart.
 
 use super::CopyState;
 use crate::id::AuthorKey;

@@ -1,4 +1,5 @@
-//! The state of a node's copy of a space, and the table of its transitions.
+//! The state machine for how far a node can rely on its copy of a space: *waiting* for a sync, *assumed* complete
+//! because the fleet seems new, or *current*. A member's *claim* is its report of its own state.
 
 use super::claim::Claim;
 use crate::planted::is_planted;

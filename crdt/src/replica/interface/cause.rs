@@ -1,4 +1,4 @@
-//! Refusal causes that have no variant of their own in the released [`Refusal`].
+//! Detailed reasons for refusing a local request, which the `Refusal` enum cannot gain without breaking compatibility.
 //!
 //! Each cause is encoded as a fixed string in a more general variant. Only this module writes or reads those strings.
 

@@ -1,4 +1,6 @@
-//! Local requests about one space, added since 0.1.
+//! Local requests about one space, such as submitting statements or readmitting changes.
+//!
+//! They extend `LocalRequest`, which cannot gain variants without breaking compatibility with release 0.1.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

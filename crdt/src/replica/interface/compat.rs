@@ -1,4 +1,4 @@
-//! The replica's entry point of 0.1.
+//! `Replica::step`, a compatibility wrapper around `Replica::advance` for callers of the API of release 0.1.
 
 use super::effect::Effect;
 use super::event::{Action, Event};

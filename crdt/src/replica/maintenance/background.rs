@@ -1,4 +1,5 @@
-//! The rule for background jobs that work through documents: skip one that fails, report it, and retry with backoff.
+//! Error handling for background jobs that work through documents: skip one that fails, report it, and retry with
+//! backoff. One corrupt document therefore blocks no other.
 
 use std::time::Duration;
 

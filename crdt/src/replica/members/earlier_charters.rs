@@ -1,7 +1,7 @@
-//! The charter fingerprints that a member in sync may still have in its last heartbeat.
+//! Remembers recent fingerprints of the charter (the membership log), so that an old heartbeat is not reported as lag.
 //!
-//! Most statements cause no heartbeat, so an earlier fingerprint does not show that its member lacks them. A removal does
-//! cause one, and a member counts as in sync only once it has reported that.
+//! Most statements cause no heartbeat, so an earlier fingerprint does not show that its member lacks them. A removal
+//! does cause one, so it clears the list: a member counts as in sync only once it has reported the removal.
 
 use std::collections::VecDeque;
 

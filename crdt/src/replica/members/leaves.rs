@@ -1,8 +1,8 @@
-//! Membership between a hub and its *leaves*: neighbours that connect to hubs only, and follow no member's liveness.
+//! Reduces heartbeat traffic to *leaves*: nodes that connect to hubs only, and do not track which members are up.
 //!
-//! A leaf marks its greetings with the digest of its roster (see `presence::roster`). The hub then withholds
-//! the heartbeats that would tell it nothing else, and sends its own roster if the digests differ. Older releases
-//! ignore the mark and forward everything.
+//! A leaf adds a *mark* to its sync greetings: a digest of its *roster*, the members' names, versions and addresses
+//! (see `presence::roster`). The hub then withholds the heartbeats that would not change the roster, and sends its own
+//! roster if the digests differ. Older releases ignore the mark and forward everything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! Keeps pruned and erased changes out of history, and prepares a document for a new first change.
+//! Keeps pruned and erased changes out of history when a peer sends them again, so that deleted values never return.
+//!
+//! A delta is checked against the *ledger* (the set of pruned changes) and the charter's erasures. Before a document is
+//! created afresh, this module also drops what remains of its erased history, or of a pruned deletion (a *dormant*
+//! document).
 
 use super::apply::{IfEmpty, install_document};
 use super::erase::erase_document;

@@ -1,4 +1,7 @@
-//! Writes the plan for one document.
+//! Prunes or erases one document in the store, as planned by `crate::retention::plan`.
+//!
+//! It deletes the dropped changes, stores the snapshot (*base*) that replaces them, and updates the frontier and the
+//! document's record. Changes that no longer apply are saved as *overdue* edits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

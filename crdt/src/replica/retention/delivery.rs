@@ -1,6 +1,8 @@
-//! The rule for "delivered": a peer's confirmation counts only while this node has no overdue edit in the wait's scope.
+//! Keeps write confirmation from reporting an *overdue* edit as delivered. Such an edit left the document when the
+//! history that it needs was pruned or erased.
 //!
-//! An overdue edit is in neither the heads nor the fingerprint, so no peer can tell that it lacks one.
+//! It is in neither the heads nor the fingerprint, so no peer can tell that it lacks one. A peer's confirmation
+//! therefore counts only while this node has no overdue edit in the wait's scope.
 
 use super::decisions::{Decision, Decisions};
 use super::overdue::Overdue;

@@ -1,8 +1,9 @@
-//! Applies erasures.
+//! Applies *erasures*: charter statements that make every member drop a document's history but keep its value.
 //!
 //! The node on which an erasure is submitted drops each document's history and writes its value again, in one commit.
 //! Another node drops the history in the commit that admits that value, so that the document never seems absent. It
-//! drops the remaining documents once a receipt shows that it has all the new values.
+//! drops the remaining documents once a *receipt*, a member's signed progress report, shows that it has all the new
+//! values.
 
 use std::collections::BTreeSet;
 

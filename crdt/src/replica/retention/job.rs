@@ -1,4 +1,5 @@
-//! The reading for one page of retention work, which the shell runs beside the replica.
+//! Background store reads for pruning. A job reads for one page of work on another thread, so that it does not delay
+//! writes. The replica writes the result in a later step.
 
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::sync::Arc;

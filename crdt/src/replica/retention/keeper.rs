@@ -1,4 +1,7 @@
-//! A keeper's schedule: its mark, the members that it waits for, and the age of documents.
+//! Decides when a *keeper*, a member that may prune history, does so.
+//!
+//! The keeper sets a *mark* on the changes that it holds. It prunes (*cuts*) there one retention period later, once
+//! every member has confirmed the mark or used up its grace period. Its clock also dates documents for expiry.
 //!
 //! A keeper measures every period in its own running time, never by a wall clock. A wrong clock therefore prunes and
 //! expires nothing early, and time for which the keeper is stopped does not count.

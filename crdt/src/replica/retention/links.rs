@@ -1,7 +1,8 @@
-//! The exchange of baselines and receipts with one peer, which precedes reconciliation in every sync session.
+//! Exchanges pruning state with one peer, before reconciliation in a sync session: *baselines* (keepers' signed records
+//! of what is pruned) and *receipts* (members' signed progress reports).
 //!
 //! Two nodes reconcile only when each has processed the other's baselines. Otherwise one would fetch what it has just
-//! pruned, or changes whose base it lacks.
+//! pruned, or changes that build on a snapshot that it lacks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

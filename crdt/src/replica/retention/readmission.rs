@@ -1,7 +1,8 @@
-//! Writes overdue edits again: this node's own in the step that saves them, and others when a person selects them.
+//! Reapplies *overdue* edits, which were set aside because the history they need was pruned or erased. This node's own
+//! are written in the step that saves them, and others when an operator selects them.
 //!
-//! Where this node cannot write its edits yet, its clients go on without them. A newer write then holds those that it
-//! supersedes.
+//! Where this node cannot write its edits yet, its clients go on without them. Those that a newer write supersedes are
+//! then *held* for an operator's decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The latest receipt of each member.
+//! Stores each member's latest *receipt*, a signed report of its pruning and erasure, and serves them to peers.
+//!
+//! A keeper waits for receipts before it prunes. They also show which members have applied an erasure.
 
 use std::collections::BTreeMap;
 

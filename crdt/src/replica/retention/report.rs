@@ -1,4 +1,5 @@
-//! Reports on pruning and erasure.
+//! Status reports on a space's pruning and erasure: the last and next prune, the members that delay it, erasure
+//! progress, storage use, and the incidents that need an operator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! The work of each step: starts what is due, continues what is running, and keeps this node's receipt current.
+//! The retention scheduler: each step starts the pruning, expiry or erasure that is due, or continues it.
+//!
+//! It also signs this node's *receipt*, the progress report that keepers wait for before they prune (*cut*), and
+//! selects the peers to tell of it.
 
 mod advance;
 

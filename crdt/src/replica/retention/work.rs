@@ -1,4 +1,8 @@
-//! The state machine for baselines. A space does one kind of work at a time, and one page of it per step.
+//! The state machine for pruning: it fetches or makes (*cuts*) a baseline, checks it, installs it and collects the
+//! garbage. A space does one kind of work at a time, and one page of it per step.
+//!
+//! A *baseline* is a keeper's signed header, a *ledger* of the pruned changes, and the snapshots that replace them. A
+//! *rival* is a concurrent baseline, which a keeper must merge with the installed one.
 //!
 //! ```text
 //! a peer's header ──► Open ◄──► Fetch

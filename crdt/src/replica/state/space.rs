@@ -1,4 +1,5 @@
-//! The in-memory state of one space.
+//! The in-memory state of one space: its charter, sync items, counters and per-space components, and how they are
+//! loaded from the store. It also answers the queries that several components share, such as the state of the quota.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The spaces that this node holds.
+//! The map of the spaces that this node holds, which also tracks the ones that have work to do.
 //!
 //! A hub has thousands, and a step concerns few. A space therefore *sleeps* until it is borrowed mutably or one of its
 //! timers is due, and the work of each step visits only the spaces that are awake.

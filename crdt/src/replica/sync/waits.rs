@@ -9,7 +9,7 @@
 //!
 //! A *drain* is the same wait before a stop. It deletes nothing, and ends at once if nobody could take the data.
 //!
-//! No wait succeeds while this node has an overdue edit in its [`scope`].
+//! No wait succeeds while its [`scope`] has an *overdue* edit, one that pruning or erasure took out of its document.
 
 mod liveness;
 mod polls;

@@ -1,4 +1,5 @@
-//! Re-issues edits that a fork cut off (rule 13 of `docs/internals/charter-rules.md`).
+//! Recovers the edits that a fork hid, by writing them again (rule 13 of `docs/internals/charter-rules.md`). A forked
+//! actor's changes are *cut*, or quarantined, from the point of the fork on.
 //!
 //! A change is *lost* if a fork put it in quarantine, usually because it depends on a cut change. A *re-issue* is a new
 //! change that repeats the edit without that dependency, and names the original in its commit message. For example,

@@ -1,6 +1,6 @@
-//! Replays changes that a fork cut off on another base.
+//! Reapplies the edits that a fork hid to a version of the document without the forked branch, like a rebase.
 //!
-//! Places that a later cut change overwrote are left out, because that change's author writes them again.
+//! Fields that a later hidden change overwrote are left out, because that change's author writes them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

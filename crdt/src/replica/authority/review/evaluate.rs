@@ -1,6 +1,9 @@
-//! Computes the changes to exclude from one document (rules 7 to 11 of `docs/internals/charter-rules.md`).
+//! Computes which of a document's changes revocations and forks hide (rules 7 to 11 of
+//! `docs/internals/charter-rules.md`).
 //!
-//! `review` defines *cutoff* and *late*, and `forks` defines *cut* and *pin*.
+//! A revocation accepts an actor's changes up to a *cutoff*. Those after it are *late*, and hidden unless a visible
+//! change depends on them. A fork hides the actor's changes from the *cut*, where the branches diverge, except up to a
+//! *pin*: a change that a revocation accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

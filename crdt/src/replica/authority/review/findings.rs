@@ -1,5 +1,7 @@
-//! The changes that reviews found hidden or kept, by document. They are not stored: the sweep after a start finds them
-//! again.
+//! Tracks the changes that revocations and forks affect in each document, for operator warnings and the quota.
+//!
+//! A change is either hidden, or *kept*: a revocation did not accept it, but a member built on it. Findings are not
+//! stored, because the background review after a start finds them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Review state of one space: sweep progress and cached warrants.
+//! The state of one space's *sweep*, the background scan for changes that revocations or forks hide: its position, its
+//! queue of documents to review, and cached warrants.
 //!
 //! An actor's *warrant* lists the grants in the charter that authorise its writes. It determines which removals apply
 //! to the actor.

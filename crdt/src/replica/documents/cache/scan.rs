@@ -1,4 +1,4 @@
-//! Finds the stored documents that still need validation.
+//! Store scans that refill the background validation queue, after a restart or when the queue has overflowed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! A document load, or a page of retention work, that runs on another thread.
+//! The job that a background thread runs for the replica, and its result: a slow document load, or the store reads for
+//! one page of pruning. A job only reads, and its result returns to the replica as an event.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};

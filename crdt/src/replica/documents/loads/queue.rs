@@ -1,4 +1,6 @@
-//! The queue of background loads, and the writes that wait for them.
+//! The queue of slow document loads and pruning jobs for background threads, and the writes that wait for a load.
+//!
+//! It bounds how many loads run at once, and how often a write waits before the step loads the document itself.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Admits verified deltas into history, change by change, and retries the orphans that waited for them.
+//! Admission of received deltas: checks the author's rights, the quota, sequence numbers and dependencies, and adds the
+//! changes to history one by one. A delta that lacks a dependency waits for it as an *orphan*.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! Stores admitted deltas and fork proofs, and buffers orphans.
+//! The last stage of the receive path: stores admitted deltas and fork proofs, and buffers *orphans*, the deltas that
+//! still lack a dependency.
 
 use super::DeltaOutcome;
 use crate::admission::{Orphan, Waiting};

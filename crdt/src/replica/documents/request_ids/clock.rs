@@ -1,4 +1,5 @@
-//! The clock by which request IDs expire. It ignores forward jumps of the wall clock.
+//! The clock by which request IDs (idempotency keys) expire. It ignores forward jumps of the wall clock, which would
+//! otherwise expire an ID early and let a retried write apply twice.
 
 use crate::limits::REQUEST_MEMORY;
 use crate::time::{Moment, Now, WallTime};

@@ -1,4 +1,7 @@
-//! The stored reply to a write: the fields of [`Written`], and the next base under a key that older releases skip.
+//! The stored reply to a write with a request ID, which a retry of that write gets again.
+//!
+//! It has the fields of `Written`, and the *next base*, the version on which an editor bases its next put. That is
+//! under a key that older releases skip.
 
 use minicbor::{Decode, Encode};
 

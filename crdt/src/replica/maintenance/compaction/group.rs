@@ -1,4 +1,4 @@
-//! Merges consecutive deltas of one actor.
+//! The unit of compaction: a run of one actor's consecutive deltas, merged into one delta under the last signature.
 
 use crate::id::Actor;
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};

@@ -1,4 +1,5 @@
-//! One compaction pass over the documents that changed since the previous one.
+//! One compaction pass: scans the documents that changed since the previous pass, and merges each actor's adjacent
+//! deltas. It runs in bounded slices, and verifies each merged delta before that replaces its parts.
 
 use std::ops::Bound;
 

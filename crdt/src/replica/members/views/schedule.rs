@@ -1,6 +1,8 @@
-//! Per-space schedule for sending membership views and reports of fetched changes to neighbours.
+//! Decides when to send each neighbour a *membership view* (this node's list of member states) or a report of fetched
+//! changes. There is one schedule per space.
 //!
-//! Membership views go to one queued neighbour at a time. A *check* queues a few random neighbours.
+//! Views go to one queued neighbour at a time, so that the neighbours do not all send the same corrections. A *check*
+//! queues a few random neighbours.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Dates documents in a keeper's running time, separately for each expiry rule.
+//! Measures document ages for expiry, in the keeper's running time, so that a wrong wall clock expires nothing early.
 //!
-//! A document's record names the commit of its last change. Each rule keeps samples of the commit number from when the
-//! keeper got it, so no document is older than its rule.
+//! A document's record names the commit of its last change. Each expiry rule samples the commit number over time,
+//! starting when the keeper gets the rule. An age therefore counts from the rule's arrival at the earliest.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! The transitions of the state machine in `work`.
+//! The transitions of the pruning state machine, whose stages `work` defines.
+//!
+//! Each call starts the background read for one page of documents, or writes its result and selects the next stage. The
+//! stages make (*cut*), verify and install a *baseline*, a keeper's signed record of what is pruned. They also apply
+//! erasures and collect garbage.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Turns the result of a reconciliation into named differences.
+//! Builds the list that `starling compare` shows: resolves the differing item keys from set reconciliation to
+//! documents, actors and authors, and drops those that have converged since.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The result of a comparison with another node.
+//! The result types of `starling compare`, which lists the differences between this node and another.
 
 use std::time::Duration;
 

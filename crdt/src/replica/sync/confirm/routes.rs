@@ -1,5 +1,5 @@
-//! Return routes for one space's gossiped confirmation requests, and the requests that this node has yet to
-//! acknowledge.
+//! Reverse-path routing for write confirmations: records which neighbour delivered each member's gossiped request, so
+//! that acknowledgements can return the same way. It also queues the requests that this node has yet to acknowledge.
 
 use std::collections::BTreeMap;
 

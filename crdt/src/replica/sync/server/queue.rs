@@ -1,4 +1,4 @@
-//! The queue of fetches to serve.
+//! The bounded queue of peers' requests for deltas. Spaces take turns, so that a busy one cannot starve the others.
 
 use std::collections::VecDeque;
 

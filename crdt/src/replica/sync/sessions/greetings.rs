@@ -1,5 +1,6 @@
-//! The start of a sync session: builds greetings, and plans statement transfers and reconciliations from the peer's
-//! greetings.
+//! The handshake of a sync session: builds this node's greetings, and plans statement transfers and reconciliations
+//! from the peer's. A *greeting* is the part of a `Hello` for one space, with the fingerprints of its statements and
+//! items.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Catching up in name order, for a node that lacks much of a large space.
+//! Bulk catch-up for a node that lacks much of a large space: it fetches the documents in name order.
 //!
 //! Items are ordered by hash, so fetching what a reconciliation finds would write to random pages of the store. A node
 //! that is *far behind* therefore pages through the peer's items in name order, and fetches those it lacks. An ordinary

@@ -1,4 +1,5 @@
-//! Per-connection state of a peer and its sync session.
+//! The sync state of one connected peer: its session's task queue, the requests in flight, and the items not to request
+//! from it for now, because they were rejected or another peer is sending them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

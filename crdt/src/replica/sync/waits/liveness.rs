@@ -1,4 +1,6 @@
-//! A leaf does not follow which members are up, so it asks a hub for as long as it waits for confirmations.
+//! Schedules a leaf's requests for member liveness while it waits for write confirmations.
+//!
+//! A *leaf* connects to hubs only and does not track which members are up, so it must ask a hub whom to wait for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

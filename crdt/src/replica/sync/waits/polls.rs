@@ -1,4 +1,5 @@
-//! Polls: the confirmation requests that this node has recently gossiped.
+//! Tracks *polls*, the write confirmation requests that this node has recently gossiped. It limits their rate, and
+//! matches each acknowledgement to its poll.
 
 use std::collections::VecDeque;
 use std::time::Duration;

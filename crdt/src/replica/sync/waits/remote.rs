@@ -1,4 +1,4 @@
-//! Polls members that are not neighbours for confirmation, by gossip, until they acknowledge.
+//! Write confirmation from members that are not directly connected: polls them by gossip until they confirm.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! The overdue edits that concern a wait. A wait for a write follows that write, and ignores older edits.
+//! Decides which *overdue* edits block a wait for write confirmation. These are edits that pruning or erasure took out
+//! of their document, so no peer can confirm them.
+//!
+//! A wait for the caller's own write follows that write, and ignores older edits. Any other wait covers them all.
 
 use crate::id::ChangeHash;
 use crate::replica::interface::command::OwnWrites;

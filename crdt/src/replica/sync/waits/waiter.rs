@@ -1,4 +1,5 @@
-//! The state of one wait for confirmation, and the mapping from a confirmation request to its waits.
+//! The state of one wait for write confirmation: which members have confirmed, and whether that is enough. It also maps
+//! the response to a batched request back to its waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
