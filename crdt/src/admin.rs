@@ -1,4 +1,5 @@
-//! Planning of member removals, and reports on *late* changes: those that a removal did not accept.
+//! Plans administrative operations, such as grants, member removals, key rotations and erasures. It also reports *late*
+//! changes: those that a removal did not accept.
 //!
 //! A revocation or key rotation carries a frontier, which lists the old key's changes that stay valid. The planner
 //! computes it from the changes that are visible in the store.

@@ -1,4 +1,4 @@
-//! Token buckets.
+//! A token bucket for rate limits. The caller supplies the time.
 
 use std::time::Duration;
 

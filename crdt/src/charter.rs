@@ -11,7 +11,8 @@
 //! - *Void*: its closure does not authorise it. It is excluded from fingerprints and never forwarded.
 //! - *In effect*: it is authorised, permanently. It *stands* unless a concurrent removal *strikes* (cancels) it.
 //!
-//! The `authority` module evaluates removals and defines *title*. The full rules are in `docs/internals/charter-rules.md`.
+//! The `authority` module evaluates removals and defines *title*. The full rules are in
+//! `docs/internals/charter-rules.md`.
 //!
 //! No rule depends on a clock. An invite's expiry is checked once, by the *witness*: the member that approves a join
 //! and issues its statement. A [`VerifiedStatement`] always has valid signatures. All collections are bounded.

@@ -1,4 +1,4 @@
-//! Documents: the wrapper around automerge.
+//! The JSON document CRDT: a wrapper around automerge that edits, validates, merges and reads one document.
 //!
 //! Every edit uses an actor that the caller supplies. A [`Document`] is a function of its set of changes, regardless of
 //! their order and batching. No change, even a malicious one, can panic, overflow the stack or leave a document half

@@ -4,7 +4,8 @@
 //! anti-entropy messages on any thread. It runs every check that needs no history, which keeps that work off the
 //! replica's single thread.
 //!
-//! `router` chooses the recipients, and the caller sends to them. Gossip is best effort, and anti-entropy delivers whatever it misses.
+//! `router` chooses the recipients, and the caller sends to them. Gossip is best effort, and anti-entropy delivers
+//! whatever it misses.
 
 mod compat;
 mod message;

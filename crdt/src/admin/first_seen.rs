@@ -1,4 +1,4 @@
-//! The order in which this node received statements.
+//! Records of when this node received each charter statement, used to reject the joins that followed a stolen secret.
 //!
 //! Joins with a bootstrap secret do not cite each other, and the joining host chooses their time. Only the order of
 //! arrival shows which ones came after a theft. Statements that arrive in a node's first sync have no such record.

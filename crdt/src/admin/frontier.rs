@@ -1,4 +1,8 @@
-//! Builds the frontier for a new removal, and finds the changes that lie beyond the frontiers of existing removals.
+//! Computes which of a removed key's changes stay valid.
+//!
+//! A removal (a revocation or key rotation) lists them in its *frontier*: the last accepted change of each actor in
+//! each document. This module builds the frontier of a new removal, and finds the *late* changes beyond those of
+//! existing ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

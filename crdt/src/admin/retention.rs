@@ -1,4 +1,6 @@
-//! Plans retention policies and erasures.
+//! Plans the charter statements that set a retention policy, erase the history of documents, or keep the pruning done
+//! by a former keeper valid. Planning only reads the store: the statements take effect once they are signed and
+//! submitted.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
-//! Stateless validation of deltas.
+//! Stateless validation of deltas: decoding, signature, hash chain and canonical encoding.
+//!
+//! These checks need no history, so they can run on any thread, and every node reaches the same verdict.
 
 use crate::codec::{self, CodecError};
 use crate::delta::{Delta, DeltaFault, VerifiedDelta};

@@ -1,4 +1,4 @@
-//! The streaming backup reader.
+//! The streaming backup reader. It decodes a backup from pieces of any size, and detects truncation and alteration.
 
 use std::cmp::Ordering;
 

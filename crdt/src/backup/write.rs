@@ -1,4 +1,4 @@
-//! The streaming backup writer.
+//! The streaming backup writer. It encodes the rows of one store snapshot frame by frame, and the caller does the I/O.
 
 use std::ops::Bound;
 

@@ -1,4 +1,5 @@
-//! Statements that remove rights: revocations, successions (key rotations) and their frontiers.
+//! The kinds of charter statement that remove rights: revocations and successions (key rotations), with their
+//! frontiers. `Amendment` lists these and every other kind that release 0.1 lacks.
 //!
 //! A removal *accepts* the removed key's work so far, which stays valid. It accepts exactly the statements in its
 //! causal past. The document changes that it accepts are its *frontier*, listed in a chain of [`FrontierPart`]

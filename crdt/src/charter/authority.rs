@@ -1,4 +1,5 @@
-//! Titles and the evaluation of removals: rules 2 to 5 of `docs/internals/charter-rules.md`.
+//! Decides which rights remain after removals, including concurrent ones: rules 2 to 5 of
+//! `docs/internals/charter-rules.md`.
 //!
 //! - A *title* is one source of a key's rights: being a founder, a grant or a join. Successions (key rotations) pass it
 //!   along a *chain* of keys. The statements that added those keys are its *links*.

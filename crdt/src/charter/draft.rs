@@ -1,5 +1,7 @@
-//! Unsigned statements. A statement's ID does not depend on its signature, so a node can prepare a whole chain for a
-//! key that it does not hold.
+//! Unsigned charter statements, prepared for signing elsewhere, such as with an offline admin key.
+//!
+//! A statement's ID does not depend on its signature, so a node can prepare a whole chain for a key that it does not
+//! hold.
 
 use super::statement::Content;
 use super::{

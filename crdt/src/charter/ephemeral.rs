@@ -1,6 +1,7 @@
-//! Bootstrap secrets for short-lived hosts, and keeping the charter usable when thousands have joined with them.
+//! Charter support for short-lived hosts, which keeps it usable when thousands have joined.
 //!
-//! An admin's marker makes a secret *ephemeral*. It changes no right: it only lets nodes stop waiting for its hosts.
+//! Such hosts join with a *bootstrap secret*, a ticket that lets its holder approve its own join. An admin can mark a
+//! secret as *ephemeral*. That changes no right: it only lets nodes stop waiting for its hosts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! The DAG of statements in effect, plus the waiting and void statements.
+//! The dependency graph of a charter's statements, which answers queries about their causal past.
+//!
+//! It holds the statements *in effect* (authorised), and tracks the *waiting* ones (a dependency is missing) and the
+//! *void* ones (unauthorised). A statement's *closure* is everything that it cites, transitively.
 //!
 //! A position is an index in the order in which statements took effect on this node. Positions differ between nodes, so
 //! results may depend only on closures and IDs.

@@ -1,4 +1,6 @@
-//! Joining by invite: join requests, the witness's checks and the use count of each invite.
+//! Joining a space by invite: join requests, their validation and the use count of each invite.
+//!
+//! The *witness* is the member that checks a request and issues the join statement.
 
 use std::collections::BTreeSet;
 

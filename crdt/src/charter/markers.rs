@@ -1,7 +1,8 @@
-//! Markers: frontier entries with sequence number 0, which accept no change.
+//! Markers: extra records in a charter, encoded so that older members replicate them without understanding them.
 //!
-//! A frontier part that no removal names has no effect, and every release since 0.2.0 replicates it. These features use
-//! that instead of a new kind of statement, on which older members would stall:
+//! A removal lists the changes that it accepts in *frontier parts*. A part that no removal names has no effect, and
+//! every release since 0.2.0 replicates it. A marker is an entry of such a part with sequence number 0, which accepts
+//! no change. These features use one instead of a new kind of statement, on which older members would stall:
 //!
 //! - An *anchor* only cites. A chain of anchors lets a removal accept more tips than one statement can cite.
 //! - A *dismissal* lists the IDs of incidents that an operator has reviewed.

@@ -1,4 +1,5 @@
-//! The members of a space and the statements that admitted them.
+//! Membership queries on a charter: a space's current and former members, their names and rights, and how each was
+//! admitted. A *title* is one source of a key's rights, and a *succession* (key rotation) passes it to a new key.
 
 use super::authority::TitleId;
 use super::{Charter, Label, Right, StatementKind, covers};

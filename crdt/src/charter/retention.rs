@@ -1,4 +1,8 @@
-//! Statements about retention: the policy, erasures, and the acceptance of a baseline. See `retention` for the terms.
+//! The charter statements that control the pruning and erasure of history, and queries for those in force.
+//!
+//! The policy says how long history is kept and which members, the *keepers*, may prune it. An *erasure* drops the
+//! whole history of some documents. An *acceptance* keeps a *baseline*, a keeper's signed record of what it pruned,
+//! valid after its signer stops being a keeper.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Roles, name prefixes and rights.
+//! Access rights: a role (reader, writer or admin), in a whole space or in the documents under a name prefix.
 
 use std::fmt;
 use std::str::FromStr;

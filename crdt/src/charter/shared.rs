@@ -1,4 +1,5 @@
-//! Collections whose clones share their pages, so that a copy of a large charter costs little until it is changed.
+//! A copy-on-write list and sorted map. Clones share their pages, so that a copy of a large charter costs little until
+//! it is changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;

@@ -1,4 +1,8 @@
-//! The effect of removals on members and their changes. The `authority` module defines *title*, *stand* and *strike*.
+//! Queries about the effect of removals: which keys are removed, and which of their changes stay valid.
+//!
+//! A *title* is one source of a key's rights, such as a grant. A statement *stands* unless a concurrent removal
+//! *strikes* (cancels) it. An incarnation's *warrant* is the titles under which it writes, and a *cutoff* is the last
+//! of its changes to a document that removals accept.
 
 use std::collections::BTreeSet;
 

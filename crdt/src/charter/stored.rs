@@ -1,4 +1,4 @@
-//! Reads a charter from a store.
+//! Loads a space's charter from the store, and verifies its statements again.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Authorisation of a statement, which depends only on its closure.
+//! Authorisation of a charter statement: decides whether its issuer had the right to make it.
+//!
+//! The verdict depends only on the statement's *closure* (its causal past), so it is permanent and the same on every
+//! node. An unauthorised statement is *void*.
 
 use super::authority::{Act, Authorised, TitleId};
 use super::graph::Closure;

@@ -1,4 +1,6 @@
-//! Counts the rows of a change's columns from their runs, without ever iterating a run.
+//! Counts the operations in an encoded Automerge change, so that limits can be checked before any is decoded.
+//!
+//! The operations are stored as run-length encoded columns. Rows are counted from the runs, without ever iterating one.
 
 use super::ChunkError;
 use super::reader::Reader;

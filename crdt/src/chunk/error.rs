@@ -1,4 +1,4 @@
-//! Errors of the change chunk decoder.
+//! The reasons for which the decoder rejects a *chunk*, the binary encoding of one Automerge change.
 
 use crate::limits::{
     CHANGE_ACTORS_MAX, CHANGE_BYTES_MAX, CHANGE_COLUMNS_MAX, CHANGE_DEPENDENCIES_MAX,

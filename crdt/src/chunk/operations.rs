@@ -1,4 +1,5 @@
-//! Decodes the operations of a change whose rows have been counted.
+//! Decodes the operations of an Automerge change from its columns. They must have been counted first, which bounds the
+//! work.
 //!
 //! Canonical input decodes as it does in Automerge. Most non-canonical input is rejected, and
 //! [`ChangeChunk::is_certainly_canonical`] is false for all of it. The validator in `document` checks whether the

@@ -1,4 +1,4 @@
-//! A bounds-checked cursor over untrusted bytes.
+//! A bounds-checked cursor that reads LEB128 numbers and byte strings from an untrusted Automerge change.
 
 use super::ChunkError;
 

@@ -1,4 +1,4 @@
-//! Run-length decoders for a single column.
+//! Run-length decoders for one column of an Automerge change. A column holds one attribute of the change's operations.
 //!
 //! They reject any run that Automerge would encode differently, so a column that reads to its end is canonical. Cost is
 //! linear in the number of rows, which the caller must bound first.

@@ -1,7 +1,8 @@
-//! Serial numbers: in a space with a retention policy, each write numbers itself within its actor, across documents.
+//! Serial numbers of writes, which let the *ledger* of pruned changes list millions of them as a few ranges.
 //!
-//! A ledger can then list millions of pruned changes as a few ranges. The number is a word of the merge tag, such as
-//! `n12`. A change that creates a document adds the height of its author's baseline, as in `n12b3`.
+//! In a space with a retention policy, each actor numbers its writes across documents. The number is a word in the last
+//! line of the change's message, such as `n12`. A change that creates a document adds the height of its author's
+//! *baseline* (the signed record of a prune), as in `n12b3`.
 
 use std::fmt;
 

@@ -1,6 +1,8 @@
-//! Occasional dials to ephemeral members that are gone, so that one that was only partitioned returns.
+//! Occasional dials to short-lived members that are presumed gone, so that one that was only partitioned returns.
 //!
-//! One rate covers them all, however many there are. It decays after each departure, and favours the latest.
+//! An *ephemeral* member is *gone* after its final leave announcement or a set time of absence; only the absent ones
+//! are dialled. One rate covers them all, however many there are. It decays after each departure, and favours the
+//! latest.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The address book of known peers.
+//! The address book: each known peer's addresses, ranked by how far their source is trusted, and its dial history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Tries the unknown hosts that mDNS finds. Hosts that approved their own joins learn of each other only by connecting.
+//! Dials the unknown hosts that mDNS finds, in case they are members. Hosts that approved their own joins with a
+//! bootstrap secret learn of each other only by connecting.
 //!
 //! Anyone on the network can announce any number of keys, so the list and the rate are bounded. A host that does not
 //! turn out to be a member is disconnected.

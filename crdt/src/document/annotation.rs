@@ -1,5 +1,7 @@
-//! Annotations in change messages: the user's message, the unit of a bulk write, the API token, and the changes that an
-//! undo reverses and the places that it leaves alone.
+//! Annotations: metadata in a change's message that says why it was made, for history and undo.
+//!
+//! They hold the user's message, the *unit* (the ID of a bulk write) and the API token's name. An undo also records the
+//! changes that it reverses and the locations that it leaves alone.
 //!
 //! ```text
 //! > spring prices
@@ -7,8 +9,8 @@
 //! ```
 //!
 //! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
-//! releases ignore. A deletion's message is fixed apart from a serial number, so its annotation is in a *carrier*: an empty change
-//! directly before it, with the word `rm`. See `docs/internals/decisions/0076-undo.md`.
+//! releases ignore. A deletion's message is fixed apart from a serial number, so its annotation is in a *carrier*: an
+//! empty change directly before it, with the word `rm`. See `docs/internals/decisions/0076-undo.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,4 +1,6 @@
-//! Application of remote changes: each is validated separately, then they are applied in batches.
+//! Applies remote changes to a document: each is validated separately, then they are applied in batches.
+//!
+//! A rejected change is left out and returned as a `Poison` with the reason, so that the caller can quarantine it.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -4,8 +4,8 @@
 //! whole history fits. If it does not, arrival order decides which changes are left out, so nodes may disagree. Limits
 //! on a single change are in `chunk`. Build time is not limited here.
 //!
-//! [`HistoryTotals`] holds the totals that are limited. A document has two sets: one for its whole history, and the *live size*,
-//! which covers only its snapshot and the changes after it.
+//! [`HistoryTotals`] holds the totals that are limited. A document has two sets: one for its whole history, and the
+//! *live size*, which covers only its snapshot and the changes after it.
 
 use super::index::Index;
 use crate::chunk::ChangeChunk;

@@ -1,4 +1,6 @@
-//! Local edits. Each produces one automerge change, or none.
+//! Local edits of a document, such as put, set, increment, patch and delete: their types, checks and entry points.
+//!
+//! Each edit produces one automerge change, or none.
 
 mod commit;
 mod made;

@@ -1,4 +1,4 @@
-//! Reads the current value of an automerge file, whichever program wrote it.
+//! Reads the current value of an automerge file, whichever program wrote it, for imports and to check exports.
 //!
 //! The file is the user's own: its history is not kept, and automerge loads all of it. Never pass
 //! bytes from a peer.

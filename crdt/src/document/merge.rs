@@ -15,8 +15,9 @@
 //! `place` merges the values of one field or element. `replay` finds the copies in a list or text, and `layout` maps
 //! the visible positions to automerge's. `disputes` finds the lines and elements on which writers disagree.
 //!
-//! See `index` for the terms *place* and *has seen*, and
-//! `docs/internals/decisions/0060-merge-rules.md` for the design. Every result is a function of the set of changes.
+//! A *place* is a map field, or an element of a list or text. A change *has seen* itself and its ancestors. A `Scope`
+//! is the history visible to one read or edit. Every result is a function of the set of changes. See
+//! `docs/internals/decisions/0060-merge-rules.md` for the design.
 
 mod disputes;
 mod layout;

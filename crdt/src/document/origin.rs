@@ -1,8 +1,8 @@
-//! Origins: the link from a change that repeats or undoes an edit to that edit.
+//! Edit IDs, which let an edit count once although several nodes reapply or undo it independently.
 //!
-//! Every change has an *edit ID*. For an ordinary change it is the start of its hash. A re-issue takes the ID of its
-//! original, and an undo derives one from the change that it reverses. So nodes that write the same edit again,
-//! unaware of each other, use the same ID.
+//! An ordinary change's *edit ID* is the start of its hash. A *re-issue*, a change that writes an earlier edit again,
+//! takes the ID of its original. An undo derives one from the change that it reverses. Both record the ID in their
+//! message, as their *origin*.
 
 use std::fmt;
 

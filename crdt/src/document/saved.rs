@@ -1,7 +1,8 @@
-//! Saved edits: what a change did, in a form that can be written again without its history.
+//! Saved edits: what a change did, in a form that can be reapplied without its history, like a patch in a rebase.
 //!
-//! Fork recovery, overdue edits and undo all use them. `record` makes one from a change. `locate` finds its targets in
-//! another version of the document, and decides whether it can be written there. `write` makes the change.
+//! They serve fork recovery, undo and *overdue* edits (those that need pruned or erased history). `record` makes one
+//! from a change. `locate` finds its targets in another version of the document, and decides whether it can be written
+//! there. `write` makes the change.
 //!
 //! A saved edit holds the values that its author wrote, and only digests of those that it replaced. It *clashes* where
 //! it meets a write that its author had not seen, unless the merge rules would keep both. See

@@ -1,4 +1,4 @@
-//! Puts from a stale base: the document has changed since the version that the client read.
+//! Handles a put with a stale *base*: the document has changed since the version that the client read.
 //!
 //! Such a put must give what it would have given on a second node that held the base. If it touches nothing that has
 //! changed since, applying its difference to the current version does that. Otherwise the replica makes the change on

@@ -1,8 +1,9 @@
-//! Computes the value that a document has without some of its changes.
+//! Plans an undo: computes the value that a document has without some of its changes, and the edits that produce it.
 //!
 //! The *effect* of a change is the difference that it makes to the document made of everything that had not seen it,
 //! concurrent changes included. So undoing a write that won a conflict shows the value that it hid. The effects are
-//! reversed newest first, each by a saved edit (see `saved`), except where a later change has touched the place.
+//! reversed newest first, except where a later change has touched the same field or element. Each inverse is a *saved
+//! edit*, which can be applied without its history.
 
 mod planner;
 

@@ -1,8 +1,8 @@
 //! Writes to an open transaction: whole values, or the difference between the version a client read and its new one.
 //!
 //! This is a three-way merge. The code calls the version that the client read `base`, `read` or `old`; the one that it
-//! sent `wanted` or `new`; and the one in the document `current` or `present`. If the client read `{"a": 1, "b": 1}` and
-//! sends `{"a": 2, "b": 1}`, a document that has since become `{"a": 1, "b": 3}` ends as `{"a": 2, "b": 3}`.
+//! sent `wanted` or `new`; and the one in the document `current` or `present`. If the client read `{"a": 1, "b": 1}`
+//! and sends `{"a": 2, "b": 1}`, a document that has since become `{"a": 1, "b": 3}` ends as `{"a": 2, "b": 3}`.
 //!
 //! Values that the client did not change are not touched, so concurrent edits are preserved. A field keeps its object
 //! identity as long as its type is unchanged, and a list element as long as it is the same record (see `record`). The

@@ -1,4 +1,6 @@
-//! Signed messages for multi-hop write confirmation: a gossiped request and its acknowledgements.
+//! The signed messages of write confirmation, by which a writer learns which members have stored its changes durably.
+//!
+//! The request is gossiped, and the acknowledgements travel back over any number of hops.
 
 use std::ops::Deref;
 

@@ -1,4 +1,4 @@
-//! Anti-entropy messages. Each request gets exactly one response.
+//! The wire format of anti-entropy requests and responses. Each request gets exactly one response.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};

@@ -1,4 +1,5 @@
-//! Notices: one-way requests to a neighbour, acknowledged with `Done`.
+//! Notices: messages to a neighbour besides those of release 0.1, such as membership views, expiring entries and gossip
+//! keys. Most are one-way, and are acknowledged with `Done`.
 //!
 //! They share their numbering with [`super::Request`]. A 0.1 node refuses them as unsupported, without a penalty.
 

@@ -1,4 +1,7 @@
-//! The messages of retention: baselines, their blobs, and receipts.
+//! The sync messages by which nodes coordinate the pruning of history.
+//!
+//! A *baseline* is a keeper's signed record of a prune, and its content is fetched as *blobs*, by hash. A *receipt* is
+//! a member's signed report of its progress, for which keepers wait before they prune.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};

@@ -1,4 +1,4 @@
-//! The gossip validation entry point of release 0.1.
+//! `Screener::screen_gossip`, kept for API compatibility. It validates only the gossip frames that release 0.1 has.
 
 use super::{ScreenedFrame, ScreenedMessage, Screener};
 use crate::codec::CodecError;

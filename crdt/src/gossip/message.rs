@@ -1,4 +1,5 @@
-//! The gossip frames and peer requests added since 0.1, and their validated forms.
+//! The gossip frames that release 0.1 lacks, such as confirmation requests and expiring entries, and the stateless
+//! validation (*screening*) of these frames and of *notices*, the direct messages from a neighbour.
 
 use std::time::Duration;
 

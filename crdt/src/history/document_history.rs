@@ -1,4 +1,7 @@
-//! The in-memory index of one document's DAG. The `history` module defines the terms.
+//! The in-memory index of one document's change DAG. It checks whether a new change fits, and tracks heads and totals.
+//!
+//! A change is *admitted* once it is in the index. The *view* is the admitted changes that are not *excluded*
+//! (quarantined). A pruned history starts from a *base*, the snapshot that replaces its first changes.
 
 mod ancestry;
 mod archive;

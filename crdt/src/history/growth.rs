@@ -1,4 +1,4 @@
-//! The growth rate of a history, from the timestamps in its changes.
+//! Estimates a document's growth in bytes per day, for status reports, from the timestamps in its changes.
 
 const DAY_SECONDS: u64 = 86_400;
 /// A shorter burst is not extrapolated.

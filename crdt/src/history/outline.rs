@@ -1,4 +1,6 @@
-//! The outline of a pruned history: enough of its base to admit later changes without reading the base.
+//! The stored summary (*outline*) of a document's *base*, the snapshot that replaces its pruned history.
+//!
+//! It holds enough to admit later changes without reading the base.
 
 use std::collections::BTreeMap;
 

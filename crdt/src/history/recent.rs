@@ -1,5 +1,7 @@
-//! Loads a long history in bounded memory: from its summary if that is usable, else by streaming all changes into a new
-//! summary. `document_history::archive` explains summaries.
+//! Loads the index of a long history in bounded memory, with only its recent changes.
+//!
+//! A *summary* is a cache row that stands for the older changes. Loading starts from it if it is usable, and otherwise
+//! streams all changes into a new one.
 
 use super::load::{Signatures, load_whole, quarantined, verify_delta, waiting};
 use super::{DocumentHistory, Pending, Source, Summary, stored_delta};

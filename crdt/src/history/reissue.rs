@@ -1,5 +1,5 @@
-//! The message format of a re-issue: a change that repeats its author's edits after another author's fork excluded them
-//! from the view.
+//! The commit message of a *re-issue*: a change that writes earlier edits again, for example after another author's
+//! fork has hidden them.
 //!
 //! The first line is `reissue HASH...`, listing the superseded changes, oldest first.
 

@@ -1,4 +1,4 @@
-//! Reads a history in causal order, with about one delta of each actor in memory.
+//! Streams a document's stored changes in causal order, with about one delta of each actor in memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

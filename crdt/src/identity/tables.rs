@@ -1,8 +1,9 @@
 //! Faster signature checks for authors that sign many deltas, with precomputed multiples of their keys.
 //!
-//! A check computes `s·B − k·A` and compares it with `R`, as `verify_strict` does. With tables for the base point `B` and
-//! the key `A`, that needs no point doublings and takes a third of the time. This path only ever accepts: a signature that
-//! it does not accept goes to `verify_strict`. All inputs are public, so it need not run in constant time.
+//! A check computes `s·B − k·A` and compares it with `R`, as `verify_strict` does. With tables for the base point `B`
+//! and the key `A`, that needs no point doublings and takes a third of the time. This path only ever accepts: a
+//! signature that it does not accept goes to `verify_strict`. All inputs are public, so it need not run in constant
+//! time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};

@@ -1,4 +1,4 @@
-//! The timer queue for member state timeouts.
+//! The failure detector's timer queue, which holds the time at which each member's state must next be checked.
 
 use std::collections::BTreeSet;
 

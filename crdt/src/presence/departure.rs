@@ -1,8 +1,8 @@
-//! Tells members that have left for good from those that are expected back.
+//! Distinguishes members that have left for good from those that are expected back.
 //!
-//! A member of an ephemeral secret is *gone* after a final leave announcement, or once it has been absent for the
-//! secret's time. [`Presence::members`] then omits it, and so does all that waits for, counts or reports on members. It
-//! keeps its rights, and any contact ends the state.
+//! An *ephemeral* member joined with a bootstrap secret for short-lived hosts. It is *gone* after a final leave
+//! announcement, or once it has been absent for the time that the secret sets. [`Presence::members`] then omits it, and
+//! so does all that waits for, counts or reports on members. It keeps its rights, and any contact ends the state.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
-//! Membership updates from write confirmations, and probing of unresponsive members.
+//! Failure detection from write confirmations: records the progress that members report, and probes those that do not
+//! answer.
 //!
-//! A *prompt* is a loss report with counter 0. It makes a member send a heartbeat without making it suspect.
+//! The probe is a *prompt*: a report that the member is lost, with heartbeat counter 0. It makes the member send a
+//! heartbeat without making it suspect.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The parts of membership that a leaf learns without following heartbeats.
+//! Membership sync for a *leaf*, a node that saves traffic by connecting only to a few *hubs* and skipping most
+//! heartbeats.
 //!
 //! A member's *summary* is a hash of the name, version and direct addresses in its latest heartbeat. A *roster* lists
 //! the summaries of a space. A leaf compares rosters with its hub, and fetches the heartbeats that differ. It

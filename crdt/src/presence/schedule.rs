@@ -1,4 +1,6 @@
-//! Scheduling of this node's heartbeats in a space, and its pending loss reports.
+//! Decides when this node sends its next heartbeat in a space.
+//!
+//! It also queues the *loss reports* that heartbeats carry, each naming a neighbour whose connection broke.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

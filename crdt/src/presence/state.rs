@@ -1,4 +1,5 @@
-//! Membership states, their reasons and the record kept for each member.
+//! The failure detector's member states (alive, suspect, away and left), their reasons, and the record kept for each
+//! member, a `Sighting`.
 
 use std::time::Duration;
 

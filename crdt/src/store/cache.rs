@@ -1,4 +1,5 @@
-//! Rows that only speed up long histories and listings. Any of them may be missing, stale or damaged, and is then ignored.
+//! Cache rows in the store, which speed up long histories and listings. Any of them may be missing, stale or damaged,
+//! and is then ignored.
 //!
 //! They live in [`Table::Meta`], where release 0.1.0 does not look. Each value starts with a checksum of its key and
 //! the rest of the value, followed by a format version.

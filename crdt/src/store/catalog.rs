@@ -1,10 +1,10 @@
 //! A space's catalog: cache rows that answer questions about all its documents without a scan of their records.
 //!
-//! It holds the space's [`Totals`], the *runs* of consecutive deleted documents, which a listing skips, and the documents
-//! whose names have a dot segment. A run never includes an existing document.
+//! It holds the space's [`Totals`], the *runs* of consecutive deleted documents, which a listing skips, and the
+//! documents whose names have a dot segment. A run never includes an existing document.
 //!
-//! Earlier releases do not update the catalog. The totals therefore name the last commit that did, and the catalog counts
-//! as outdated if the change feed has a later one. The replica rebuilds it at its next start.
+//! Earlier releases do not update the catalog. The totals therefore name the last commit that did, and the catalog
+//! counts as outdated if the change feed has a later one. The replica rebuilds it at its next start.
 
 use std::ops::Bound;
 

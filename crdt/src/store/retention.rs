@@ -1,4 +1,8 @@
-//! The rows of retention and erasure. They are in [`Table::Meta`], under one prefix per space.
+//! Keys and records for the stored state of pruning and erasure. They are in [`Table::Meta`], under one prefix per
+//! space.
+//!
+//! A *base* is the snapshot that replaces a document's pruned history, and a *baseline* is a keeper's signed list of
+//! bases and pruned changes. Both are stored as *blobs*, by hash.
 
 use std::collections::BTreeMap;
 

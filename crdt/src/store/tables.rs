@@ -1,4 +1,4 @@
-//! Keys and records of each table, and the transaction of one step.
+//! The store's schema: the keys and records of each table, and the write transaction of one replica step.
 //!
 //! Each space has a small store-local number, its [`SpaceIndex`], so that keys stay short. Keys sort big-endian, so a
 //! document's rows are adjacent and a listing by prefix is one range.

@@ -1,4 +1,5 @@
-//! The authors of a space and their rights, for verification.
+//! Maps each actor of a space to its author and rights, so that store verification can check who wrote a change and
+//! whether they were allowed to.
 
 use std::collections::BTreeMap;
 

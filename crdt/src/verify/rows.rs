@@ -1,4 +1,5 @@
-//! Table scans for verification: document names across all tables, stray rows and independent records.
+//! Table scans for store verification. They find the documents that any table names, the rows of unknown spaces, and
+//! damage in rows that nothing else depends on, such as request IDs.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -1,4 +1,5 @@
-//! Reads the base of a pruned history, and describes it to readers.
+//! Reads a document's *base*, the snapshot that replaces its pruned history, and tells readers where the history starts
+//! after a prune or an erasure.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! A built document and its progress through history.
+//! Builds a document from its stored changes, and keeps it up to date by applying only the new ones.
+//!
+//! A change that cannot be applied is left out with its descendants, and returned so that it can be quarantined.
 
 mod recent;
 

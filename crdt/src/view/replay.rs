@@ -1,4 +1,5 @@
-//! Replays a stored history into a snapshot, in memory proportional to the live size.
+//! Compacts a stored history into a snapshot by replaying it. Memory is proportional to the *live size* (the snapshot
+//! and the changes after it), not to the whole history.
 //!
 //! Changes stream into a `Compactor` in causal order. Whenever its contents have doubled or approach the size limits,
 //! the replay *trims*: it takes a snapshot and continues from that. A later change may turn out to need trimmed data. A

@@ -1,4 +1,6 @@
-//! A document's stored snapshots and their retention policy.
+//! Stores and looks up the cached snapshots from which a long history is built, and decides which to keep.
+//!
+//! The gaps between kept snapshots grow with age. A build makes a `SnapshotOffer`, and the replica stores it.
 
 use std::collections::BTreeMap;
 

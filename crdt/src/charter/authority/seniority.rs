@@ -1,4 +1,7 @@
-//! Queries about the level at which keys act and were revoked.
+//! Queries about the seniority of admins, which decides who may revoke whom, and about the keys that are revoked.
+//!
+//! A *level* is a distance from the founders, and a lower one is more senior. A *title* is one source of a key's
+//! rights, such as a grant. A statement *stands* unless a concurrent removal cancels it.
 
 use super::{Act, Authority, Level, MEMBER_LEVEL, Prefix, Role, is_within};
 use crate::id::AuthorKey;

@@ -1,8 +1,9 @@
-//! Decides which statements stand, level by level from the founders (rule 4 of `docs/internals/charter-rules.md`).
+//! Resolves concurrent removals in order of seniority (rule 4 of `docs/internals/charter-rules.md`).
 //!
-//! Whether a statement stands depends on other statements: its supporting titles' links must stand, and the concurrent
-//! removals that would end those titles must not. Each level decides what it can, breaks a dependency cycle if it is
-//! stuck, and repeats. A statement that does not stand at one level is tried again at the next.
+//! A statement *stands* (keeps its effect) if the statements that gave its issuer the right stand, and the concurrent
+//! removals that would end that right do not. Evaluation goes by *level*, the distance from the founders. Each level
+//! decides what it can, breaks a dependency cycle if it is stuck, and repeats. A statement that does not stand at one
+//! level is tried again at the next.
 //!
 //! For example, if a founder and an admin that it appointed revoke each other concurrently, the founder's revocation
 //! stands at level 0 and strikes the other. If two founders do so, each revocation depends on the other, and both

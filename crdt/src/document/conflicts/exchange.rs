@@ -1,4 +1,7 @@
-//! Builds the hidden value of a dispute: the shown list or text, with one side's version of the disputed parts.
+//! Builds the alternative value that a conflict report shows for a list or text.
+//!
+//! A *dispute* is a part on which two concurrent versions, the *sides*, disagree. The alternative is the visible list
+//! or text, with one side's version of the disputed parts exchanged for the visible ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Conflicts over whether a field exists. The field is shown in both cases:
+//! Detects conflicts over whether a map field exists: a removal concurrent with a write, or one key concurrently
+//! replaced by different keys. The field is shown in both cases:
 //!
 //! ```text
 //! start        A          B            result

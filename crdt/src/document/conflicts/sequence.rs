@@ -1,4 +1,4 @@
-//! Conflicts of a whole list or text.
+//! Reports the conflicts of a list or text as a whole, such as an edit to an element that was concurrently removed.
 //!
 //! A removed element has no position to point at, so its conflict is reported at the list. Each *alternative* is a
 //! whole list or text, which can be passed to `resolve` unchanged:

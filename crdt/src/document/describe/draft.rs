@@ -1,4 +1,5 @@
-//! Reconstructs the values that a change creates, one operation at a time.
+//! Reconstructs the values that a change creates, one operation at a time, so that its description can show a new map,
+//! list or text as one value.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Precomputed changes: builds an edit's change from its operations, without reading it back from automerge.
+//! Fast path that encodes a local edit's change from its operations, without reading it back from automerge.
 //!
 //! Automerge returns a change's bytes only by reconstructing the change from the document. That costs more than the
 //! edit, and for a counter it visits every past increment. The encoding of operations on map fields is predictable, so

@@ -1,4 +1,6 @@
-//! Scripts: several writes in one change, which is made even if they have no effect.
+//! Scripts: several writes in one change, used to reapply or undo an earlier edit.
+//!
+//! The change is made even if the writes have no effect, so that other nodes learn that the edit is done.
 
 use std::ops::Range;
 

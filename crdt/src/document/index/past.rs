@@ -1,4 +1,5 @@
-//! History queries on the change graph: by hash prefix, by timestamp and by ancestry.
+//! Queries on a document's change graph, for history listings and reads of earlier versions: by hash prefix, by
+//! timestamp and by ancestry.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Concurrency tracking for the merge rules: each actor's writes at each place, and which writes were concurrent.
+//! Tracks which writes were concurrent, for the merge rules. It records each actor's writes at each *place* (a map
+//! field, or an element of a list or text).
 //!
 //! An object or counter is identified by the operation that created it. An *edit* of it is a later change to anything
 //! inside it, or an increment. The tables flag three kinds of concurrency:

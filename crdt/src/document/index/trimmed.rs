@@ -1,6 +1,8 @@
-//! An index that starts from a snapshot. The kept changes come first, each depending on its nearest kept ancestors.
+//! Restores a document's history index from a snapshot. Such an index is *trimmed*: it lacks the dropped changes.
 //!
-//! See `snapshot` for the terms *trimmed*, *horizon*, *stub* and *retired*.
+//! The kept changes come first, each depending on its nearest kept ancestors. The *horizon* is the causal past that
+//! every later change must include. A *stub* is an operation kept without its value, and a *retired* actor has no kept
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Special forms: recognising and escaping the key of a single-field object.
+//! Recognises and escapes *special forms*: single-field objects such as `{"$counter": 3}`, which stand for types that
+//! JSON lacks.
 
 use std::borrow::Cow;
 

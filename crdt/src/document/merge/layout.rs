@@ -1,4 +1,5 @@
-//! Mapping from the visible positions of a list or text to automerge's positions, which differ if there are copies.
+//! Maps the visible positions of a list or text to automerge's positions. They differ if there are *copies*: equal
+//! values that were written concurrently and are shown once.
 //!
 //! Copies occur at two levels. Two nodes that put the same new list create two automerge objects, which are read as
 //! one; the `copies` parameters name those objects. Two nodes that add the same element create two elements, which are

@@ -1,4 +1,8 @@
-//! Merge rules for one map field or list element. It has one place in each copy of its parent, hence `places`.
+//! Decides the visible value of one map field or list element after concurrent writes.
+//!
+//! A *place* is a field or element of one automerge object, and its *live* values are those not overwritten or deleted.
+//! *Copies* are equal values that were written concurrently and are shown once. A field has one place in each copy of
+//! its parent, hence `places`.
 //!
 //! `merge` takes the live values through four steps:
 //!

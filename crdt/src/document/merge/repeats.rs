@@ -1,6 +1,7 @@
-//! The merge rule for *repeats*: concurrent changes with the same edit ID (see `origin`) count once.
+//! The merge rule that deduplicates an edit which several nodes have reapplied or undone independently.
 //!
-//! Increments and insertions are matched only if their values are equal. Of two counters that repeats have set, one is ignored.
+//! Such concurrent changes have the same edit ID (see `origin`). They are *repeats*, and count once. Increments and
+//! insertions are matched only if their values are equal. Of two counters that repeats have set, one is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

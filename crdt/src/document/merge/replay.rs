@@ -1,8 +1,9 @@
-//! Finds the copies in a list or text by a three-way comparison of concurrent changes.
+//! Deduplicates equal concurrent insertions into a list or text, by a three-way comparison of the changes.
 //!
 //! The operations are replayed in the order of their IDs. After each change, its version is compared with concurrent
 //! versions; the two being compared are the *sides*. A *gap* is the stretch between two elements that both sides show.
-//! Equal values that both sides declared in one gap are copies, and are joined into one *group*:
+//! Equal values that both sides wrote in one gap by *declarative* writes, such as puts, are *copies*. They are joined
+//! into one *group*, which is shown once:
 //!
 //! ```text
 //! start   [a, z]

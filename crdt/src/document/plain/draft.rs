@@ -1,4 +1,5 @@
-//! Builds the operations of one fast-path change, updating the tracked fields to match.
+//! Builds the operations of one change on the fast path, which edits map fields without an automerge document. It
+//! updates the fast path's copy of the fields to match.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Creates the fast path's state for an existing document, from its changes or from the built document.
+//! Loads an existing document into the fast path, which edits map fields without an automerge document. The state comes
+//! from the document's changes, or from the built document.
 
 use automerge::legacy::OpId;
 

@@ -1,4 +1,5 @@
-//! Describes a saved edit for `quarantine`.
+//! Human-readable descriptions of a *saved edit* (a change kept for reapplying), for `starling quarantine`: its
+//! operations, and the present values that it conflicts with.
 
 use super::{Action, Body, Hunk, Key, Operation, Rule, SavedEdit};
 use crate::document::{Document, Pointer};

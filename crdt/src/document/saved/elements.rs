@@ -1,4 +1,5 @@
-//! Names for the elements of a list or text, which stay valid in other versions of the document.
+//! Stable references to the elements of a list or text, by which a *saved edit* (a change kept for reapplying) finds
+//! them in another version of the document, where their positions differ.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};

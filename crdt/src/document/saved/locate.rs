@@ -1,4 +1,8 @@
-//! Finds the targets of a saved edit in the present document, and the places where it clashes. Nothing is written here.
+//! Plans how to reapply a *saved edit* (a change kept apart from its history) to the present document. It writes
+//! nothing.
+//!
+//! It finds the edit's targets, and its *clashes*: the fields and elements where it meets a write that its author had
+//! not seen.
 
 mod sequence;
 

@@ -1,5 +1,7 @@
-//! Makes saved edits. The operations of a change say where to look and what its author did there; the versions before
-//! and after it supply the values as the merge rules show them. Recursion is bounded by the document depth limit.
+//! Turns a change, or its inverse, into a *saved edit*, which can be reapplied without its history.
+//!
+//! The operations of a change say where to look and what its author did there; the versions before and after it supply
+//! the values as the merge rules show them. Recursion is bounded by the document depth limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

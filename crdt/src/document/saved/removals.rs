@@ -1,4 +1,6 @@
-//! Follows the removed elements of lists and texts to the undos that have put them back.
+//! Finds the undos that restored removed elements of a list or text.
+//!
+//! A restored element is a new insertion with a new ID. An edit that is reapplied needs this link to recognise it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Saves the settlement of a conflict, which changes no value, so that it can be made again.
+//! Records the conflicts that a change resolved, so that the resolution can be reapplied although it changes no value.
 //!
-//! A settlement covers everything that its change has seen. It is therefore repeated only for the same conflict, and
-//! clashes with one that has gained a value.
+//! Such a *settlement* covers everything that its change has seen. It is therefore repeated only for the same conflict,
+//! and *clashes* with (does not fit) one that has gained a value.
 
 use minicbor::{Decode, Encode};
 

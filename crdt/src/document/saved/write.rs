@@ -1,4 +1,6 @@
-//! Writes a saved edit.
+//! Reapplies a *saved edit* (a change kept apart from its history) to a document, entirely or not at all.
+//!
+//! The caller chooses what happens on a *clash*, where the edit meets a write that its author had not seen.
 
 use super::SavedEdit;
 use super::locate::{Fit, Located, Rule, Write};

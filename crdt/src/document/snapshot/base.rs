@@ -1,5 +1,7 @@
-//! Bases: the snapshots that replace pruned history. Unlike a cached snapshot, a base is part of the protocol. It comes
-//! from another node, and every later release must read it.
+//! The format and validation of a *base*: the snapshot that replaces a document's pruned history.
+//!
+//! Unlike a cached snapshot, a base is part of the protocol. It comes from another node, and every later release must
+//! read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};

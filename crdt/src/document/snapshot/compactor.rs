@@ -1,4 +1,6 @@
-//! Validates a history and makes snapshots of it, without automerge.
+//! Validates a history change by change and makes snapshots of it, without the cost of an automerge document.
+//!
+//! It chooses each snapshot's *horizon*: the changes that all future ones are expected to have seen.
 
 use super::prune::prune;
 use super::{Aliases, KeptAction, Snapshot, extract};

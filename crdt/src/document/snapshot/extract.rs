@@ -1,4 +1,5 @@
-//! Writes the kept operations into a snapshot, with the changes that the validator and the merge rules still need.
+//! Assembles a snapshot from the operations that `prune` chose to keep, and the changes that the validator and the
+//! merge rules still need.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

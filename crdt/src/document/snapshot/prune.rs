@@ -1,4 +1,7 @@
-//! Pruning: decides which operations a snapshot keeps. See `snapshot` for the terms *horizon* and *stub*.
+//! Decides which operations a snapshot keeps.
+//!
+//! The *horizon* is the set of changes that all future changes are expected to have seen. A *stub* is an operation kept
+//! without its value, because a kept operation refers to it.
 //!
 //! A value *expires* once a change within the horizon has removed or replaced it. A deletion or increment expires once
 //! it is within the horizon. No later change can refer to an expired operation, so it can be dropped. Three rules keep

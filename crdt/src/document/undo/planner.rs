@@ -1,4 +1,6 @@
-//! Reverses changes one after another on a copy of the document, and saves each edit that this makes.
+//! Computes the edits of an undo, by reversing the changes one after another on a copy of the document.
+//!
+//! A *run* is a chain of one actor's changes that is reversed in one step.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! Insertions and deletions at the visible positions of a list or text.
+//! Writes insertions and deletions at the visible positions of a list or text.
 //!
-//! One visible element can have several copies, each at a *spot*: a position in one of the merged automerge objects.
-//! The *layout* maps visible positions to spots (see `merge::layout`). A deletion removes every copy. An insertion is
-//! written once, after the first copy of the preceding element.
+//! Equal concurrent insertions are shown as one element, so it can have several *copies*. Each is at a *spot*: a
+//! position in one of the merged automerge objects. The *layout* maps visible positions to spots (see `merge::layout`).
+//! A deletion removes every copy. An insertion is written once, after the first copy of the preceding element.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,9 @@
-//! Writes a new version of a text. A changed line is rewritten whole, so that a merge shows only lines that a side wrote.
+//! Writes a new version of a text as a diff. A changed line is rewritten whole, so that a merge shows only lines that
+//! some writer wrote.
 //!
-//! Only the changed words are rewritten beside older members, in a text that users splice, and in a very long line.
-//! Concurrent edits of one line may then blend, which `merge::disputes` lists.
+//! There are three exceptions, in which only the changed words are rewritten: a space with members before 0.5.0, a text
+//! that users splice, and a very long line. Concurrent edits of one line may then blend, which is reported as a
+//! conflict.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! A cache by message ID, bounded by age and by total weight.
+//! The gossip router's cache of recent messages, keyed by message ID and bounded by age and by total weight.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

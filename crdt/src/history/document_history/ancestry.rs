@@ -1,4 +1,5 @@
-//! Traversals of a document's history, used to decide which changes are in the view.
+//! Ancestor and descendant queries on a document's change DAG, used to decide which changes are shown and which are
+//! quarantined.
 
 use std::collections::{BTreeMap, BTreeSet};
 

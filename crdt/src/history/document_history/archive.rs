@@ -10,7 +10,7 @@
 //!
 //! A history with archived changes is *partial*; otherwise it is *whole*. Call `recall` for a change before querying a
 //! partial history about it; the result then matches the whole history's. Before excluding changes, call `extend_to`
-//! with a `Floor` that precedes them, so that all their descendants are in memory.
+//! with a `Floor` (a prefix of the history) that precedes them, so that all their descendants are in memory.
 
 mod search;
 

@@ -1,4 +1,7 @@
-//! Checks the base of a pruned history. A repair removes what is damaged, and the node then installs its baseline again.
+//! Verifies a document's *base*, the snapshot that replaces its pruned history, and the *outline* row derived from it.
+//!
+//! A repair rebuilds a wrong outline. If either is unreadable, it makes the node install the keeper's *baseline* (the
+//! signed list of all bases) again.
 
 use super::DocumentCheck;
 use crate::codec;

@@ -1,4 +1,4 @@
-//! Checks a long history in bounded memory, and its cache rows.
+//! Verifies a long history by streaming it in bounded memory, and checks its cache rows.
 
 use super::{Checked, DocumentCheck, ValidDelta, verify_delta_row};
 use crate::history::{Source, Start};

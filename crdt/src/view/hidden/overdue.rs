@@ -1,6 +1,7 @@
-//! A document's overdue edits: reads them from their records, describes them and writes them in their order.
+//! Reads, describes and reapplies a document's *overdue* edits: changes that no longer apply, because the history that
+//! they need was pruned or erased.
 //!
-//! `groups` finds the edits that are written or held together, and `write` writes them.
+//! `groups` finds the edits that are written or held back together, and `write` writes them in their order.
 
 mod groups;
 mod shown;

@@ -1,4 +1,4 @@
-//! Shows what a readmission would do, on a copy of the document.
+//! A dry run of `readmit`, which restores hidden changes. It computes the resulting value on a copy of the document.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Growth, limit usage and export of long histories.
+//! Reader queries for documents with long histories: their growth and use of the size limits, for status reports. It
+//! also exports a history of any length as an automerge file.
 
 use super::{ReadFault, Reader};
 use crate::document::{Poison, fits, live_percent_used, percent_used};

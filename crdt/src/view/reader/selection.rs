@@ -1,4 +1,7 @@
-//! Selects changes by unit, hash, author or time. It reads their headers, and builds no document.
+//! Selects a document's changes, for an undo or a history listing, by hash, author, time or *unit* (the ID of a bulk
+//! write).
+//!
+//! It reads their headers, and builds no document.
 
 use std::collections::{BTreeMap, BTreeSet};
 

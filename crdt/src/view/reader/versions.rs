@@ -1,5 +1,5 @@
-//! Old versions of a long history, each built by a replay that ends there. Memory is proportional to the size of that
-//! version.
+//! Reads old versions of a document with a long history. Each is built by a replay that ends there, in memory
+//! proportional to the size of that version.
 //!
 //! The ancestors of a set of heads are not known without reading the history. But no ancestor has a higher operation
 //! counter than the heads, so the first replay takes every change up to that counter. If it took any that are not

@@ -1,7 +1,9 @@
-//! Finds the disputed lines of a text, and decides which side's are shown.
+//! Line-based merge of a text: finds the lines on which two concurrent versions (the *sides*) disagree, and decides
+//! which side's are shown.
 //!
-//! A region is cut into *lines* wherever both sides and their base are at the start of one. Lines form a *block* if one
-//! side removed them all, or if they were inserted at one place. A block that both sides changed is disputed.
+//! A *region*, a stretch in which the sides differ, is cut into *lines* wherever both sides and their base are at the
+//! start of one. Lines form a *block* if one side removed them all, or if they were inserted at one place. A block that
+//! both sides changed is *disputed*.
 //!
 //! Different insertions are both shown. Otherwise the loser's characters are hidden, until the next edit deletes them.
 //! Removed characters cannot be shown again, so a side can win only if it shows nothing that the other removed.

@@ -1,8 +1,9 @@
-//! Finds the clashes of a text, and decides which characters they hide.
+//! Picks the winner where two concurrent versions of a text (the *sides*) rewrote the same words differently: a
+//! *clash*.
 //!
-//! A loser is hidden until the next edit, which deletes it. The winner depends on the rank of each side's latest change,
-//! so that edit may have seen another winner than a node that has all changes. Its choice cannot be taken back, and
-//! therefore counts first.
+//! A loser is hidden until the next edit, which deletes it. The winner depends on the rank of each side's latest
+//! change, so that edit may have seen another winner than a node that has all changes. Its choice cannot be taken back,
+//! and therefore counts first.
 //!
 //! Sides are compared in pairs. Copies of one rewrite have different ranks, so a rival can lose to one copy and win
 //! against another, which would hide both. A clash that closes such a cycle is reversed.

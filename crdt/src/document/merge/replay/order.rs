@@ -1,4 +1,7 @@
-//! The elements of a list or text in order, removed ones included, with copies gathered in groups.
+//! The linked list on which concurrent insertions into a list or text are deduplicated.
+//!
+//! It holds all elements in order, removed ones included. Each node is a *group*: an element and its *copies*, the
+//! equal concurrent insertions that are shown as one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
-//! Starting point of the search for copies in a list or text. Snapshots drop removed elements only before that point.
+//! Finds the first operation in a list or text that may have a concurrent duplicate (a *copy*).
+//!
+//! The search for copies starts there, and snapshots drop removed elements only before that point.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! Locates the edits of a list or text.
+//! Plans how to reapply the list and text parts of a *saved edit* (a change kept apart from its history).
+//!
+//! Each *hunk*, a removal and insertion at one position, is located in the present sequence by its elements and their
+//! neighbours. It may *clash* with another write that has changed that part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

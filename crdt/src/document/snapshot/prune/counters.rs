@@ -1,4 +1,4 @@
-//! Replaces the increments of a counter by their sums.
+//! Shrinks a snapshot by replacing the old increments of a counter with their sums.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! Drops the removed elements of lists and texts, and keeps the others in order.
+//! Shrinks a snapshot by dropping the removed elements (tombstones) of lists and texts.
+//!
+//! An insertion names the element that it follows, its *anchor*. If one is dropped, the kept elements get new anchors
+//! that give the same order.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
-//! Finds archived changes by hash prefix.
+//! Finds changes by hash prefix in a long history, whose older changes are *archived*: stored, but not in memory.
+//!
+//! It searches the cache rows that hold the first four bytes of each hash, and reads a change to confirm a match.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,7 +1,8 @@
-//! Links overdue undos to the edits that they reverse.
+//! Groups the *overdue* edits (changes that need pruned or erased history) that must be reapplied together.
 //!
-//! A *group* is written or held as a whole: an edit with its undos, or several changes that make one edit. An undo's ID
-//! names the last change that it reverses, however often either was written again. Its sequence ranges name the others.
+//! A *group* is written or held back as a whole: an edit with its undos, or several changes that make one edit. An
+//! undo's ID names the last change that it reverses, however often either was written again. Its sequence ranges name
+//! the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 

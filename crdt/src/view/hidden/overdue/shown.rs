@@ -1,4 +1,5 @@
-//! Finds the edits that a document has gained since its base, so that none is written twice.
+//! Lists the edits in a document's visible, unpruned history, so that no *overdue* edit (one that needs pruned or
+//! erased history) is reapplied twice.
 //!
 //! It reads the stored changes, because a cached history or a view of a long document has only the recent ones.
 

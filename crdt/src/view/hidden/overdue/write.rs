@@ -1,6 +1,7 @@
-//! Writes overdue edits in their order, each group entirely or not at all.
+//! Reapplies *overdue* edits (changes that need pruned or erased history) in their order.
 //!
-//! Only writing an edit shows whether its undo fits, so groups are tried on a copy of the document.
+//! A *group*, such as an edit with its undos, is written entirely or not at all. Only writing an edit shows whether its
+//! undo fits, so groups are tried on a copy of the document.
 
 use std::collections::{BTreeMap, BTreeSet};
 
