@@ -5,8 +5,8 @@
 //! separated by white space. The ticket's checksum and the statements' signatures detect damage.
 //!
 //! A secret that was issued from another one, without a node, has version 2 and names that secret's invite before its
-//! ticket. Its statements may lack revocations, so an older release, which would not withhold documents, must refuse it.
-//! Any other secret that an older release cannot use has version 2 as well, with `-` in place of that invite.
+//! ticket. Its statements may lack revocations, so an older release, which would not withhold documents, must refuse
+//! it. Any other secret that an older release cannot use has version 2 as well, with `-` in place of that invite.
 
 mod sources;
 

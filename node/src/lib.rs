@@ -1,4 +1,21 @@
 //! A Starling node: the asynchronous shell around the core, with libp2p, HTTP, metrics and configuration.
+//!
+//! # Source layout
+//! From the top layer down. A folder imports only from lower layers.
+//!
+//! - `node`: startup and shutdown.
+//! - `http`: the HTTP server, which decodes requests and calls the service.
+//! - `service`: the typed API, authorization and warnings.
+//! - `driver`: the replica's thread, its input queue and the execution of its effects.
+//! - `inspect`: history, blame, diffs and conflicts, read from a store.
+//! - `storage`: the files of the data directory.
+//! - `config`: settings from flags, the environment and the file.
+//! - `bootstrap`: secret files that let a host join a space without reaching a member.
+//! - `network`: connections, gossip and sync requests over libp2p.
+//! - `monitoring`: metrics and logging.
+//! - `process`: clocks, the async runtime, signals and systemd.
+//!
+//! `bin` holds `starlingd`, the node without the CLI.
 
 pub mod bootstrap;
 pub mod config;

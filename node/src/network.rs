@@ -1,4 +1,4 @@
-//! The network layer: commands in, events out. Its interface has no libp2p types.
+//! The peer-to-peer network layer, built on libp2p. It takes commands and reports events, without libp2p types.
 //!
 //! One task owns the libp2p swarm. The driver sends it [`Command`]s through a [`NetworkHandle`], which never blocks,
 //! and receives [`Event`]s through the callback passed to [`start`].
@@ -8,10 +8,24 @@
 //!   anti-entropy recovers them. *Essential* events, such as connection changes and the results of commands, are queued
 //!   in order instead. If too many are queued, the swarm pauses.
 //! - Gossip is forwarded only after the driver's [`Verdict`].
-//! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer. `network/topics.rs`
-//!   says which protocol carries it, and the core's router which neighbours get only its ID when it is forwarded.
+//! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer.
+//!   `network/gossip/routing.rs` says which protocol carries it, and the core's router which neighbours get only its ID
+//!   when it is forwarded.
 //!
 //! The core decides which peers to dial, keep or drop, and interprets messages.
+//!
+//! Folders:
+//!
+//! - `task`: the event loop that owns the swarm.
+//! - `address`: parsing of user-supplied addresses.
+//! - `transport`: TCP, QUIC and WebSocket, with DNS and proxies.
+//! - `connections`: dials, listeners and connection limits.
+//! - `liveness`: detection of dead connections.
+//! - `nat`: relays, reachability probes and hole punching.
+//! - `directory`: peer discovery through a Kademlia DHT.
+//! - `gossip`: broadcast to the members of a space.
+//! - `sync`: anti-entropy requests and responses.
+//! - `stats`: counters, traffic totals and current faults.
 //!
 //! Terms used in this layer:
 //!

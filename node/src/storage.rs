@@ -1,4 +1,4 @@
-//! The files of a data directory: the identity, the lock on the store, `sync.json`, and the output of repairs and erasures.
+//! The data directory's files: the identity, the store's lock, `sync.json`, and the output of repairs and erasures.
 //!
 //! The store itself is in the crate `starling-store`.
 

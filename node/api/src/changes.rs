@@ -1,4 +1,7 @@
-//! History with annotations, and with filters by prefix, unit and hash. These types extend those of [`crate::past`].
+//! Types for annotated writes, and for history queries that filter by prefix, unit and hash.
+//!
+//! An *annotation* is the message and unit of a write. A *unit* is an ID under which several writes can be undone
+//! together. These types extend those of [`crate::past`].
 
 use serde::{Deserialize, Serialize};
 

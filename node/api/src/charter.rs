@@ -1,4 +1,4 @@
-//! Administering membership: revocations, grants, invites and the membership log.
+//! Request and response types for a space's membership log (its *charter*): revocations, grants and invites.
 //!
 //! These types can gain fields. Build one from `default()` and set what you need.
 

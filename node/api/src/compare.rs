@@ -1,4 +1,4 @@
-//! Comparison of this node with other members, down to individual changes.
+//! Request and response types for comparing this node with other members, down to individual changes.
 //!
 //! A comparison fetches nothing, and anti-entropy continues while it runs. A result gives the store positions that were
 //! compared. The changes it reports as missing may already be in transit.

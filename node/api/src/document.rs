@@ -1,4 +1,4 @@
-//! Documents: listing, writing, watching, conflicts, batches.
+//! Request and response types for documents: listings, reads, writes, watches, conflicts and batches.
 
 mod batch;
 

@@ -1,4 +1,4 @@
-//! Quarantined changes and fork proofs.
+//! Request and response types for quarantined changes (stored but not applied) and fork proofs.
 //!
 //! Everything reported has been checked against signatures. `claimed_time` is by the author's clock, and `since` is by
 //! the responding node's clock.

@@ -1,4 +1,6 @@
-//! Watches with the current state, values, markers and expiring entries.
+//! Query and event types of a *feed*: a watch that can also send the current state, values and expiring entries.
+//!
+//! *Markers* are the named events `position`, which opens the stream, and `synced`, which says that it has caught up.
 
 use std::ops::Deref;
 

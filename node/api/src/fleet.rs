@@ -1,4 +1,6 @@
-//! The sites and hosts of a node with many spaces, and patterns that select spaces.
+//! Types for the overview of a node with many spaces (`GET /v1/fleet`), and the name patterns that select spaces.
+//!
+//! The overview has one *site* for each space, and one *host* for each other member of any space.
 
 use serde::{Deserialize, Serialize};
 

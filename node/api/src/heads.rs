@@ -1,4 +1,4 @@
-//! Heads and positions, as text.
+//! Text forms of *heads* (the hashes of a document's latest changes) and of a *position* (a watch cursor).
 
 use serde::{Deserialize, Serialize};
 

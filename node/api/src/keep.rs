@@ -1,4 +1,4 @@
-//! Store maintenance: verification, repair, compaction and backup.
+//! Request and response types for store maintenance: verification, repair, compaction and backup.
 
 use serde::{Deserialize, Serialize};
 

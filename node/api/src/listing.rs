@@ -1,4 +1,4 @@
-//! Listings with values, a filter and expiring entries.
+//! Request and response types for listings that can include values and expiring entries, and apply a filter.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Members of a space, and waiting for replication.
+//! Request and response types for the members of a space, and for waiting until writes have replicated.
 
 use std::time::Duration;
 

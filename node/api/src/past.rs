@@ -1,4 +1,4 @@
-//! Document history, blame, diffs and conflicts.
+//! Request and response types for document history, blame, diffs and conflicts.
 //!
 //! History is in causal order, newest first: a change precedes its dependencies. Times come from the authors' clocks.
 //! They are used to select changes, never to order them.

@@ -1,4 +1,4 @@
-//! Connections to other nodes, and blocking them.
+//! Request and response types for listing, adding, removing and blocking peers.
 
 use serde::{Deserialize, Serialize};
 

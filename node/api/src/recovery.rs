@@ -1,5 +1,6 @@
-//! Restoring hidden changes, and dismissing the warnings about them.
+//! Request and response types for restoring hidden changes, and for dismissing the warnings about them.
 //!
+//! A change is *hidden* if a removal or a fork excludes it, or if it needs history that was pruned or erased.
 //! These types can gain fields. Build one from `default()` and set what you need.
 
 use serde::{Deserialize, Serialize};

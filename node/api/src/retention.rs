@@ -1,4 +1,4 @@
-//! Retention and erasure: the policy, the progress of pruning, and the contents of the store.
+//! Request and response types for retention and erasure: the policy, the progress of pruning, and the store's contents.
 //!
 //! These types can gain fields. Build one from `default()` and set what you need.
 

@@ -1,4 +1,4 @@
-//! Spaces, invites and joining.
+//! Request and response types for spaces, invites and joining.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Node status, health and log level.
+//! Request and response types for node status, health and the log level.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Bearer tokens for the remote API. A token is valid only on the node that created it.
+//! Request and response types for the remote API's bearer tokens. A token is valid only on the node that created it.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,6 @@
-//! Undo, revert and diff of many documents. Each request handles one page of documents, in order of name.
+//! Request and response types for the undo, revert and diff of many documents.
+//!
+//! Each request handles one page of documents, in order of name.
 
 use serde::{Deserialize, Serialize};
 

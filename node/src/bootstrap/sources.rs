@@ -1,4 +1,6 @@
-//! Finds and reads the secrets in the configured files and directories.
+//! Finds and reads bootstrap secrets in the configured files and directories.
+//!
+//! A *bootstrap secret* is a file that lets a host join a space without reaching a member.
 
 use std::{
     fs, io,

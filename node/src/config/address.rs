@@ -1,4 +1,4 @@
-//! The API's TCP address.
+//! Parsing of the address on which the HTTP API listens for TCP. `FromStr` accepts only loopback addresses.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},

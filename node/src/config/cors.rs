@@ -1,4 +1,4 @@
-//! The web origins whose pages may call the API.
+//! Parsing of the CORS allow list: the web origins whose pages may call the API.
 
 use std::str::FromStr;
 

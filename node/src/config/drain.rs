@@ -1,4 +1,4 @@
-//! The value of `drain_timeout`.
+//! Parsing of `drain_timeout`: the longest time that a stopping node waits for another member to confirm its writes.
 
 use std::str::FromStr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The origin of each configuration value.
+//! Records where each configuration value came from (flag, environment, file or default), for `config show` and errors.
 //!
 //! Printed settings never contain a secret.
 

@@ -1,4 +1,7 @@
-//! Translates the core's effects into network commands, and network events into inputs.
+//! The adapter between the replica and the rest of the node.
+//!
+//! `Outlet` executes the replica's effects, such as replies, watch events and network commands. `Intake` translates
+//! network events into the replica's inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,6 @@
-//! The replica's latest reports on freshness, incidents and retention, shared with the service.
+//! A cache of the replica's latest reports on each space, which the service can read without waiting for the replica.
+//!
+//! The reports cover freshness (whether this node's copy is current), incidents such as hidden changes, and retention.
 
 use starling_crdt::internal::FreshnessReport;
 use starling_crdt::internal::lock;

@@ -1,4 +1,4 @@
-//! Priority for occasional writers over floods in other spaces.
+//! Throttles bulk load in one space, to keep write latency low in the others.
 //!
 //! A *flood* is a backlog of inputs in one space (`lanes` has the threshold). An *occasional writer* is a local client
 //! that has written to a space within the last second without flooding it.

@@ -1,4 +1,4 @@
-//! Protection of the TCP listener, and its TLS certificate.
+//! Security of the API's TCP listener: decides whether it needs tokens and TLS, and loads and reloads the certificate.
 
 use std::{
     io,

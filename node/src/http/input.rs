@@ -1,4 +1,6 @@
-//! Parses heads, preconditions and request IDs for the core, and maps body errors to problems.
+//! Parses request headers and parameters into the core's types: heads, preconditions, request IDs and annotations.
+//!
+//! It also maps the errors of a request body to API problems.
 
 use axum::http::{HeaderName, header, request::Parts};
 use starling_api::{

@@ -1,4 +1,4 @@
-//! Tracks the documents of a space that have open conflicts, by examining those that changed.
+//! Counts the documents of a space that have open conflicts. Each update examines only the documents that have changed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;

@@ -1,4 +1,6 @@
-//! Quarantined changes and proven forks.
+//! Lists quarantined changes (stored but not applied) and proven forks, each with advice for the operator.
+//!
+//! It also previews the effect of restoring hidden changes.
 
 use std::{collections::BTreeSet, time::Instant};
 

@@ -1,4 +1,4 @@
-//! The changes of a document, or of every document of a space.
+//! Lists the change history of one document or of a whole space, filtered and in pages.
 
 use std::{collections::BTreeSet, time::Instant};
 

@@ -1,4 +1,4 @@
-//! Resolves the authors of changes.
+//! Author lookup for history queries: resolves a name or key prefix to keys, and names the author of a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

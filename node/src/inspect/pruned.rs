@@ -1,4 +1,4 @@
-//! The oldest available version of a history that was pruned or erased, and the errors that name it.
+//! Describes the oldest available version of a pruned or erased history, and builds the errors for reads before it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The node's libp2p protocols and connection gates.
+//! The node's combined libp2p behaviour: all of its protocols, and the gates that can deny a connection.
 
 use libp2p::allow_block_list::{self, BlockedPeers};
 use libp2p::identity::Keypair;

@@ -1,4 +1,6 @@
-//! The gossipsub configuration. gossipsub announces subscriptions, and carries messages to neighbours before release 0.5.
+//! Gossip: broadcast to the members of a space, by Starling's push protocol or by libp2p's gossipsub.
+//!
+//! This file configures gossipsub, which announces subscriptions and carries messages to neighbours before release 0.5.
 //! Messages are anonymous, and the core validates each one before it is forwarded.
 //!
 //! A message's ID is the hash of its topic and payload. Oversized messages and messages on unsubscribed topics are

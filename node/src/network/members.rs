@@ -1,4 +1,6 @@
-//! The members of this node's spaces, shared by the parts of the network that serve members only.
+//! The network layer's copy of the member lists, which the driver updates.
+//!
+//! It is shared by the parts that serve members only, such as relaying and gossip routing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, RwLock};

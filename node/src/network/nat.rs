@@ -1,4 +1,4 @@
-//! The libp2p protocols for NAT traversal: circuit relay v2, AutoNAT (reachability probes) and DCUtR (hole punching).
+//! NAT traversal with libp2p's circuit relay v2, AutoNAT (reachability probes) and DCUtR (hole punching).
 //! The `relays` module defines the terms and decides when they are used.
 //!
 //! Every listening node relays between members, within the limits below. Only members are used as relays or asked to

@@ -77,7 +77,8 @@ pub(crate) struct SwarmTask {
     announced: BTreeSet<String>,
     /// Members that are waiting for a dial by every route, including relays, and their addresses.
     reach_queue: BTreeMap<AuthorKey, Vec<String>>,
-    /// Planned canary dials (see the `canary` module). `None` if the connection timeout is short enough without them.
+    /// Planned canary dials (see `liveness::restart_detection`). `None` if the connection timeout is short enough
+    /// without them.
     canaries: Option<Canaries>,
     liveness: Liveness,
     transfers: Transfers,

@@ -1,4 +1,5 @@
-//! The transport stack: QUIC, or Noise and Yamux over TCP, a WebSocket or a relay circuit. Host names are resolved for all of them.
+//! The libp2p transport stack: QUIC, or Noise and Yamux over TCP, a WebSocket or a relay circuit. Host names are
+//! resolved for all of them.
 //!
 //! Every peer is authenticated by its key, and all traffic is counted. Peer selection is handled elsewhere.
 

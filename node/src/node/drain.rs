@@ -1,4 +1,4 @@
-//! Hands a stopping node's writes to a member that stays, because its disk may not outlive it.
+//! Drains a stopping node: waits until a member that stays confirms its writes, because its disk may not outlive it.
 
 use futures::{StreamExt as _, stream};
 use starling_crdt::limits::WAITERS_MAX;

@@ -1,4 +1,4 @@
-//! The one authorization point.
+//! Authorization: the one place where each service call is checked against the caller's role, spaces and prefix.
 //!
 //! A [`Service`] keeps its backend private to this module, so a method cannot reach the node without passing
 //! `Service::authorize`. This limits what a caller may ask of this node. What the node itself may do in a space is

@@ -1,4 +1,4 @@
-//! The node behind the service: typed requests to the replica, and bounded threads for reads.
+//! The service's access to the running node: typed requests to the replica, and bounded threads for reads.
 //!
 //! Writes and node-wide requests go through the driver. Reads use the store's last commit and never wait for the
 //! replica thread. Nothing here checks access, but everything is charged to the caller's allowances.

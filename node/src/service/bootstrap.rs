@@ -1,4 +1,6 @@
-//! Joining with a bootstrap secret, and exporting the data needed to issue one.
+//! Joins spaces with bootstrap secrets, and exports the membership log from which an admin key issues one.
+//!
+//! A *bootstrap secret* is a file that lets a host join a space without reaching a member.
 
 use std::{path::PathBuf, sync::Arc};
 

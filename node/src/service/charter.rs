@@ -1,5 +1,7 @@
-//! Revocations and grants. They are planned on a snapshot, off the replica's thread, and then signed by this node or by
-//! an admin key that is kept elsewhere.
+//! Administration of a space's *charter*, its membership log of signed statements.
+//!
+//! This file has revocations and grants. They are planned on a snapshot, off the replica's thread, and then signed by
+//! this node or by an admin key that is kept elsewhere.
 //!
 //! A plan is a list of unsigned statements (*drafts*). A revocation is preceded by *frontier parts*: statements that
 //! list the revoked key's changes that remain accepted.

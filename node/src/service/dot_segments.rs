@@ -1,4 +1,4 @@
-//! Document names with a `.` or `..` segment.
+//! Rejects new document names that have a `.` or `..` segment.
 //!
 //! HTTP clients remove such segments from a URL (RFC 3986, 5.2.4), so a request for `tmp/../config/web` reaches
 //! `config/web`. The service does not create these documents. Stored and replicated ones stay valid, because

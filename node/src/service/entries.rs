@@ -1,4 +1,6 @@
-//! Expiring entries. They share their names with documents, and a stored document hides an entry.
+//! Puts, reads and removes expiring entries: values with a TTL and no history.
+//!
+//! They share their names with documents, and a stored document hides an entry.
 
 mod allowance;
 mod holders;

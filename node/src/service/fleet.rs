@@ -1,4 +1,6 @@
-//! The overview of a node with many spaces: one row for each site and one for each host.
+//! Builds the overview of a node with many spaces: a row for each space (a *site*) and each other member (a *host*).
+//!
+//! It also measures replication lag in time, because under constant writes the counts of changes always differ.
 
 use std::{
     cmp::Reverse,

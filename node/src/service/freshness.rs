@@ -1,5 +1,7 @@
-//! Connects the service to the replica's decisions about how current each copy is: it stores them in the sync record,
-//! and turns them into responses.
+//! Stores and reports *freshness*: whether this node's copy of each space is current.
+//!
+//! The replica decides that. This module saves its decisions in `sync.json` (the *sync record*), so that they survive a
+//! restart, and turns them into API responses.
 
 mod errors;
 

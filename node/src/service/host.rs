@@ -1,4 +1,4 @@
-//! The service's view of its process and host.
+//! The process and host resources that the service uses: data directory, tokens, metrics, clock and shutdown signal.
 
 use std::{
     path::PathBuf,

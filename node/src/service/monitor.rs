@@ -1,6 +1,6 @@
 //! The warning monitor: checks the node periodically and reports its warnings to the log and the metrics.
 //!
-//! The conditions are evaluated in `crate::warnings`.
+//! The conditions are evaluated in `service::warnings`.
 
 pub(super) mod log;
 

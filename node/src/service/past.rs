@@ -1,4 +1,6 @@
-//! History, blame, diffs, conflicts, quarantine and forks, with the members' names.
+//! Service methods for history, blame, diffs, conflicts, quarantine and forks.
+//!
+//! They authorize the call and look up the members' names. `crate::inspect` does the reading.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The progress of first syncs, with an estimate of the time left.
+//! Measures the progress of a space's first sync and estimates the time left, for `status`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! A space's current and former members, with lookup by name.
+//! A space's current and former members, to resolve names to keys and check which features their releases support.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

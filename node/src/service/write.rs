@@ -1,4 +1,4 @@
-//! Writes to one document.
+//! The service's write call: applies an edit to one document, and can wait for other members to confirm it.
 
 use starling_api::{Code, document::Confirmed, space::Role};
 use starling_crdt::{

@@ -1,5 +1,6 @@
-//! A file for the rows that store repair removes. It is next to the store and has one JSON object per line, with bytes
-//! in hex.
+//! Saves the damaged rows that store repair removes, so that a repair destroys no data.
+//!
+//! The file, `aside-….ndjson`, is next to the store and has one JSON object per line, with bytes in hex.
 //!
 //! Rows are durable when [`AsideFile::keep`] returns. Only the owner can read the file.
 

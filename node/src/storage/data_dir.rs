@@ -1,4 +1,4 @@
-//! File names and disk usage of a data directory.
+//! File operations on the data directory: creation, permissions, atomic file replacement, disk usage and free space.
 
 use std::{
     fs::{self, DirBuilder, File},

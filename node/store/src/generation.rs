@@ -1,7 +1,7 @@
-//! A generation: one redb handle and its WAL, used from opening until the first disk error.
+//! One open instance of the store (a *generation*): a redb handle and its WAL, used until the first disk error.
 //!
-//! A commit appends to the WAL and then updates the WAL overlay that readers see. After an error, `crate::store`
-//! retires the generation and opens a new one, which replays the WAL.
+//! A commit appends to the WAL and then updates the *WAL overlay*, the in-memory copy of its rows that readers see.
+//! After an error, `crate::store` retires the generation and opens a new one, which replays the WAL.
 
 mod snapshot;
 

@@ -1,4 +1,4 @@
-//! Inspection of the redb header before redb opens the file.
+//! Checks redb's header before redb opens the file, to recognise a database and one whose creation a crash interrupted.
 
 use std::io::Result as IoResult;
 

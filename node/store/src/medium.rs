@@ -1,4 +1,4 @@
-//! The storage medium under redb and the WAL, shared by successive handles.
+//! The file or backend under redb and the WAL (the *medium*), shared by successive openings of redb (*handles*).
 //!
 //! A redb handle is permanently unusable after any disk error, so the store opens a new one on the same medium.
 //! [`Handle`] makes that safe. A retired handle can neither write nor read, because its pages may have been

@@ -1,4 +1,4 @@
-//! A store's file that cannot be opened for writing, as on a disk that has become read-only.
+//! A redb backend for reading a store whose file cannot be opened for writing, as on a disk that has become read-only.
 
 use std::fs::File;
 use std::io::{ErrorKind, Result as IoResult};

@@ -1,5 +1,5 @@
-//! The rows that readers see: redb's tables as of its last commit, overlaid with the frozen WAL segment and then the
-//! active one.
+//! The merged read view: redb's tables as of its last commit, overlaid with the WAL segment that is being checkpointed
+//! (the *frozen* one) and then the active one.
 //!
 //! The newest layer that has a key wins, and a tombstone hides the layers below it. If redb has `a=1 b=1`, the frozen
 //! segment `b=2 c=2` and the active segment a tombstone for `a`, a scan returns `b=2 c=2`.
@@ -113,7 +113,7 @@ pub(crate) fn stored_value(
     Ok(rows.get(key).map_err(store_error)?.map(|value| value.value().to_vec()))
 }
 
-/// Returns the first rows of the range, merged with the [WAL entries](ReadView::first_written).
+/// Returns the first rows of the range, merged with the [WAL entries](ReadView::first_wal_entries).
 pub(crate) fn first_rows(
     pages: &ReadTransaction,
     table: Table,
@@ -130,7 +130,7 @@ pub(crate) fn first_rows(
     merged(stored.map(owned), written, limit)
 }
 
-/// Returns the last row of the range, merged with the [WAL entries](ReadView::last_written).
+/// Returns the last row of the range, merged with the [WAL entries](ReadView::last_wal_entries).
 pub(crate) fn last_row(
     pages: &ReadTransaction,
     table: Table,

@@ -1,4 +1,6 @@
-//! The store: one writer, many readers, and replacement of the redb handle after an error.
+//! `RedbStore`, the implementation of the `Store` trait, with one writer and many readers.
+//!
+//! redb cannot continue after a disk error, so the store then replaces its redb handle.
 
 mod rewrite;
 

@@ -1,4 +1,6 @@
-//! A single request and response: headers, timeouts, size limits and problem documents.
+//! The client's HTTP request handling: one request and its response, with headers, timeouts and size limits.
+//!
+//! An error response is parsed as a problem document (RFC 9457).
 
 use std::time::Duration;
 

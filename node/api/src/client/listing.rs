@@ -1,4 +1,4 @@
-//! Listings with values and filters, and expiring entries.
+//! Requests that list documents with values and filters, and that put expiring entries.
 
 use std::time::Duration;
 

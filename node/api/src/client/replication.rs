@@ -1,4 +1,4 @@
-//! Requests that show what other members hold: waits and comparisons.
+//! Requests that wait for writes to replicate, and that compare this node's data with other members'.
 
 use std::time::Duration;
 

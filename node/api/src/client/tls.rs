@@ -1,4 +1,4 @@
-//! HTTPS connections.
+//! HTTPS for the client: the TLS connector and its trusted root certificates.
 
 mod failure;
 

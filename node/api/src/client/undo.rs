@@ -1,4 +1,6 @@
-//! Annotated writes, and the requests that undo, revert and compare many documents.
+//! Requests that undo, revert and diff many documents, and the annotation of writes.
+//!
+//! An *annotation* is a message, and a *unit*: an ID under which several writes can be undone together.
 
 use hyper::Method;
 

@@ -1,4 +1,4 @@
-//! URLs with a path, for a node that a proxy serves below one.
+//! Creates a client from a URL. The URL may have a base path, for a node behind a reverse proxy.
 
 use hyper::http::uri::PathAndQuery;
 

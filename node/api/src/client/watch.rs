@@ -1,4 +1,4 @@
-//! A watch: Server-Sent Events read from a node, resumed at the last position after a break.
+//! The client side of a watch: reads Server-Sent Events, and resumes at the last position after a broken connection.
 
 mod entries;
 

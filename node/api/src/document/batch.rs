@@ -1,4 +1,4 @@
-//! Request and result lines of a batch.
+//! Request and result lines of a batch: many writes in one request, as newline-delimited JSON.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

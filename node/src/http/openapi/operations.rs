@@ -1,4 +1,4 @@
-//! The table of operations: the parameters, responses and problem codes of each method of each route.
+//! The source table of the OpenAPI document: the parameters, responses and problem codes of each method of each route.
 
 mod charter;
 

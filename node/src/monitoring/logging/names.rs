@@ -1,7 +1,7 @@
 //! Adds the names of members and spaces to log lines, so that the code that logs needs only their keys.
 //!
-//! A line with a known key in a field such as `peer` gains the field `peer_name`. On a terminal, the name and a short key
-//! replace the key instead. An unknown key stays whole, because commands accept no prefix of it.
+//! A line with a known key in a field such as `peer` gains the field `peer_name`. On a terminal, the name and a short
+//! key replace the key instead. An unknown key stays whole, because commands accept no prefix of it.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Metrics that another component counts, collected at scrape time.
+//! Exports the network's event counters as a metric. The network does the counting, and each scrape reads the totals.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
-//! Gauges that are computed at each scrape from this node's view of each space.
+//! Gauges for member states, replication lag, pruning and the replica's responsiveness.
+//!
+//! They are computed at each scrape from this node's view of each space.
 
 use starling_crdt::{
     presence::State,

@@ -1,4 +1,6 @@
-//! The most recent occurrence of each event that raises a temporary warning.
+//! Records when transient faults last occurred, such as a busy rejection or a slow peer.
+//!
+//! The warning about such a fault stays active for some time after its last occurrence.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

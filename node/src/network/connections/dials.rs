@@ -1,7 +1,8 @@
 //! Tracks each dial from its command to its single result event.
 //!
 //! A dial to a known peer tries all addresses at once. A dial to an unknown peer tries them in sequence, so that a node
-//! reachable by both TCP and QUIC is not connected twice. The addresses of a detour go before all others.
+//! reachable by both TCP and QUIC is not connected twice. After a stalled connection, the addresses of the peer's other
+//! transports (a *detour*) go before all others.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,6 +1,7 @@
 //! Chooses which listen addresses to announce, from the host's interfaces.
 //!
-//! A container host has hundreds of addresses, of which one or two lead to it from outside. A heartbeat has room for 16.
+//! A container host has hundreds of addresses, of which one or two lead to it from outside. A heartbeat has room for
+//! 16.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};

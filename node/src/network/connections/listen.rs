@@ -1,4 +1,6 @@
-//! Listen addresses and advertised addresses.
+//! Binds the listeners for peer connections, and parses the configured listen and advertised addresses.
+//!
+//! An address that cannot be bound is retried, because it may appear later or its port may be freed.
 
 use std::error::Error;
 use std::io;

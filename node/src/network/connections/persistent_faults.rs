@@ -1,7 +1,9 @@
-//! Detects a per-peer condition that persists although it should be transient, such as repeatedly refused connections.
+//! Tells persistent connection faults from transient ones, for each peer.
 //!
-//! A restart, power cut or broken link never counts as persistent, because each clears once the dead connection times
-//! out. The caller decides what the condition means.
+//! The network task tracks two faults that suggest two processes with one key: this node keeps refusing a connected
+//! peer's further connections, or a peer keeps closing new connections before it answers a ping. A restart, power cut
+//! or broken link looks the same, but clears once the dead connection times out. So a fault is persistent only if it
+//! recurs for twice the connection timeout. The caller decides how to react.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

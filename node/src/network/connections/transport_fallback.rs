@@ -1,6 +1,6 @@
-//! Other transports to try first, for a member whose connection opened but could not carry a sync.
+//! Transport fallback: after a connection to a member opened but could not carry a sync, prefers its other transports.
 //!
-//! The transport that stalled is still dialled if the others fail.
+//! That preference is a *detour*, and lasts an hour. The transport that stalled is still dialled if the others fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

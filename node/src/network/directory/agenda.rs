@@ -1,4 +1,4 @@
-//! The schedule for directory registrations and lookups.
+//! Schedules this node's registrations and lookups in the peer directory, the DHT in which members find each other.
 //!
 //! Each topic is registered soon after a neighbour with a directory connects, and renewed before it expires. While more
 //! subscribers are needed, lookups run at intervals that grow from [`SEARCH_FIRST`] to [`SEARCH_MAX`]. Time and

@@ -1,4 +1,4 @@
-//! A Kademlia wrapper that queries only neighbours and never dials.
+//! A wrapper that makes the peer directory's Kademlia DHT query only connected peers and never dial.
 //!
 //! Kademlia's dials fail immediately, and the query continues without that node. This leaves all dial decisions to the
 //! core and prevents connection storms. The routing table holds a bounded number of each neighbour's most recently

@@ -1,4 +1,4 @@
-//! Runs a protocol on direct connections only.
+//! A libp2p behaviour wrapper that keeps gossip off relayed connections.
 //!
 //! Both ends of a relayed connection already get gossip from the relay, so sending it through the circuit too would
 //! only use up the circuit's allowance.

@@ -1,9 +1,11 @@
-//! Decides how the gossip of each space travels: by gossipsub, or pushed to its members.
+//! Gossip routing: chooses the gossipsub subscriptions, and whether a neighbour gets a message by gossipsub or by push.
+//!
+//! *Push* is Starling's own protocol, which sends to one neighbour at a time. A neighbour with version 1 of it gets
+//! every message that way. For others, a message is pushed unless both ends subscribe, so each node can choose alone.
 //!
 //! gossipsub announces every subscription to every neighbour. A node with several spaces therefore subscribes only to a
-//! large space that all members of its other spaces share, and to those with a member that takes no pushes. Each node
-//! chooses alone, because a message is pushed unless both ends subscribe. A leaf subscribes only for the sake of
-//! such a member. A neighbour with version 1 of the push protocol gets every message by that.
+//! large space that all members of its other spaces share, and to those with a member that takes no pushes. A leaf
+//! subscribes only for the sake of such a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 

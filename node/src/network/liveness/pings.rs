@@ -1,4 +1,4 @@
-//! libp2p's ping, at a lower rate towards metered peers.
+//! A wrapper for libp2p's ping protocol that pings *metered* peers, those configured to save traffic, less often.
 //!
 //! A ping also triggers yamux's own in both directions, and so costs 900 bytes on the wire. A metered node hardly pings
 //! at all, and takes its hub's pings as the sign of life.

@@ -1,4 +1,4 @@
-//! Canary connections: an extra TCP connection beside a lone QUIC connection, to detect that the peer has restarted.
+//! Detects the restart of a QUIC peer early, by keeping an extra TCP connection (a *canary*) beside a lone QUIC one.
 //!
 //! A restarted process ignores the packets of its predecessor's QUIC connections, so they end only by timeout, which
 //! takes half a minute on the `wan` profile. The peer's kernel resets a TCP connection at once. That matters to a node

@@ -1,6 +1,7 @@
-//! AutoNAT with this node's chosen addresses only.
+//! A wrapper that limits AutoNAT, libp2p's reachability probe, to the addresses that this node has chosen.
 //!
-//! libp2p's sends every listen address and every address that a peer ever observed, and its server reads 1,024 bytes.
+//! Unwrapped, it sends every listen address and every address that a peer ever observed, but its server reads only
+//! 1,024 bytes.
 
 use std::task::{Context, Poll};
 

@@ -1,4 +1,5 @@
-//! This node's announced addresses, and dials to members behind NAT.
+//! The network task's reachability work: chooses the addresses to announce, maintains listeners and relays, and dials
+//! members behind NAT.
 
 use libp2p::{Multiaddr, PeerId, autonat, dcutr, relay};
 use starling_crdt::id::AuthorKey;

@@ -1,6 +1,7 @@
-//! The ways out of this host: the allowed transports, a proxy, and the byte streams that TCP and WebSocket dials open.
+//! Outbound connection settings (the allowed transports and the HTTP proxy), and the dialler that applies them.
 //!
-//! The node and `doctor` open their streams with the same code. An error names the hop that failed.
+//! The dialler opens the byte stream of a TCP or WebSocket connection, directly or through the proxy. The node and
+//! `starling doctor` share it, so the diagnosis takes the same path as a real dial. An error names the hop that failed.
 
 use std::fmt;
 use std::io;

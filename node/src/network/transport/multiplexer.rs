@@ -1,4 +1,4 @@
-//! Yamux, with short frames and a short write buffer below it.
+//! Stream multiplexing with Yamux, using short frames and a short write buffer to limit head-of-line blocking.
 //!
 //! Noise buffers about 200 KiB before it makes a writer wait. A confirmation or ping would queue behind all of it, for
 //! 25 s at 64 kbit/s. With a short buffer the backlog stays in Yamux, where streams take turns by frame.

@@ -1,4 +1,4 @@
-//! The hosts that a node dials without its proxy.
+//! The proxy bypass list (`no_proxy`): the addresses, networks and domains that a node dials directly.
 
 use std::net::IpAddr;
 use std::str::FromStr;

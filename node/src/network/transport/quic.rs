@@ -1,7 +1,8 @@
 //! QUIC with one socket for all outgoing connections.
 //!
 //! libp2p opens a socket for each dial that asks for a new port, and each has a receive buffer of 3 MB. Dialling from
-//! the listening socket would avoid that too, but AutoNAT's dial-backs would then pass the NAT they are meant to detect.
+//! the listening socket would avoid that too, but AutoNAT's dial-backs would then pass the NAT they are meant to
+//! detect.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,7 @@
-//! The transport for TCP and WebSocket. libp2p's transports listen, and [`Egress`] dials.
+//! The libp2p transport for TCP and WebSocket.
+//!
+//! libp2p's own transports listen. Dials go through [`Egress`], the outbound connection settings, so that they can use
+//! a proxy. Hole punching is the exception: libp2p dials from the listening port.
 
 use std::io;
 use std::pin::Pin;

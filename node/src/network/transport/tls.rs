@@ -1,4 +1,6 @@
-//! The client's side of TLS under a `wss` connection. It only serves the path: the nodes authenticate each other inside it.
+//! The TLS client for `wss` (secure WebSocket) connections.
+//!
+//! TLS only serves to pass the proxies and firewalls on the path. The nodes authenticate each other inside it.
 
 use std::io;
 use std::sync::Arc;

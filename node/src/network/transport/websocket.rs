@@ -1,4 +1,4 @@
-//! The client's side of libp2p's WebSocket transport, on a stream that is already open.
+//! The WebSocket client handshake. It runs libp2p's transport on an open stream, which may be a tunnel through a proxy.
 
 use std::io;
 use std::pin::Pin;

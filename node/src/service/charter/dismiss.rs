@@ -1,7 +1,7 @@
-//! Dismissal of the warnings about recovery.
+//! Dismisses the warnings about incidents such as hidden changes, about a missing first sync, and about absent members.
 //!
-//! Every node raises the same warning for an incident, so a dismissal is a statement and replicates. It covers only the
-//! incidents that this node knows: one that grows afterwards raises the warning again.
+//! Every node raises the same warning for an incident, so an admin's dismissal is a signed statement and replicates. It
+//! covers only the incidents that this node knows: one that grows afterwards raises the warning again.
 
 use starling_api::{
     Code,

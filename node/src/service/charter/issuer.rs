@@ -1,4 +1,6 @@
-//! Issues tickets and bootstrap secrets with an admin key, outside any node.
+//! Issues tickets and bootstrap secrets with an admin key, outside any node, so that the key can stay offline.
+//!
+//! A *ticket* is an invitation to join a space. A *bootstrap secret* lets a host join without reaching a member.
 
 use std::{path::Path, time::Duration};
 

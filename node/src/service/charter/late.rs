@@ -1,5 +1,6 @@
-//! Late changes: changes by a removed key that the removal did not accept. They are quarantined, unless a member has
-//! built on them. This module reports them.
+//! Reports *late changes*: changes by a removed key that the removal did not accept.
+//!
+//! They are quarantined, unless a member has built on them.
 
 use starling_api::{
     charter::{KeptRun, LateChanges, LateQuery},

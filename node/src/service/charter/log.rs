@@ -1,4 +1,4 @@
-//! The membership log and the list of invites.
+//! Lists a space's membership log and its invites, in a form that people can read.
 
 use std::sync::Arc;
 

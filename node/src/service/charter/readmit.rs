@@ -1,4 +1,4 @@
-//! Readmission of the valid changes that a removal, a fork, a prune or an erasure hides.
+//! Readmission: restores, on request, the valid changes that a removal, a fork, a prune or an erasure hides.
 
 mod holders;
 

@@ -1,4 +1,4 @@
-//! Retention policies and erasures, and reports on their progress.
+//! Sets retention policies, starts erasures of document history, and reports the progress of both.
 
 use std::time::Duration;
 

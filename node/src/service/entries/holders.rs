@@ -1,7 +1,8 @@
 //! Arbitrates between processes that refresh the same entry through this node, as when a service is being replaced.
 //!
-//! The node has one slot for each name. The holder with the highest number keeps it for as long as it refreshes, so an
-//! older process neither overwrites nor removes its successor's entry. Holders are kept in memory only.
+//! The node has one slot for each name. Each process identifies itself by a *holder* number, its start time. The
+//! highest keeps the slot for as long as it refreshes, so an older process neither overwrites nor removes its
+//! successor's entry. Holders are kept in memory only.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 

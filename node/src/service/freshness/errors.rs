@@ -1,4 +1,4 @@
-//! The errors for a copy that is not fit for a request or a readiness check.
+//! Refuses requests and fails readiness checks while this node's copy of a space may be stale. Each error says why.
 
 use starling_api::{Code, Problem};
 use starling_crdt::{

@@ -1,4 +1,4 @@
-//! Adds the space to the command of a warning.
+//! Adds the option that selects a space to the command that a warning suggests, if the node has several spaces.
 
 use starling_api::command::in_space;
 use starling_api::status::Warning;

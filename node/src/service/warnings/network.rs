@@ -1,4 +1,4 @@
-//! Warnings about listeners, dials and connections that carry no sync.
+//! Warnings about network faults: unbound listeners, no connected peer, and connections over which syncs fail.
 
 use std::time::Duration;
 

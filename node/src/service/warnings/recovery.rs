@@ -1,5 +1,7 @@
-//! Warnings about hidden changes, struck statements, pruning and a missing first sync. Each names its cause and the
-//! command that repairs it.
+//! Warnings about hidden changes, struck statements, pruning and a missing first sync.
+//!
+//! A *hidden* change is stored but not applied. A *struck* statement is a membership record that a removal made void.
+//! Each warning names its cause and the command that repairs it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The current state at the start of a watch: the existing documents under its prefix, in the order of their last change.
+//! Reads the initial state of a watch: the existing documents under its prefix, in the order of their last change.
 //!
 //! They come from listings, because the change feed also holds every deleted document and every other prefix.
 

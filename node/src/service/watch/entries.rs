@@ -1,4 +1,4 @@
-//! Expiring entries in a watch.
+//! Produces a watch's events for expiring entries.
 //!
 //! The watch remembers the entries it has reported and sends the difference from the current ones. A slow watcher may
 //! therefore skip intermediate values, but always reaches the current state.

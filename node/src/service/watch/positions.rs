@@ -1,7 +1,8 @@
-//! The positions that a feed hands out.
+//! Formats and parses a watch's resume cursors, its *positions*.
 //!
-//! Inside the current state, a position also names the commit at which that state was taken: `STORE.STATE-COMMIT`. A
-//! watch that resumes there continues the state, and skips the documents that were deleted before it.
+//! A watch may start by sending the current state. Inside that state, a position also names the commit at which it was
+//! taken: `STORE.STATE-COMMIT`. A watch that resumes there continues the state, and skips the documents that were
+//! deleted before it.
 
 use starling_api::Code;
 use starling_crdt::id::Position;

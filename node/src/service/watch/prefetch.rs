@@ -1,5 +1,6 @@
-//! Reads the values of many queued events in one pass, as a listing does. A separate read for each would cost a switch of
-//! threads and a build, and would evict the documents that are in use.
+//! Prefetches the document values of a watch's queued events in one pass, as a listing does.
+//!
+//! A separate read for each would cost a switch of threads and a build, and would evict the documents that are in use.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The filter of a watch.
+//! Applies a value filter to the events of a watch.
 //!
 //! The watch remembers the names that match, so that it can report those that stop matching and stay silent about the
 //! rest. Where it cannot know whether a document matched before, it reports it: a needless event is harmless to a

@@ -1,7 +1,7 @@
-//! Hides a reconnect from the watcher of expiring entries.
+//! Tracks the expiring entries that a watch has seen, so that a reconnect neither repeats one nor misses an expiry.
 //!
-//! A reconnect marks every known entry as unconfirmed, and the node resends the live ones. Those that come back unchanged
-//! are no news, and those still unconfirmed at the `synced` event have expired.
+//! A reconnect marks every known entry as unconfirmed, and the node resends the live ones. Unchanged ones are not
+//! reported again. Those still unconfirmed at the `synced` event, which ends the catch-up, have expired.
 
 use std::collections::BTreeMap;
 

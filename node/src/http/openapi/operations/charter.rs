@@ -1,4 +1,4 @@
-//! The operations that administer membership and retention.
+//! The entries of the OpenAPI table for the routes that administer membership and retention.
 
 use starling_api::{
     Code,

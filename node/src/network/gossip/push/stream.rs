@@ -1,8 +1,8 @@
 //! The libp2p behaviour of push version 1: one long-lived stream in each direction of a connection.
 //!
-//! A stream carries batches, each after its length in four bytes. The receiver acknowledges every [`ACK_BYTES`] with one
-//! byte. The sender stays about a second ahead of those, so that a slow link's backlog remains in the queue, where it
-//! can be dropped, and not in the transport's buffers.
+//! A stream carries batches, each after its length in four bytes. The receiver acknowledges every [`ACK_BYTES`] with
+//! one byte. The sender stays about a second ahead of those, so that a slow link's backlog remains in the queue, where
+//! it can be dropped, and not in the transport's buffers.
 
 use std::collections::VecDeque;
 use std::io;

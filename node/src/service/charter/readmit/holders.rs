@@ -1,5 +1,7 @@
-//! Decides which member readmits an overdue edit. While a member runs a release before 0.4.0, it would apply twice if two
-//! did so at once.
+//! Decides which member may restore an *overdue* edit, one that needs pruned or erased history.
+//!
+//! Several members can hold the same edit. While a member runs a release before 0.4.0, the edit would apply twice if
+//! two restored it at once.
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
